@@ -114,7 +114,7 @@ def test_a_write_of_other_code_during_a_repair_needs_another_one(db):
     apply(db, [new], sample=SAMPLE, on_progress=write_behind_the_repair)
     assert [step.action for step in plan(db, [new], sample=SAMPLE)] == ["repair"]
     apply(db, [new], sample=SAMPLE)
-    assert (new.count(db, login="ann"), plan(db, [new])) == (1, [])
+    assert (new.select(login="ann").count(db), plan(db, [new])) == (1, [])
 
 
 @pytest.mark.long(on_tikv=True)
@@ -123,7 +123,7 @@ def test_an_index_still_needs_its_repair_after_a_release_that_did_not_declare_it
     write(db, filled(db, old, ROWS), 5)
     apply(db, [release(NAME, members={"__post_init__": new.cls.__post_init__})], sample=SAMPLE)
     apply(db, [new], sample=SAMPLE)
-    assert (new.count(db, name="ann"), plan(db, [new])) == (1, [])
+    assert (new.select(name="ann").count(db), plan(db, [new])) == (1, [])
 
 
 def test_a_table_that_was_empty_needs_no_repair(db):

@@ -120,11 +120,11 @@ def test_any_later_list_of_names_is_unsafe_or_reads_the_same_values(db, writers,
         releases["b"].update(db, key, b="")
     for key, name in itertools.product((1, 2, 3), writers):
         releases[name].update(db, key, **{name: f"by {name}"})
-    wanted = [row.b for row in releases["b"].query(db)]
+    wanted = [row.b for row in releases["b"].select().iter(db)]
 
     for names in LATER_NAMES:
         later = named(*names)
-        is_right = [getattr(row, names[-1]) for row in later.query(db)] == wanted
+        is_right = [getattr(row, names[-1]) for row in later.select().iter(db)] == wanted
         is_unsafe = "unsafe" in [action for action, _, _ in warnings(db, later, sample=sample)]
         assert is_right or is_unsafe, names
         assert not is_unsafe or names not in [("a",), ("a", "b"), ("a", "b", "c")]
@@ -152,14 +152,14 @@ def test_a_migration_stores_the_new_name_in_covering_entries(db, unique):
     first, second, last = covered("a", version=1), covered("a", "b", version=1), covered("b", version=2)
     first.put_many(db, [first.cls(key, "Ann") for key in range(3)])
     apply(db, [second])
-    second.put_many(db, list(second.query(db)))
+    second.put_many(db, second.select().all(db))
     assert warnings(db, last) == [("unsafe", "b", "later")]
 
     raised = covered("a", "b", version=2)
     raised.put(db, raised.get(db, 0))
     apply(db, [raised], batch=2)
     assert (raised.check(db).is_sound, warnings(db, last)) == (True, [])
-    assert list(last.query(db, index="cover", fields=["b"])) == [{"b": "Ann"}] * 3
+    assert last.select().using("cover").only("b").all(db) == [{"b": "Ann"}] * 3
     assert last.check(db).problems == []
 
 
@@ -172,7 +172,7 @@ def test_an_upgrade_sees_a_renamed_field_as_readers_do(db, source, target):
     old.update(db, 1, name="bob")
     upgrade = Upgrade(lambda row: row | {target: row[source].upper()}, changes=[target])
     new = release(legal, renamed={"name": "legal"}, version=2, upgrade={1: upgrade})
-    assert [row.legal for row in new.query(db)] == ["ANN", "BOB"]
+    assert [row.legal for row in new.select().iter(db)] == ["ANN", "BOB"]
 
 
 @pytest.mark.parametrize("upgrade", [TO_CENTS, {1: TO_CENTS[1].function}], ids=["declared", "bare"])
@@ -191,10 +191,10 @@ READS = {
     "get": lambda db, table: table.get(db, 20),
     "fields": lambda db, table: table.get(db, 20, fields=["cents"]),
     "get_many": lambda db, table: table.get_many(db, [19, 20]),
-    "query": lambda db, table: list(table.query(db)),
-    "by index": lambda db, table: list(table.query(db, credit=12.5)),
-    "condition": lambda db, table: table.count(db, table.c.cents > 0, scan=True),
-    "arrow": lambda db, table: table.arrow(db).read_all(),
+    "query": lambda db, table: table.select().all(db),
+    "by index": lambda db, table: table.select(credit=12.5).all(db),
+    "condition": lambda db, table: table.select(table.c.cents > 0).allow_scan().count(db),
+    "arrow": lambda db, table: table.select().arrow(db).read_all(),
     "update": lambda db, table: table.update(db, 20, credit=1.0),
     "migrate": lambda db, table: table.migrate(db),
     "apply": lambda db, table: apply(db, [table], sample=4),
@@ -286,7 +286,7 @@ def test_a_corrected_upgrade_gets_a_note_also_after_a_rollback(db, applied):
 
     again = release(CREDIT, CENTS, version=3, upgrade=dict.fromkeys((1, 2), TO_CENTS[1]))
     apply(db, [again])
-    assert ([row.cents for row in again.query(db)], plan(db, [again])) == ([100, 100], [])
+    assert ([row.cents for row in again.select().iter(db)], plan(db, [again])) == ([100, 100], [])
 
 
 def test_the_rows_of_the_new_release_need_no_upgrade(db):

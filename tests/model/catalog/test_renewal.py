@@ -28,7 +28,7 @@ def read_at(db, table):
 
 
 async def other_client(rt):
-    return await AsyncTransactionClient._open(rt, "tikv://server:2379", {"api_version": 2, "strict": True})
+    return await AsyncTransactionClient._open(rt, "tikv://server:2379", {"api_version": 2})
 
 
 def delay_reads(db, rt, delay_s):
@@ -55,7 +55,7 @@ def test_the_catalog_is_read_at_a_timestamp_that_pd_has_just_given():
         await guests.get(snapshot, 1)
         assert read_at(db, guests) == snapshot.ts
 
-    simulate(work, strict=True)
+    simulate(work)
 
 
 @pytest.mark.parametrize("kind", ["past", "given", "old", "old snapshot", "revoked"])
@@ -78,7 +78,7 @@ def test_any_other_timestamp_needs_a_new_one(kind):
         if hasattr(reader, "rollback"):
             await reader.rollback()
 
-    simulate(work, strict=True)
+    simulate(work)
 
 
 def test_a_slow_read_of_the_catalog_does_not_replace_a_newer_view():
@@ -95,7 +95,7 @@ def test_a_slow_read_of_the_catalog_does_not_replace_a_newer_view():
         _, newer = await rt.gather(guests.get(db, 1), read_later())
         assert leases_of(db, guests).latest is newer
 
-    simulate(work, strict=True)
+    simulate(work)
 
 
 def test_a_table_that_does_not_answer_delays_only_the_calls_that_need_it():
@@ -112,7 +112,7 @@ def test_a_table_that_does_not_answer_delays_only_the_calls_that_need_it():
         ]
         return [await trips_of(rt, call, after_s=PAUSE_S) for call in calls]
 
-    *others, delete_of_a_parent = simulate(work, strict=True)
+    *others, delete_of_a_parent = simulate(work)
     assert others == [2, 2, 3, 2]
     assert delete_of_a_parent > 1 / TRIP_S
 
@@ -152,7 +152,7 @@ def test_no_call_uses_its_first_read_if_the_table_was_dropped_during_the_pause()
                 await db.run(lambda txn: txn.put(catalog_key_of(bookings), stored))
                 assert await bookings.get(db, 1) == row
 
-    simulate(work, strict=True)
+    simulate(work)
     assert seen == []
 
 
@@ -171,7 +171,7 @@ def test_a_write_follows_the_schema_that_came_during_the_pause():
             await db.run(notes.insert, Note(stars=2), attempts=1)
         return await notes.select(notes.c.stars > 0).values("stars").all(db)
 
-    assert simulate(work, strict=True) == [1, 2]
+    assert simulate(work) == [1, 2]
 
 
 def test_a_write_after_a_pause_takes_one_id_and_reports_a_bad_record():
@@ -187,7 +187,7 @@ def test_a_write_after_a_pause_takes_one_id_and_reports_a_bad_record():
             await db.run(notes.insert, Note(stars="many"))
         return ids
 
-    assert simulate(work, strict=True) == [1, 2, 3]
+    assert simulate(work) == [1, 2, 3]
 
 
 def test_a_query_leaves_an_index_that_was_dropped_during_the_pause():
@@ -201,4 +201,4 @@ def test_a_query_leaves_an_index_that_was_dropped_during_the_pause():
             await rt.sleep(PAUSE_S)
         return await db.run(notes.select(stars=1, topic=0).values("id").all)
 
-    assert simulate(work, strict=True) == [3]
+    assert simulate(work) == [3]

@@ -48,7 +48,7 @@ def test_a_table_cannot_take_the_keys_of_another_tables_index(db, declare, name,
 
     declare("wallet", index=[Index("status", name="wallet_status")]).put(db, Row(3, "open"))
     declare("wallet", index=["status"], prefix=b"w/").put(db, Row(3, "open"))
-    assert course.count(db, status="open") == 1
+    assert course.select(status="open").count(db) == 1
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -64,7 +64,7 @@ def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, 
             if has_catalog or b"catalog_" not in key:
                 txn.put(key.removeprefix(b"w/"), value)
     wallet = declare("wallet", **{kind: ["status"]})
-    assert [wallet.first(db, status=row.status) for row in rows] == rows
+    assert [wallet.select(status=row.status).first(db) for row in rows] == rows
 
     entries = stored(db, b"idx_")
     db.run(lambda txn: txn.delete(max(entries)))
@@ -73,4 +73,4 @@ def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, 
     assert stored(db, b"idx_") == entries
     assert "shares its text keys with table 'wallet'" in caplog.text
     with pytest.raises(SchemaError, match="shares its text keys"):
-        course.check(db.with_options(strict=True))
+        course.check(db)

@@ -29,9 +29,9 @@ def catalog_value(db, table):
 
 def test_a_write_stores_the_description_and_a_read_does_not(db):
     users = release(NAME, index=["name"])
-    assert (users.get(db, 1), list(users.query(db))) == (None, [])
+    assert (users.get(db, 1), users.select().all(db)) == (None, [])
     assert list(db.snapshot().scan()) == []
-    assert (users.count(db, name="Ada"), stored(db)) == (0, None)
+    assert (users.select(name="Ada").count(db), stored(db)) == (0, None)
     write(db, users)
     assert stored(db) == users.description
     assert CatalogRow.decode(catalog_value(db, users)).description == digest_of(users.description)

@@ -119,7 +119,7 @@ def test_a_build_that_another_one_overtakes_leaves_no_position(db, other):
     filled(db, release(NAME), 6)
     new = release(NAME, index=["name"])
     done = new.build_index(db, "name", batch=2, on_progress=lambda _: new.build_index(other, "name"))
-    assert (done.rows, done.changed, new.count(db, name=""), catalog(db, new)["work"]) == (2, 2, 6, {})
+    assert (done.rows, done.changed, new.select(name="").count(db), catalog(db, new)["work"]) == (2, 2, 6, {})
     again = new.build_index(db, "name")
     assert (again.rows, again.changed, again.position) == (0, 0, None)
 
@@ -128,7 +128,7 @@ def test_a_drop_stops_if_another_program_builds_the_index(db, other):
     indexed = filled(db, release(NAME, index=["name"]), 4)
     with pytest.raises(SchemaError, match="another program builds it"):
         release(NAME).drop_index(db, "name", batch=2, on_progress=lambda _: indexed.build_index(other, "name"))
-    assert indexed.count(db, name="") == 4
+    assert indexed.select(name="").count(db) == 4
 
 
 def test_a_migration_leaves_no_mark_and_no_position_if_an_older_release_writes(db, other):
@@ -142,7 +142,7 @@ def test_a_table_that_gets_a_row_during_its_drop_keeps_all_of_that_row(db, other
     table = filled(db, release(NAME, groups={"large": ["name"]}), 1)
     with pytest.raises(SchemaError, match="a program used it meanwhile"):
         drop_stored_table(db, table, lambda _: table.put(other, table.cls(7, "Ann")))
-    assert list(table.query(db)) == [table.cls(7, "Ann")]
+    assert table.select().all(db) == [table.cls(7, "Ann")]
 
 
 def test_only_the_ranges_in_the_marker_of_a_follower_are_followed(db):
@@ -345,7 +345,7 @@ def test_a_reader_looks_again_before_it_refuses_an_index(db):
     table = release(NAME, index=["name"])
     assert table.index_states(db) == {"name": "missing"}
     edit_catalog(db, table, lambda row: row["indexes"].update(name="ready"))
-    assert table.count(db, name="Ann") == 0
+    assert table.select(name="Ann").count(db) == 0
 
 
 def test_an_index_serves_snapshots_from_the_timestamp_at_which_it_was_complete(db):
@@ -354,9 +354,9 @@ def test_an_index_serves_snapshots_from_the_timestamp_at_which_it_was_complete(d
     table = release(NAME, index=["name"])
     table.build_index(db, "name")
     since = catalog(db, table)["since"]["name"]
-    assert [table.count(db.snapshot(ts), name="") for ts in (empty, since)] == [0, 1]
+    assert [table.select(name="").count(db.snapshot(ts)) for ts in (empty, since)] == [0, 1]
     with pytest.raises(SchemaError, match="was built after"):
-        table.count(db.snapshot(since - 1), name="")
+        table.select(name="").count(db.snapshot(since - 1))
 
 
 @pytest.mark.own_server("stops PD's clock")

@@ -37,7 +37,7 @@ def query(new, tried):
 
     def run(reader):
         tried.clear()
-        new.count(reader, name="nobody")
+        new.select(name="nobody").count(reader)
         return sorted(tried)
 
     return run
@@ -91,17 +91,17 @@ def test_a_noted_change_concerns_only_the_upgrades_that_rows_still_need(db, old,
 
 def test_a_wrong_entry_stops_queries_until_a_migration_rules_the_upgrade_out(db, old, new, query, caplog):
     write_row_only(db, old, 0, "moved")
-    for call in (lambda: list(new.query(db.snapshot(), name="")), lambda: query(db)):
+    for call in (lambda: new.select(name="").all(db.snapshot()), lambda: query(db)):
         with pytest.raises(SchemaError, match="an upgrade changes its values"):
             call()
     new.migrate(db)
-    assert [len(list(new.query(db.snapshot(), name=""))) for _ in range(2)] == [4, 4]
+    assert [len(new.select(name="").all(db.snapshot())) for _ in range(2)] == [4, 4]
     assert caplog.text.count("has an entry that does not match its row") == 1
 
 
 def test_a_migration_keeps_the_notes_that_a_later_release_relies_on(db, old, new):
     later = release(NAME, index=["name"], version=3, upgrade={1: dict, 2: dict})
-    later.count(db, name="")
+    later.select(name="").count(db)
     for table, notes in [(new, 5), (later, 0)]:
         table.migrate(db)
         assert len(list(db.snapshot().scan(*layout_of(old).note_range()))) == notes

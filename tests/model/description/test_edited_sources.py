@@ -64,14 +64,14 @@ def disagreement(rng, db, modules, tables):
         write(rng, db, old, [200])
         old.update(db, 100)
         new.update(db, 1)
-        rows = [list(table.query(db)) for table in tables]
+        rows = [table.select().all(db) for table in tables]
         for pair in zip(*rows, strict=True):
             if not are_alike(*map(sources.meaning, pair), names, unshared):
                 return f"they read {pair}"
         for table, records in zip(tables, rows, strict=True):
             for name, index in table.schema.indexes.items():
                 wanted = {one.id for one in records if index.where is None or index.where(one)}
-                if {one.id for one in table.query(db, index=name)} != wanted:
+                if {one.id for one in table.select().using(name).iter(db)} != wanted:
                     return f"the index {name} lacks rows"
     except (RowError, SchemaError) as error:
         return str(error)

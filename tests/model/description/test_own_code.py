@@ -300,13 +300,13 @@ def test_what_version_0_2_has_stored_still_matches(release, tmp_path, history):
         # This release has written without `apply`, so it needs no review when it becomes strict.
         one = release(modules | {"app.models": MIXED.replace('default=""', 'default="?"')})
         write_with_0_2()
-    with TransactionClient.connect(url, strict=True) as client:
+    with TransactionClient.connect(url) as client:
         assert alarming(plan(client, [one])) == []
         running(client, one)
         apply(client, [one])
     if history == "module":
         write_with_0_2()
-    with TransactionClient.connect(url, strict=True) as client:
+    with TransactionClient.connect(url) as client:
         assert plan(client, [one]) == []
         if history == "module":
             assert_refused(client, release(modules | {"utils": UTILS.replace("10", "3")}), "t.name")

@@ -14,7 +14,7 @@ from tests.support.table_parts import catalog_key_of
 
 @pytest.fixture
 def db():
-    with pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as client:
+    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
         yield client
 
 

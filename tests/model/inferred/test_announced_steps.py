@@ -63,7 +63,7 @@ def test_an_upgrade_cannot_go_while_an_index_has_the_values_before_it(db):
     def release(**options):
         return table(kw=int, options={"index": ["kw"], **options})
 
-    plain = db.with_options(strict=False, isolation="SI")
+    plain = db.with_options(strict=False)
     running(plain, release(version=1), kw=1)
     upgrade = Upgrade(lambda row: row | {"kw": row["kw"] * 1000}, changes=["kw"])
     lazy = release(version=2, upgrade={1: upgrade})
@@ -89,7 +89,7 @@ def test_plan_announces_a_unique_index_that_cannot_check_writes_during_the_deplo
     assert unsafe(db, new) == []
     new.put(db, new.cls(2))
     apply(db, [new])
-    running(db.with_options(strict=False, isolation="SI"), old)
+    running(db.with_options(strict=False), old)
     with pytest.raises(SchemaError, match="when the old release has stopped"):
         new.put(db, new.cls(3, "ann"))
     apply(db, [new])
@@ -99,7 +99,7 @@ def test_plan_announces_a_unique_index_that_cannot_check_writes_during_the_deplo
 
 
 def test_a_partial_unique_index_is_announced_only_where_strict_clients_write(db):
-    plain = db.with_options(strict=False, isolation="SI")
+    plain = db.with_options(strict=False)
     running(plain, table(name=str), name="ann")
     new = table(name=str, options={"unique": [Index("name", where=lambda row: row.id > 0)]})
     assert [step.name for step in unsafe(db, new)] == ["name"]

@@ -31,7 +31,7 @@ def place(new_place, monkeypatch):
 
 @pytest.fixture
 def db(place):
-    with place.connect(strict=True) as client:
+    with place.connect() as client:
         yield client
 
 

@@ -105,7 +105,7 @@ def test_each_call_refuses_just_the_rows_that_come_back_changed_until_the_review
     assert call == "watch" or old.get(db, 1) == old.cls(1, "Ann")
 
     filled(db, old)
-    assert new.get(db.with_options(strict=False, isolation="SI"), 1).name == "ann"
+    assert new.get(db.with_options(strict=False), 1).name == "ann"
     accept(db, [new], ["t"])
     CALLS[call](db, new, 1)
 
@@ -151,7 +151,7 @@ def test_plan_shows_the_changed_rows_of_its_sample_and_apply_tries_all(db, relea
 
     # Neither its own writes, nor a restart, nor `apply` by another client stand for a review.
     new.put(db, new.cls(20))
-    apply(db.with_options(strict=False, isolation="SI"), [new])
+    apply(db.with_options(strict=False), [new])
     restart(db)
     for later in (release(LOWER), release(LOWER, field="city: str = ''")):
         with pytest.raises(RowError, match="the row 5"):
@@ -170,7 +170,7 @@ def test_only_code_in_doubt_costs_a_comparison(db, release, compared, ending):
 
     old, new = filled(db, release(STRIP)), release(SPLIT)
     assert [comparisons(db, one) for one in (old, release(STRIP, field="city: str = ''"), new)] == [0, 0, 2]
-    assert comparisons(db.with_options(strict=False, isolation="SI"), new) == 0
+    assert comparisons(db.with_options(strict=False), new) == 0
     if ending == "accept":
         accept(db, [release(SPLIT)], ["t"])
     else:
@@ -545,14 +545,14 @@ def test_version_0_3_shares_its_reviews_with_this_one(tmp_path, release, compare
     upper = LOWER.replace("lower", "upper")
     with_0_3(STRIP, "put")
     with_0_3(LOWER, "accept")
-    with pytikv.TransactionClient.connect(url, strict=True) as client:
+    with pytikv.TransactionClient.connect(url) as client:
         assert [release(body).get(client, 1).name for body in (STRIP, LOWER)] == ["Ann", "ann"]
         assert compared == []
         doubted = release("self.name = self.name.swapcase().lower()")
         doubted.put(client, doubted.cls(2))
         accept(client, [release(upper)], ["t"])
     with_0_3(upper, "put")
-    with pytikv.TransactionClient.connect(url, strict=True) as client, pytest.raises(RowError, match="read as 'ann'"):
+    with pytikv.TransactionClient.connect(url) as client, pytest.raises(RowError, match="read as 'ann'"):
         doubted.get(client, 1)
     # That version compares no reads, so it must not take code that has run in doubt for reviewed.
     with pytest.raises(subprocess.CalledProcessError):

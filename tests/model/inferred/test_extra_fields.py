@@ -24,7 +24,7 @@ class New(Old):
 def test_a_put_keeps_the_field_of_another_release_and_replaces_extra_fields(new_place, is_applied, options):
     old, new = (Table("open_user", cls, key="id", **options) for cls in (Old, New))
     place = new_place()
-    with place.connect(strict=True) as db:
+    with place.connect() as db:
         old.put(db, Old(id=1, name="a", note="x"))
         new.update(db, 1, lang="no")
         if is_applied:
@@ -38,7 +38,7 @@ def test_a_put_keeps_the_field_of_another_release_and_replaces_extra_fields(new_
 
         old.put(db, Old(id=1, lang="de"))
         assert new.get(db, 1).lang == "de"
-        old.put(db.with_options(strict=False, isolation="SI"), Old(id=1))
+        old.put(db.with_options(strict=False), Old(id=1))
         assert new.get(db, 1).lang == "en"
 
 
@@ -54,7 +54,7 @@ def test_a_put_keeps_the_field_of_another_release_in_a_nested_record(new_place):
         users: list[New]
 
     old, new = (Table("open_team", cls, key="id") for cls in (OldTeam, NewTeam))
-    with new_place().connect(strict=True) as db:
+    with new_place().connect() as db:
         old.put(db, OldTeam(1, []))
         for is_applied in (False, True):
             new.put(db, NewTeam(1, [New(id=7, lang="no", note="x")]))

@@ -46,7 +46,7 @@ def test_each_put_keeps_the_fields_of_another_release(db, put, options):
     assert new.get(db, 1) == new.cls(1, "", "Rome", 30)
     assert new.check(db).is_sound
 
-    PUTS[put](db.with_options(strict=False, isolation="SI"), old, old.cls(1, city="Bern"))
+    PUTS[put](db.with_options(strict=False), old, old.cls(1, city="Bern"))
     assert new.get(db, 1) == new.cls(1, "", "Bern", 0)
 
 

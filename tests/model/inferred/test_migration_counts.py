@@ -7,7 +7,7 @@ from pytikv.model import Table, apply
 
 def test_rows_that_lose_a_removed_field_count(new_place):
     old = Table("counted", make_dataclass("Row", [("id", int), ("note", str, "")]), key="id")
-    with new_place().connect(strict=True) as db:
+    with new_place().connect() as db:
         apply(db, [old])
         old.put_many(db, [old.cls(1, "a"), old.cls(2, "b")])
         new = Table("counted", make_dataclass("Row", [("id", int)]), key="id")

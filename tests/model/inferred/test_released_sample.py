@@ -32,7 +32,7 @@ def write(db):
 def restored(db):
     pairs = json.loads(REVIEWS_0_3.read_text())
     db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in pairs.items()}))
-    return db.with_options(strict=True)
+    return db
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -56,6 +56,6 @@ def test_the_reference_holds_for_a_program_that_declares_only_the_parent(restore
 
 
 if __name__ == "__main__":
-    with time_machine.travel(WRITTEN), pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as client:
+    with time_machine.travel(WRITTEN), pytikv.TransactionClient.connect("embedded://:memory:") as client:
         write(client)
         print(json.dumps({key.hex(): value.hex() for key, value in client.snapshot().scan(b"", b"\xff")}, indent=1))

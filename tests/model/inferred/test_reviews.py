@@ -88,7 +88,7 @@ def test_every_call_is_refused_until_the_change_is_accepted(db, call):
     old = aged(db, table(age=(int, 0), plan=(str, "free"), options=options))
     new = table(age=(int, 0), plan=(str, "trial"), options=options)
     # What another view of the connection has learned with the same table must not let the strict one in.
-    plain = db.with_options(strict=False, isolation="SI")
+    plain = db.with_options(strict=False)
     assert new.select(age=0).one(plain) == new.update(plain, 1, age=0)
 
     for _ in range(2):
@@ -104,7 +104,7 @@ def test_every_call_is_refused_until_the_change_is_accepted(db, call):
 @pytest.mark.long(on_tikv=True)
 def test_programs_on_a_server_learn_of_a_review_and_of_each_other(clean_tikv_server):
     def program():
-        return pytikv.TransactionClient.connect(clean_tikv_server.url, strict=True)
+        return pytikv.TransactionClient.connect(clean_tikv_server.url)
 
     with program() as old, program() as new, program() as operator:
         aged(old, first(), plan="gold")
@@ -119,7 +119,7 @@ def test_programs_on_a_server_learn_of_a_review_and_of_each_other(clean_tikv_ser
 @pytest.mark.long
 def test_asyncio_tasks_share_the_review():
     async def main():
-        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
+        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
             old, new = first(), second()
             oldest = table()
             await oldest.put(db, oldest.cls(0))
@@ -237,7 +237,7 @@ def test_a_write_of_the_new_release_changes_no_step_of_its_plan(db, fields, is_d
 
 
 def test_a_running_release_can_become_strict(db):
-    plain = db.with_options(strict=False, isolation="SI")
+    plain = db.with_options(strict=False)
     old, new = running(plain, first()), running(plain, second())
     running(db, new)
     apply(db, [new])
@@ -257,7 +257,7 @@ def test_a_program_that_only_reads_stays_in_and_changes_no_comparison(db):
 
 
 def test_a_reader_with_the_class_of_the_writers_writes_nothing_and_asks_once(db, monkeypatch):
-    one = running(db.with_options(strict=False, isolation="SI"), first())
+    one = running(db.with_options(strict=False), first())
     before = list(db.snapshot().scan(b"", b"\xff"))
     assert one.get(db, 1) == one.cls(1)
     assert list(db.snapshot().scan(b"", b"\xff")) == before
@@ -312,7 +312,7 @@ def test_a_setting_that_a_validator_reads_may_change(db, monkeypatch):
 
 
 def test_a_plan_that_is_not_strict_has_its_old_steps_and_tells_of_the_refusal(db):
-    plain = db.with_options(strict=False, isolation="SI")
+    plain = db.with_options(strict=False)
     running(plain, table(mail=(str, "")))
     new = table(email=(str, ""))
     assert [(step.action, step.is_refused) for step in plan(plain, [new])] == [("note", True), ("describe", False)]
@@ -323,7 +323,7 @@ def test_a_strict_plan_lists_a_declaration_that_no_review_can_help(db):
     index = Index("day", name="due", where=lambda row: row.day < datetime.date.today())
     one = table(day=datetime.date, options={"index": [index]})
     assert [(step.action, "reads the clock" in step.reason) for step in plan(db, [one])] == [("unsafe", True)]
-    assert plan(db.with_options(strict=False, isolation="SI"), [one]) == []
+    assert plan(db.with_options(strict=False), [one]) == []
     with pytest.raises(SchemaError, match="reads the clock"):
         accept(db, [one], ["t"])
 
@@ -348,7 +348,7 @@ def test_accept_stores_nothing_if_a_name_is_wrong(db):
 
 @pytest.mark.long
 def test_the_advice_for_an_upgrade_works(db):
-    plain = db.with_options(strict=False, isolation="SI")
+    plain = db.with_options(strict=False)
     old = table(kw=(int, 0), options={"version": 1})
     old.put_many(plain, [old.cls(n, n) for n in range(3)])
     upgrade = {1: Upgrade(lambda row: row | {"watts": row["kw"] * 1000}, changes=["watts"])}
@@ -371,7 +371,7 @@ def test_the_advice_for_an_upgrade_works(db):
 def test_the_advice_for_a_converting_migration_works(db):
     old = table(kw=(int, 0), options={"version": 1})
     old.put_many(db, [old.cls(n, 1) for n in range(4)])
-    new, plain = Table("t", old.cls, key="id", version=2), db.with_options(strict=False, isolation="SI")
+    new, plain = Table("t", old.cls, key="id", version=2), db.with_options(strict=False)
 
     def convert(row):
         return new.cls(row.id, row.kw * 1000)

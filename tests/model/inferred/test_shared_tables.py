@@ -84,8 +84,8 @@ def test_the_default_in_a_nested_record_follows_the_same_rule(db):
 
 def test_a_row_that_is_added_during_a_migration_withdraws_its_proof(tmp_path):
     with (
-        pytikv.TransactionClient.connect(f"embedded://{tmp_path}", strict=True) as db,
-        pytikv.TransactionClient.connect(f"embedded://{tmp_path}", strict=True) as other,
+        pytikv.TransactionClient.connect(f"embedded://{tmp_path}") as db,
+        pytikv.TransactionClient.connect(f"embedded://{tmp_path}") as other,
     ):
         script = running(other, table())
         script.put(other, script.cls(2))
@@ -150,7 +150,7 @@ def test_a_script_without_the_default_hides_no_change_of_it(db):
 
 def test_a_client_that_is_not_strict_neither_stops_a_release_nor_lets_one_in(db):
     aged(db, table(tier=(str, "free")))
-    running(db.with_options(strict=False, isolation="SI"), table(tier=(str, ""), score=(bytes, b"")))
+    running(db.with_options(strict=False), table(tier=(str, ""), score=(bytes, b"")))
     running(db, table(tier=(str, "free"), age=(int, 0)))
     assert refused(db, table(tier=(str, ""), age=(int, 0))) == ["tier"]
     assert refused(db, table(tier=(str, "free"), age=(int, 0), score=(float, 0))) == ["score"]
@@ -250,7 +250,7 @@ def test_apply_gives_no_right_to_stop_another_service(db):
 @pytest.mark.long
 @pytest.mark.parametrize("strict", [True, False])
 def test_programs_whose_default_differs_at_each_start_leave_the_catalog_alone_after_a_while(db, strict):
-    client = db if strict else db.with_options(strict=False, isolation="SI")
+    client = db if strict else db.with_options(strict=False)
     programs = [table(started=(int, n)) for n in range(15)]
     seen = []
     for _ in range(3):
@@ -287,7 +287,7 @@ def test_a_program_on_a_server_is_noted_if_it_writes_right_after_apply(clean_tik
     monkeypatch.setattr(leases, "LEASE_S", 0.2)
 
     def program():
-        return pytikv.TransactionClient.connect(clean_tikv_server.url, strict=True)
+        return pytikv.TransactionClient.connect(clean_tikv_server.url)
 
     with program() as one, program() as other:
         billing = running(one, table(credit=(int, 0)))
@@ -359,7 +359,7 @@ def test_every_write_maintains_the_indexes_from_the_stored_values(db, values, op
 
 def test_a_unique_index_checks_the_part_that_the_class_changes():
     async def main():
-        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
+        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
             service = table(team=int, seat=int, options={"unique": [Index("team", "seat", name="place")]})
             await service.put_many(db, [service.cls(1, 7, 1), service.cls(2, 7, 2), service.cls(3, 8, 3)])
             with pytest.raises(UniqueViolation):

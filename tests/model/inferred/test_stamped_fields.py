@@ -51,7 +51,7 @@ def test_a_field_that_each_read_stamps_is_refused(db, declared, form, body):
     with pytest.raises(SchemaError, match=r"sets (Row|Inner)\.(day|count) to the present time.*default_factory"):
         one.get(db, 1)
     assert [step.action for step in plan(db, [one])] == ["unsafe"]
-    assert one.get(db.with_options(strict=False, isolation="SI"), 1) is None
+    assert one.get(db.with_options(strict=False), 1) is None
 
 
 @pytest.mark.long(after=3)

@@ -129,4 +129,4 @@ def test_a_first_call_at_the_exit_of_python():
 
 def test_a_model_without_hooks_needs_no_source_of_pydantic(db, monkeypatch):
     monkeypatch.setattr("pytikv.introspection.stamps.syntax_of", lambda one: pytest.fail(f"it parsed {one}"))
-    assert users(model).get(db.with_options(strict=True), 1) is None
+    assert users(model).get(db, 1) is None

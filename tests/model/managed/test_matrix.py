@@ -192,7 +192,7 @@ READS = {
     "first": lambda w: [w.by_email.first(w.db)],
     "one": lambda w: [w.everyone.one(w.db)],
     "page": lambda w: w.both_emails.order_by("email").limit(5).page(w.db).rows,
-    "query": lambda w: list(w.users.query(w.db, email="a1")),
+    "query": lambda w: w.users.select(email="a1").all(w.db),
     "arrow": lambda w: w.everyone.arrow(w.db).read_all().to_pylist(),
     "scan_part": lambda w: [row for part in regions(w.db, w.users) for row in scan_part(w.db, w.users, part)],
     "arrow_part": lambda w: [
@@ -204,7 +204,7 @@ READS = {
 }
 RESULTS = {
     "exists": (lambda w: [w.users.exists(w.db, id) for id in (1, 2)], [True, False]),
-    "count": (lambda w: [w.everyone.count(w.db), w.both_emails.count(w.db), w.users.count(w.db)], [1, 1, 1]),
+    "count": (lambda w: [w.everyone.count(w.db), w.both_emails.count(w.db), w.users.select().count(w.db)], [1, 1, 1]),
     "covered": (lambda w: w.users.select(id=1).using("with-email").values("email").all(w.db), ["a1"]),
     "flat arrow": (lambda w: w.everyone.only(*FIELDS).arrow(w.db).read_all().to_pylist(), [ROW]),
     "aggregate": (lambda w: w.everyone.aggregate(w.db, sum=Sum("credit")), {"sum": 7}),
@@ -246,7 +246,7 @@ UPDATES = {
     "upsert by an index": lambda w, changes: w.users.upsert(w.db, w.changed({}), by="email", update=changes),
     "update of a query": lambda w, changes: w.both_emails.update(w.db, **changes),
     "backfill": lambda w, changes: w.both_emails.backfill(w.db, lambda row: changes),
-    "update_where": lambda w, changes: w.users.update_where(w.db, changes, email="a1"),
+    "update_where": lambda w, changes: w.users.select(email="a1").backfill(w.db, lambda _: changes),
     **{way: lambda w, changes, put=put: put(w, w.changed(changes)) for way, put in REPLACEMENTS.items()},
 }
 INSERTS = {
@@ -259,7 +259,7 @@ DELETES = {
     "delete_many": lambda w: w.users.delete_many(w.db, [1]),
     "delete of a query": lambda w: w.by_email.delete(w.db),
     "delete_in_steps": lambda w: w.by_email.delete_in_steps(w.db),
-    "delete_where": lambda w: w.users.delete_where(w.db, email="a1"),
+    "delete_where": lambda w: w.users.select(email="a1").delete_in_steps(w.db),
     "truncate": lambda w: w.users.truncate(w.db),
     "cascade": lambda w: w.users.delete(w.db, 1) if w.is_text else w.teams.delete(w.db, 5),
 }

@@ -104,7 +104,7 @@ def test_extra_members_of_nested_models_survive_a_view_and_a_backfill(db, kind):
     whole = managed(db, users(model, one=Open, many=list[Open]), {"one": Open(x=1), "many": [Open(y=2)]})
     Closed = dataclass("Open", n=int) if kind is dataclass else model("Open", n=int)
     view = users(kind, one=Closed, many=list[Closed])
-    view.put(db.with_options(strict=True), view.get(db, 1))
+    view.put(db, view.get(db, 1))
     everything = table_of(schema_of(whole)).select().allow_scan()
     everything.backfill(db, lambda row: {"one": row.one | {"n": 1}, "many": [row.many[0] | {"n": 1}]})
     assert whole.get(db, 1) == whole.cls(id=1, one=Open(n=1, x=1), many=[Open(n=1, y=2)])

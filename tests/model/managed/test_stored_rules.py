@@ -83,7 +83,7 @@ def test_entries_come_from_stored_values_and_not_from_a_validator(db):
     assert whole.by(db, email="A").n == 1
     assert [(one.row, "reads with 'a'" in one.reason) for one in lowering.check(db).problems] == [(1, True)]
     with pytest.raises(SchemaError, match="validator"):
-        lowering.by(db.with_options(strict=True), email="A")
+        lowering.by(db, email="A")
     lowering.put(db, lowering.get(db, 1))
     assert (whole.by(db, email="a").n, lowering.check(db).problems) == (1, [])
 

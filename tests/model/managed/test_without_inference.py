@@ -57,7 +57,7 @@ migrations, url = Migrations("migrations"), f"embedded://{os.getcwd()}/store"
 migrations.make([users, logins], "initial")
 with pytikv.connect(url) as db:
     migrations.apply(db)
-    for client in (db, db.with_options(strict=False, isolation="SI")):
+    for client in (db, db.with_options(strict=False)):
         with users.watch(client) as changes:
             users.insert(client, User(id=1, email="Ann"))
             next(iter(changes))

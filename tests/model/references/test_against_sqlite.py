@@ -150,7 +150,7 @@ class Pair:
     def compare(self, reader):
         for table in self.tables:
             theirs = self.sql.execute(f"SELECT * FROM {table.name}")
-            assert set(map(_columns, table.query(reader))) == set(theirs), table.name
+            assert set(map(_columns, table.select().iter(reader))) == set(theirs), table.name
 
 
 def _refusal_of(call):

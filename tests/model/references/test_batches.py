@@ -21,7 +21,7 @@ def row(id, parent=None):
 
 
 def parents(db, folders):
-    return {one.id: one.parent for one in folders.query(db) if one.id <= SPARE}
+    return {one.id: one.parent for one in folders.select().iter(db) if one.id <= SPARE}
 
 
 def failed(writer):

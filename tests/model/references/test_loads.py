@@ -140,7 +140,7 @@ def test_a_load_continues_after_each_wave(new_place, tmp_path, shape):
             if next(waves, None) is None:
                 raise ZeroDivisionError
 
-        with new_place().connect(strict=True) as db:
+        with new_place().connect() as db:
             try:
                 load(db, people, rows, on_progress=interrupt, **options)
                 break
@@ -225,7 +225,7 @@ def test_a_waiting_row_keeps_its_new_id(db):
 
 
 def test_a_waiting_row_resets_no_field_of_a_strict_client(db):
-    people, db = declare(), db.with_options(strict=True)
+    people, db = declare(), db
     people.put(db, Person(1, badge=7))
     with pytest.raises(pytikv.IncompleteWrite, match="the source lacks 'badge'"):
         load(db, people, [{"id": 1, "boss": 2}, {"id": 2}], max_bytes=1)
@@ -329,7 +329,7 @@ def test_tables_that_refer_to_each_other_load_unchanged_with_a_deferred_field(db
 
 
 def test_a_missing_parent_in_another_table_gets_advice_on_the_order_of_loads(db):
-    (people, links), strict = declare_mutual(), db.with_options(strict=True)
+    (people, links), strict = declare_mutual(), db
     with pytest.raises(pytikv.IncompleteWrite, match=r"table 'link' first.*this one with defer_fields=\['mentor'\]"):
         load(strict, people, [Person(1, mentor=7)])
     with pytest.raises(pytikv.IncompleteWrite, match="Correct the row"):

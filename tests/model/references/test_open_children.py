@@ -18,7 +18,7 @@ class Family:
     """One parent, whose reference all clients know. `rival` holds locks, and `db` adds children."""
 
     async def create(self, sim, *, is_spread=False, is_split=False):
-        self.db, self.rival = await sim.connect(strict=True), await sim.connect(strict=True)
+        self.db, self.rival = await sim.connect(), await sim.connect()
         self.users = Table("user", Row, key="id")
         self.posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref(self.users, "cascade")})
         await self.users.put(self.db, Row(1))

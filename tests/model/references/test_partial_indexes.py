@@ -38,17 +38,17 @@ def fill(db, teams, members):
 @pytest.mark.parametrize(
     ("on_delete", "left"), [("cascade", MEMBERS[1:]), ("set_null", [Member(1), *MEMBERS[1:]]), ("restrict", MEMBERS)]
 )
-def test_a_delete_finds_the_children(strict_db, on_delete, left):
+def test_a_delete_finds_the_children(db, on_delete, left):
     teams, members = declare(IN_TEAMS, on_delete)
-    fill(strict_db, teams, members)
-    teams.delete(strict_db, 3)
+    fill(db, teams, members)
+    teams.delete(db, 3)
     if on_delete == "restrict":
         with pytest.raises(ReferenceViolation):
-            teams.delete(strict_db, 1)
+            teams.delete(db, 1)
     else:
-        teams.delete(strict_db, 1)
-    assert members.select().all(strict_db) == left
-    assert members.check(strict_db).is_sound
+        teams.delete(db, 1)
+    assert members.select().all(db) == left
+    assert members.check(db).is_sound
 
 
 @pytest.mark.parametrize("where", [c.team > 0, c.left != None, HAS_TEAM & (c.left == None), ~HAS_TEAM], ids=repr)  # noqa: E711
@@ -69,21 +69,21 @@ def test_it_can_replace_a_full_index(db):
 
 
 @pytest.mark.long
-def test_it_serves_a_program_that_does_not_know_the_children(strict_db, tmp_path):
+def test_it_serves_a_program_that_does_not_know_the_children(db, tmp_path):
     migrations, tables = Migrations(tmp_path), declare(IN_TEAMS, "cascade")
     migrations.make(list(tables), "initial")
-    migrations.apply(strict_db)
-    fill(strict_db, *tables)
-    Table("team", Team, key="id").delete(strict_db, 1)
-    assert tables[1].select().all(strict_db) == MEMBERS[1:]
+    migrations.apply(db)
+    fill(db, *tables)
+    Table("team", Team, key="id").delete(db, 1)
+    assert tables[1].select().all(db) == MEMBERS[1:]
 
 
-def test_the_index_finds_the_children_of_the_parents_that_a_query_chooses(strict_db):
+def test_the_index_finds_the_children_of_the_parents_that_a_query_chooses(db):
     teams, members = declare(IN_TEAMS)
-    fill(strict_db, teams, members)
-    assert members.select(Has(teams.select(id=2))).all(strict_db) == [Member(2, 2)]
+    fill(db, teams, members)
+    assert members.select(Has(teams.select(id=2))).all(db) == [Member(2, 2)]
     others = members.select(~Has(teams.select(id=2))).allow_scan().order_by("id")
-    assert others.all(strict_db) == [Member(1, 1), Member(3)]
+    assert others.all(db) == [Member(1, 1), Member(3)]
 
 
 def before_the_reference():
@@ -98,21 +98,21 @@ def test_a_table_with_rows_does_not_get_the_reference_without_a_migration(db):
 
 
 @pytest.mark.long
-def test_a_migration_adds_the_reference_to_a_table_with_rows(strict_db, tmp_path):
+def test_a_migration_adds_the_reference_to_a_table_with_rows(db, tmp_path):
     migrations, before, after = Migrations(tmp_path), before_the_reference(), declare(IN_TEAMS, "cascade")
     migrations.make(list(before), "initial")
-    migrations.apply(strict_db)
-    fill(strict_db, *before)
+    migrations.apply(db)
+    fill(db, *before)
     migrations.make(list(after), "teams")
-    migrations.apply(strict_db)
-    migrations.finish(strict_db)
-    before[0].delete(strict_db, 1)
-    assert after[1].select().all(strict_db) == MEMBERS[1:]
+    migrations.apply(db)
+    migrations.finish(db)
+    before[0].delete(db, 1)
+    assert after[1].select().all(db) == MEMBERS[1:]
 
 
-def test_a_subquery_or_none_finds_the_rows_that_the_index_leaves_out(strict_db):
+def test_a_subquery_or_none_finds_the_rows_that_the_index_leaves_out(db):
     teams, members = declare(IN_TEAMS)
-    fill(strict_db, teams, members)
+    fill(db, teams, members)
     query = members.select(c.team.in_(teams.select(id=2).values("id")) | (c.team == None))  # noqa: E711
-    assert sorted(member.id for member in query.allow_scan().all(strict_db)) == [2, 3]
-    assert query.allow_scan().count(strict_db) == 2
+    assert sorted(member.id for member in query.allow_scan().all(db)) == [2, 3]
+    assert query.allow_scan().count(db) == 2

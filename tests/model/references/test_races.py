@@ -41,7 +41,7 @@ class Family:
         self.posts.insert(txn, Row(next(self._ids), parent))
 
     def state(self, parent):
-        return self.users.exists(self.db, parent), self.posts.count(self.db, parent=parent)
+        return self.users.exists(self.db, parent), self.posts.select(parent=parent).count(self.db)
 
     def cases(self, modes):
         """Yield a new parent and the options of two transactions, for each pair of modes."""
@@ -169,7 +169,7 @@ def test_a_pessimistic_cascade_leaves_a_child_alone_that_has_left_since_its_star
     old, new = family.new_parent(), family.new_parent()
     family.posts.put(db, Row(-1, old))
     with db.begin(pessimistic=True) as txn:
-        assert family.posts.count(txn, parent=old) == 1
+        assert family.posts.select(parent=old).count(txn) == 1
         if change == "move":
             family.posts.update(db, -1, parent=new)
         else:
@@ -189,4 +189,4 @@ def test_transactions_that_guards_cannot_protect_are_refused(db, option):
             with pytest.raises(InvalidArgument, match=f"must keep a reference valid.*{option}"):
                 call(txn, parent)
         family.posts.update(txn, -1, note=1)
-    assert list(family.posts.query(db)) == [Row(-1, parent, note=1)]
+    assert family.posts.select().all(db) == [Row(-1, parent, note=1)]

@@ -182,6 +182,6 @@ def test_a_parent_is_deleted_under_steady_inserts(children, writers, pessimistic
 
         async with programs(rt, writers) as clients:
             await gather_parts(rt, deleter(), *map(writer, clients))
-        assert {row.parent async for row in posts.query(db)} == {1}
+        assert {row.parent async for row in posts.select().iter(db)} == {1}
 
     simulate(work)

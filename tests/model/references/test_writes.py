@@ -66,8 +66,8 @@ def test_a_violation_names_the_reference_and_leaves_the_transaction_as_it_was(dr
         error = caught.value
         assert (error.table, error.field, error.parent, error.key) == ("post", "parent", "user", key)
     do(txn.commit())
-    assert driver.rows(users.query(db)) == [Row(1), Row(2)]
-    assert driver.rows(posts.query(db)) == [Row(10, 1), Row(11)]
+    assert driver.rows(users.select().iter(db)) == [Row(1), Row(2)]
+    assert driver.rows(posts.select().iter(db)) == [Row(10, 1), Row(11)]
 
 
 def in_batch(db, table, row):
@@ -80,7 +80,7 @@ WAYS = {
     "insert": lambda db, posts: posts.insert(db, Row(2, 7)),
     "update": lambda db, posts: posts.update(db, 1, parent=7),
     "formula": lambda db, posts: posts.update(db, 1, parent=posts.c.parent + 6),
-    "update_where": lambda db, posts: posts.update_where(db, {"parent": 7}, parent=1),
+    "update_where": lambda db, posts: posts.select(parent=1).backfill(db, lambda _: {"parent": 7}),
     "select": lambda db, posts: posts.select(parent=1).update(db, parent=7),
     "backfill": lambda db, posts: posts.select(parent=1).backfill(db, lambda post: {"parent": 7}),
 }
@@ -94,10 +94,10 @@ def test_no_call_writes_an_orphan(db, way):
     posts.put(db, Row(1, 1))
     with pytest.raises(ReferenceViolation):
         WAYS[way](db, posts)
-    assert list(posts.query(db)) == [Row(1, 1)]
+    assert posts.select().all(db) == [Row(1, 1)]
     users.put(db, Row(7))
     WAYS[way](db, posts)
-    assert posts.count(db, parent=7) == 1
+    assert posts.select(parent=7).count(db) == 1
 
 
 def delete_in_batch(db, users):
@@ -108,7 +108,7 @@ def delete_in_batch(db, users):
 @pytest.mark.parametrize(
     "delete",
     [
-        lambda db, users: users.delete_where(db, id=1),
+        lambda db, users: users.select(id=1).delete_in_steps(db),
         lambda db, users: users.select(id=1).delete(db),
         delete_in_batch,
     ],
@@ -118,7 +118,7 @@ def test_every_delete_cascades(db, delete):
     users.put_many(db, [Row(1), Row(2)])
     posts.put_many(db, [Row(1, 1), Row(2, 2)])
     delete(db, users)
-    assert list(posts.query(db)) == [Row(2, 2)]
+    assert posts.select().all(db) == [Row(2, 2)]
 
 
 def test_a_migration_cannot_write_an_orphan(db):
@@ -128,7 +128,7 @@ def test_a_migration_cannot_write_an_orphan(db):
     posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref(users)}, version=1)
     with pytest.raises(ReferenceViolation):
         posts.migrate(db, convert=lambda row: dataclasses.replace(row, parent=7))
-    assert list(posts.query(db)) == [Row(1, 1)]
+    assert posts.select().all(db) == [Row(1, 1)]
 
 
 def test_a_parent_is_not_deleted_while_an_upgrade_changes_the_references_to_it(db):
@@ -141,7 +141,7 @@ def test_a_parent_is_not_deleted_while_an_upgrade_changes_the_references_to_it(d
         users.delete(db, 2)
     posts.migrate(db)
     users.delete(db, 2)
-    assert posts.count(db) == 0
+    assert posts.select().count(db) == 0
 
 
 def test_a_load_skips_the_rows_without_a_parent(db):
@@ -149,7 +149,7 @@ def test_a_load_skips_the_rows_without_a_parent(db):
     users.put(db, Row(1))
     report = bulk.load(db, posts, [Row(1, 1), Row(2, 7), Row(3, 1)], max_errors=1)
     assert [(line, "has no row" in reason) for line, reason in report.errors] == [(2, True)]
-    assert [row.id for row in posts.query(db)] == [1, 3]
+    assert [row.id for row in posts.select().iter(db)] == [1, 3]
 
 
 def test_a_batch_writes_parents_first_and_deletes_them_last(db, monkeypatch):
@@ -159,13 +159,13 @@ def test_a_batch_writes_parents_first_and_deletes_them_last(db, monkeypatch):
         for id in range(30):
             writer.put(posts, Row(id, id))
             writer.put(users, Row(id))
-    assert posts.count(db) == 30
+    assert posts.select().count(db) == 30
     with db.batch() as writer:
         for id in range(1, 30):
             writer.delete(users, id)
         for id in range(1, 30):
             writer.delete(posts, id) if id % 2 else writer.put(posts, Row(id, 0))
-    assert (users.count(db), posts.count(db, parent=0)) == (1, 15)
+    assert (users.select().count(db), posts.select(parent=0).count(db)) == (1, 15)
 
 
 def test_the_rows_of_a_batch_may_refer_to_each_other_in_any_order(db, monkeypatch):
@@ -174,7 +174,7 @@ def test_the_rows_of_a_batch_may_refer_to_each_other_in_any_order(db, monkeypatc
     with db.batch() as writer:
         for id in range(30):
             writer.put(folders, Row(id, (id + 1) % 30))
-    assert folders.count(db) == 30
+    assert folders.select().count(db) == 30
 
 
 @pytest.mark.long(on_tikv=True)
@@ -183,7 +183,7 @@ def test_a_long_chain_needs_no_recursion(db, pessimistic):
     folders = tree("cascade")
     folders.put_many(db, [Row(id, (id + 1) % 300) for id in range(300)])
     assert db.run(folders.delete, 5, pessimistic=pessimistic)
-    assert folders.count(db) == 0
+    assert folders.select().count(db) == 0
 
 
 @both_kinds
@@ -194,7 +194,7 @@ def test_set_null_is_an_update_of_the_child(db, at, pessimistic):
     at.now = 5
     with db.begin(pessimistic=pessimistic) as txn:
         users.delete(txn, 1)
-        assert posts.count(txn, parent=None) == 1
+        assert posts.select(parent=None).count(txn) == 1
     after = posts.get(db, 1)
     assert after == dataclasses.replace(before, parent=None, revision=2, changed=at(5))
     assert posts.check(db).is_sound
@@ -207,7 +207,7 @@ def test_set_null_keeps_the_fields_of_a_reference_that_are_in_the_key(db):
     users.put_many(db, [Row(1, note=5), Row(1, note=6)])
     posts.put_many(db, [Row(1, 1, note=5), Row(1, 1, note=6)])
     users.delete(db, (5, 1))
-    assert list(posts.query(db)) == [Row(1, None, note=5), Row(1, 1, note=6)]
+    assert posts.select().all(db) == [Row(1, None, note=5), Row(1, 1, note=6)]
 
 
 class Colour(enum.Enum):
@@ -229,7 +229,7 @@ def test_a_reference_has_the_type_of_its_key(db):
     with pytest.raises(ReferenceViolation):
         things.update(db, 1, colour=Colour.BLUE)
     colours.delete(db, Colour.RED)
-    assert things.count(db) == 0
+    assert things.select().count(db) == 0
 
 
 def test_a_watch_sees_a_cascade_at_the_commit_of_the_delete(db):
@@ -255,7 +255,11 @@ def test_a_cascade_that_is_too_large_writes_nothing(db, monkeypatch, limit, on_d
         with pytest.raises(TransactionTooLarge, match=r"first remove the rows of table 'post'.*delete_in_steps"):
             users.delete(txn, 1)
         users.delete(txn, 2)
-    assert (list(users.query(db)), posts.count(db, parent=1), posts.count(db, parent=2)) == ([Row(1)], 4, 0)
+    assert (users.select().all(db), posts.select(parent=1).count(db), posts.select(parent=2).count(db)) == (
+        [Row(1)],
+        4,
+        0,
+    )
 
 
 @pytest.mark.long(on_tikv=True)
@@ -270,7 +274,7 @@ def test_a_program_that_has_not_imported_the_child_leaves_no_orphans(db, on_dele
     with pytest.raises(ReferenceViolation, match="import that table"):
         users.delete(db, 1)
     assert users.delete(db, 2)
-    assert list(users.query(db)) == [Row(1)]
+    assert users.select().all(db) == [Row(1)]
 
 
 @pytest.mark.long(on_tikv=True)
@@ -325,7 +329,7 @@ def test_a_child_is_found_after_the_same_delete_has_changed_its_entry(db, on_del
     posts.put(db, Noted(1, 1, 1))
     with contextlib.suppress(ReferenceViolation):
         db.run(users.delete, 1, pessimistic=pessimistic)
-    assert users.count(db) == posts.count(db) == (on_delete == "restrict")
+    assert users.select().count(db) == posts.select().count(db) == (on_delete == "restrict")
 
 
 @pytest.mark.parametrize(
@@ -340,7 +344,7 @@ def test_every_declaration_of_a_parent_cascades(db, twin):
     with db.batch() as writer:
         writer.put(posts, Row(2, 7))
         writer.delete(users, 2)
-    assert list(posts.query(db)) == [Row(2, 2)]
+    assert posts.select().all(db) == [Row(2, 2)]
 
 
 @pytest.mark.long(on_tikv=True)
@@ -352,7 +356,7 @@ def test_a_parent_keeps_its_child_when_a_copy_of_that_is_collected(db):
     pickle.loads(pickle.dumps(posts))
     gc.collect()
     users.delete(db, 1)
-    assert posts.count(db) == 0
+    assert posts.select().count(db) == 0
 
 
 def test_a_pessimistic_transaction_reads_the_newer_parent_of_a_child_that_it_wrote(db):
@@ -375,7 +379,7 @@ def test_the_advice_of_truncate_empties_tables_that_refer_to_each_other(db):
     teams.update(db, 1, parent=1)
     with pytest.raises(SchemaError, match="set 'parent' to None"):
         members.truncate(db)
-    teams.update_where(db, {"parent": None}, parent=1)
+    teams.select(parent=1).backfill(db, lambda _: {"parent": None})
     assert [table.truncate(db).rows for table in (members, teams)] == [1, 1]
 
 

@@ -108,17 +108,17 @@ def test_reads_use_the_indexes_hide_expired_rows_and_write_nothing(db, users):
     before = everything(db)
     reflected = pickle.loads(pickle.dumps(Table.reflect(db, "user")))
     c = reflected.c
-    assert list(reflected.query(db)) == ROWS[::-1]
+    assert reflected.select().all(db) == ROWS[::-1]
     assert reflected.get_many(db, [1, 9]) == multi_get(db, {reflected: [1, 9]})[reflected] == [ROWS[1], None]
-    assert (reflected.exists(db, 9), reflected.by(db, email="gone@x"), reflected.count(db)) == (False, None, 6)
-    assert reflected.by(db, email="2@x") == reflected.first(db, c.age == 22) == ROWS[2]
+    assert (reflected.exists(db, 9), reflected.by(db, email="gone@x"), reflected.select().count(db)) == (False, None, 6)
+    assert reflected.by(db, email="2@x") == reflected.select(c.age == 22).first(db) == ROWS[2]
     assert reflected.get(db, 1, fields=["photo"]) == {"photo": b"\xff"}
-    assert list(reflected.query(db, c.age >= 24, c.until > NOON, fields=["id"])) == [{"id": 4}, {"id": 5}]
-    assert sorted(row["id"] for row in reflected.query(db, c.tags.contains("t1"))) == [1, 3, 5]
-    assert list(reflected.query(db, index="late")) == ROWS[4:]
-    assert "of index 'age'" in reflected.explain(db, c.age > 3)
-    page = reflected.page(db, limit=4)
-    assert page.rows + reflected.page(db, limit=4, cursor=page.cursor).rows == ROWS[::-1]
+    assert reflected.select(c.age >= 24, c.until > NOON).only("id").all(db) == [{"id": 4}, {"id": 5}]
+    assert sorted(row["id"] for row in reflected.select(c.tags.contains("t1")).iter(db)) == [1, 3, 5]
+    assert reflected.select().using("late").all(db) == ROWS[4:]
+    assert "of index 'age'" in reflected.select(c.age > 3).explain(db)
+    page = reflected.select().limit(4).page(db)
+    assert page.rows + reflected.select().limit(4).page(db, page.cursor).rows == ROWS[::-1]
     assert reflected.index_states(db) == dict.fromkeys(["email", "age", "tags", "late", "until"], "ready")
     assert everything(db) == before
 
@@ -156,7 +156,7 @@ def test_an_index_that_is_not_built_is_not_used(db):
     Table("user", User, key="id").put_many(db, USERS)
     Table("user", User, key="id", index=["age"]).put(db, USERS[0])
     with pytest.raises(SchemaError, match="index 'age' of table 'user' is missing"):
-        Table.reflect(db, "user").first(db, age=22)
+        Table.reflect(db, "user").select(age=22).first(db)
 
 
 def test_a_row_that_waits_for_an_upgrade_is_shown_as_stored(db, tmp_path):
@@ -168,7 +168,7 @@ def test_a_row_that_waits_for_an_upgrade_is_shown_as_stored(db, tmp_path):
     items.put(db, new(other, 1, 5))
     runtime_of(db).run(save_description(backend_of(core_of(db)), items.description))
     reflected = Table.reflect(db, "item")
-    assert list(reflected.query(db)) == [
+    assert reflected.select().all(db) == [
         {"id": ID, "size": "big", "price": 1.5, "@version": 1},
         {"id": other, "size": 1, "cents": 5},
     ]
@@ -185,7 +185,7 @@ def test_old_rows_get_defaults_and_new_names_and_keep_what_does_not_fit(db):
     with db.begin() as txn:
         txn.delete(Place("user", b"", is_text=False).description_key)
     Table("user", User, key="id", renamed={"mail": "email"}).put(db, USERS[2])
-    assert list(Table.reflect(db, "user").query(db)) == [
+    assert Table.reflect(db, "user").select().all(db) == [
         {"id": 1, "email": "a@x", "age": 30, "tags": [], "until": "soon", "photo": b"", "fax": 5},
         ROWS[2],
     ]
@@ -201,8 +201,8 @@ def test_an_index_that_was_built_before_its_field_was_renamed_is_used(db):
     with db.begin() as txn:
         txn.put(catalog_key_of(new), catalog)
     reflected = Table.reflect(db, "user")
-    assert [row["id"] for row in reflected.query(db, email="a@x")] == [1]
-    assert list(reflected.query(db, fields=["email"])) == [{"email": "a@x"}]
+    assert [row["id"] for row in reflected.select(email="a@x").iter(db)] == [1]
+    assert reflected.select().only("email").all(db) == [{"email": "a@x"}]
 
 
 def test_unions_and_names_that_dicts_have_too(db):
@@ -234,7 +234,7 @@ def test_messages_are_read_by_their_descriptor(db, keys, tmp_path):
 
     db.run(lambda txn: txn.delete(Place("region", b"", is_text=keys == "text").description_key))
     bare = Table.reflect(db, "region")
-    assert [metapb_pb2.Region.FromString(row["@protobuf"]) for row in bare.query(db)] == [region]
+    assert [metapb_pb2.Region.FromString(row["@protobuf"]) for row in bare.select().iter(db)] == [region]
     assert "its protobuf message" in bare.missing
 
 
@@ -256,7 +256,7 @@ def test_a_table_of_an_earlier_release_shows_what_it_can(db, commit, tmp_path):
     assert isinstance(as_json, ReflectedTable)
     assert "has no description" in as_json.missing
     assert (as_json.get(db, 1)["price"], grouped.get(db, 1)["photo"]) == ("1.50", b"\xff")
-    assert as_json.count(db, as_json.c.ratio > 2, scan=True) == 1
+    assert as_json.select(as_json.c.ratio > 2).allow_scan().count(db) == 1
     if commit == "e7ed9f8":
         assert "the names of its key" in as_json.missing
         assert as_json.get(db, 1)["@key"] == 1
@@ -319,7 +319,7 @@ def test_without_a_description_keys_and_indexes_show_the_types_of_their_fields(d
     bare = Table.reflect(db, "user")
     types = [bare.description.type_text(field.schema) for field in bare.description.fields.values()]
     assert (types, bare.seen_types["name"]) == (["int", "str | None", "Any", "Any"], ["str", "None"])
-    assert [row["id"] for row in bare.query(db)] == [2, 1]
+    assert [row["id"] for row in bare.select().iter(db)] == [2, 1]
 
 
 def test_without_a_catalog_the_parts_of_a_key_are_numbered(db):
@@ -347,7 +347,7 @@ def test_only_rows_between_the_last_upgrade_and_the_described_version_get_defaul
     table = filled(db, release(NAME, version=3, upgrade={1: dict}), 1)
     for version in range(5):
         write_row_only(db, release(version=version), version)
-    rows = list(Table.reflect(db, table.name).query(db))
+    rows = Table.reflect(db, table.name).select().all(db)
     assert [row.get("@version") for row in rows] == [0, 1, None, None, 4]
     assert [row["id"] for row in rows if "name" in row] == [2, 3]
 

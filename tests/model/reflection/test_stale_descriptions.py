@@ -69,7 +69,7 @@ def test_a_message_with_unknown_fields_comes_with_its_bytes(db):
     old, new = message(), message(("name", 2, "string"))
     old.put(db, old.cls(id=1))
     new.put(db, new.cls(id=2, name="Ann"))
-    first, second = Table.reflect(db, "item").query(db)
+    first, second = Table.reflect(db, "item").select().iter(db)
     assert (first, new.cls.FromString(second["@protobuf"]).name) == ({"id": 1}, "Ann")
 
 

@@ -68,7 +68,7 @@ def test_an_index_is_not_replaced_by_one_that_fails(db, fault):
     old.put_many(db, [order(0), order(1), order(2, **{field: value})])
     with pytest.raises(error):
         new.build_index(db, "it", batch=2)
-    assert old.count(db.snapshot(), note="") == 3
+    assert old.select(note="").count(db.snapshot()) == 3
 
 
 def test_the_error_names_the_row(db):

@@ -98,7 +98,7 @@ def test_work_continues_with_any_number_of_jobs(db, declare, first, second, erro
     with pytest.raises(error):
         table.migrate(db, convert=older, jobs=first, batch=5, on_progress=stop_after(50, error))
     assert 0 < table.migrate(db, convert=older, jobs=second, batch=5).rows < 100
-    assert list(table.query(db.snapshot())) == list(map(older, PEOPLE))
+    assert table.select().all(db.snapshot()) == list(map(older, PEOPLE))
     assert table.check(db).problems == []
 
 
@@ -111,7 +111,7 @@ def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare,
         new.migrate(db, convert=older, batch=10, on_progress=stop_after(30))
     old.put(db, PEOPLE[1])
     assert new.migrate(db, convert=older, jobs=jobs, batch=10) == Progress(100, 71, None)
-    assert list(new.query(db.snapshot())) == list(map(older, PEOPLE))
+    assert new.select().all(db.snapshot()) == list(map(older, PEOPLE))
 
 
 @pytest.mark.long(after=1, on_tikv=True)

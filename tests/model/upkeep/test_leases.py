@@ -113,10 +113,10 @@ def test_a_query_raises_after_another_program_dropped_its_index(isolation):
     async def test(rt, old, new):
         await old.run(BY_CITY.put, User(1, "Oslo"))
         async with old.begin(isolation=isolation) as txn:
-            assert await BY_CITY.count(txn, city="Oslo") == 1
+            assert await BY_CITY.select(city="Oslo").count(txn) == 1
             await PLAIN.drop_index(new, "city")
             with contextlib.suppress(SchemaError):
-                assert await BY_CITY.count(txn, city="Oslo") == 1
+                assert await BY_CITY.select(city="Oslo").count(txn) == 1
         with pytest.raises(SchemaError, match="index 'city' of table 'leased' is missing"):
             await ids(BY_CITY, old, city="Oslo")
 
@@ -214,7 +214,7 @@ def test_the_catalog_is_read_about_once_in_a_lease(monkeypatch):
         async def work(key):
             for _ in range(20):
                 await db.run(BY_CITY.put, User(key, "Oslo"), attempts=1)
-                await BY_CITY.count(db.snapshot(), city="Rome")
+                await BY_CITY.select(city="Rome").count(db.snapshot())
                 await rt.sleep(LEASE_S / 5)
 
         await rt.gather(*map(work, range(5)))
@@ -264,10 +264,10 @@ class Changing(Work):
 
     async def finish(self, db):
         snapshot = db.snapshot()
-        rows = [row async for row in PLAIN.query(snapshot)]
+        rows = [row async for row in PLAIN.select().iter(snapshot)]
         for table, name in [(one, index) for one in self.tables for index in one.schema.indexes]:
             with contextlib.suppress(SchemaError):
-                found = [row async for row in table.query(snapshot, index=name, fields=["id"])]
+                found = [row async for row in table.select().using(name).only("id").iter(snapshot)]
                 self.achieved += 1
                 if sorted(row["id"] for row in found) != [row.id for row in rows]:
                     self.wrong.append(name)

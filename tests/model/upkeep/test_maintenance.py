@@ -84,10 +84,10 @@ def test_an_index_that_is_not_built_is_refused(db: pytikv.TransactionClient, pre
     assert table.index_states(db) == {"email": "missing", "age": "missing", "tags": "missing"}
     with db.begin() as txn:
         for use in (
-            lambda: list(table.query(txn, age=1)),
-            lambda: table.first(txn, index="age"),
-            lambda: table.count(txn, tags="x"),
-            lambda: table.page(txn, limit=3, age=1),
+            lambda: table.select(age=1).all(txn),
+            lambda: table.select().using("age").first(txn),
+            lambda: table.select(tags="x").count(txn),
+            lambda: table.select(age=1).limit(3).page(txn),
             lambda: table.by(txn, email="e1"),
         ):
             with pytest.raises(SchemaError, match=r"of table 'person' is missing, .* run table.build_index\(db, '"):
@@ -99,7 +99,7 @@ def test_an_index_that_is_not_built_is_refused(db: pytikv.TransactionClient, pre
     assert [one.rows for one in seen] == [7, 14, 21, 28, 30]
     assert table.build_index(db, "age") == Progress(0, 0, None)
     with db.begin() as txn:
-        assert table.count(txn, age=1) == 10
+        assert table.select(age=1).count(txn) == 10
     with pytest.raises(InvalidArgument, match="table 'person' has no index 'shoe': declare it first"):
         table.build_index(db, "shoe")
     with pytest.raises(WrongType, match="a transaction client"):
@@ -113,9 +113,9 @@ def test_moments_before_the_build_do_not_use_the_index(db: pytikv.TransactionCli
     table.build_index(db, "age")
     for reader in (old, db.snapshot(before)):
         with pytest.raises(SchemaError, match="built after this transaction or snapshot began: begin a new one"):
-            table.count(reader, age=1)
+            table.select(age=1).count(reader)
     old.rollback()
-    assert table.count(db.snapshot(), age=1) == 10
+    assert table.select(age=1).count(db.snapshot()) == 10
 
 
 @pytest.mark.long(on_tikv=True)
@@ -209,7 +209,7 @@ def test_an_index_that_is_declared_otherwise_is_built_again(
     table: Table[Any] = Table("person", cls, key="id", prefix=prefix, **after)
     with db.begin() as txn:
         with pytest.raises(SchemaError, match=f"is missing, because its declaration changed .*{says}.*build_index"):
-            table.first(txn, index="email")
+            table.select().using("email").first(txn)
         table.put(txn, dataclasses.replace(table.get(txn, 1), id=30, email="new"))
         table.delete(txn, 0)
 
@@ -224,7 +224,7 @@ def test_an_index_that_is_declared_otherwise_is_built_again(
     low, high = index_range_of(table, "email")
     with db.begin() as txn:
         assert len(list(txn.scan(low, high))) == 30
-        assert {row.id for row in table.query(txn, index="email")} == set(range(1, 31))
+        assert {row.id for row in table.select().using("email").iter(txn)} == set(range(1, 31))
 
 
 @pytest.mark.long(on_tikv=True)
@@ -250,7 +250,7 @@ def test_rows_that_both_releases_wrote_before_the_build(db: pytikv.TransactionCl
         newer.build_index(db, name, batch=7)
     assert newer.check(db).problems == []
     with db.begin() as txn:
-        assert (newer.count(txn, age=7), newer.count(txn, tags="new")) == (10, 10)
+        assert (newer.select(age=7).count(txn), newer.select(tags="new").count(txn)) == (10, 10)
         newer.insert(txn, Person(50, "n5", 1, []))
 
 
@@ -269,8 +269,8 @@ def test_changes_that_keep_the_entries(db: pytikv.TransactionClient, prefix: byt
         "person", Renamed, key="id", index=["age", "mail"], prefix=prefix, renamed={"email": "mail"}, version=2
     )
     with db.begin() as txn:
-        assert table.count(txn, age=1) == 10
-        assert [row.id for row in table.query(txn, mail="e7")] == [7]
+        assert table.select(age=1).count(txn) == 10
+        assert [row.id for row in table.select(mail="e7").iter(txn)] == [7]
 
 
 def test_a_field_gets_another_type_without_a_new_index(db: pytikv.TransactionClient, prefix: bytes) -> None:
@@ -286,11 +286,11 @@ def test_a_field_gets_another_type_without_a_new_index(db: pytikv.TransactionCli
         table.put_many(txn, [classes[0](at, str(at)) for at in range(20)])
     table = declared(1)
     with db.begin() as txn:
-        assert [row.id for row in table.query(txn, code="7")] == [7]
+        assert [row.id for row in table.select(code="7").iter(txn)] == [7]
     table.migrate(db, convert=lambda row: dataclasses.replace(row, code=int(row.code)))
     table = declared(2)
     with db.begin() as txn:
-        assert [row.id for row in table.query(txn, code=(7, 10))] == [7, 8, 9]
+        assert [row.id for row in table.select(table.c.code >= 7, table.c.code < 10).iter(txn)] == [7, 8, 9]
     assert table.check(db).problems == []
 
 
@@ -343,7 +343,7 @@ def test_rows_that_would_not_be_found(
     table = Table("person", Person, index=["age"], prefix=prefix, **options)
     uses: list[Callable[[Any], Any]] = [
         lambda txn: table.put(txn, PEOPLE[0]),
-        lambda txn: table.first(txn, age=1),
+        lambda txn: table.select(age=1).first(txn),
         lambda txn: table.build_index(db, "age"),
         lambda txn: table.check(db),
     ]
@@ -457,7 +457,7 @@ def test_migrate_rewrites_rows_of_other_versions(db: pytikv.TransactionClient, p
     with db.begin() as txn:
         assert newer.get(txn, 3) == Newer(3, "e3", 0, [], "new already")
         assert newer.get(txn, 4) == Newer(4, "e4", 11, ["x"], "n4")
-        assert newer.count(txn, age=11) == 10
+        assert newer.select(age=11).count(txn) == 10
     assert newer.check(db).problems == []
 
 
@@ -476,7 +476,7 @@ def test_migrate_does_not_move_rows(db: pytikv.TransactionClient, prefix: bytes)
     with pytest.raises(RowError, match="stores records of class Person, not NoneType"):
         newer.migrate(db, convert=lambda row: None)
     with db.begin() as txn:
-        assert newer.count(txn) == 30
+        assert newer.select().count(txn) == 30
 
 
 # --- truncate and drop ---
@@ -505,7 +505,7 @@ def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes, caplog: 
     assert again.index_states(db) == {"email": "ready", "age": "ready", "tags": "ready"} | {"age": "missing"}
     again.build_index(db, "age")
     with db.begin() as txn:
-        assert again.count(txn, age=7) == 1
+        assert again.select(age=7).count(txn) == 1
     seen: list[Progress] = []
     assert again.truncate(db, batch=10, on_progress=seen.append).changed == 31
     assert [one.rows for one in seen] == [10, 20, 30, 31]
@@ -554,10 +554,10 @@ def test_rows_of_a_query_are_deleted(
     done = table.delete_where(db, on_progress=seen.append, **query)
     assert (done.changed, done.position) == (30 - len(left), None)
     assert seen[-1] == done
-    assert sorted(table.query(db.snapshot()), key=lambda row: row.id) == left
+    assert sorted(table.select().iter(db.snapshot()), key=lambda row: row.id) == left
     assert table.check(db).problems == []
     with pytest.raises(RowError, match="needs conditions"):
-        table.delete_where(db)
+        table.select().delete_in_steps(db)
 
 
 def test_asyncio(new_place, prefix: bytes) -> None:
@@ -572,7 +572,7 @@ def test_asyncio(new_place, prefix: bytes) -> None:
             report = await table.check(db)
             migrated = await table.migrate(db)
             states = await table.index_states(db)
-            deleted = await table.delete_where(db, email="e4")
+            deleted = await table.select(email="e4").delete_in_steps(db)
             emptied = await table.truncate(db)
             return [done.rows, report.rows, migrated.changed, states["email"], deleted.changed, emptied.changed]
 

@@ -104,13 +104,13 @@ def test_another_covered_field_is_no_rename(db, is_earlier):
     if is_earlier:
         forget(db, old, "cover_names")
     renamed = covering("balance", ("balance", int), renamed={"credit": "balance"})
-    assert renamed.first(db.snapshot(), name="ann", fields=["balance"]) == {"balance": 12}
+    assert renamed.select(name="ann").only("balance").first(db.snapshot()) == {"balance": 12}
 
     other = covering("cents", ("cents", int, 0))
     with pytest.raises(SchemaError, match=r"out of date|missing"):
-        other.first(db.snapshot(), name="ann", fields=["cents"])
+        other.select(name="ann").only("cents").first(db.snapshot())
     apply(db, [other])
-    assert other.first(db.snapshot(), name="ann", fields=["cents"]) == {"cents": 1250}
+    assert other.select(name="ann").only("cents").first(db.snapshot()) == {"cents": 1250}
 
 
 @pytest.mark.long(after=1, on_tikv=True)

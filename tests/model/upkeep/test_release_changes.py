@@ -136,7 +136,7 @@ class TwoReleases(RuleBasedStateMachine):
     def both_releases_read_what_was_written(self):
         snapshot = self.db.snapshot()
         for table in self.tables:
-            records = list(table.query(snapshot))
+            records = table.select().all(snapshot)
             assert {record.id for record in records} == self.rows.keys()
             for record in records:
                 found = {slot(name): one for name, one in dataclasses.asdict(record).items() if name not in UNMODELLED}
@@ -148,7 +148,7 @@ class TwoReleases(RuleBasedStateMachine):
                     )
 
     def compare(self, snapshot, table, index, records):
-        assert table.count(snapshot, index=index.name) == len(records)
+        assert table.select().using(index.name).count(snapshot) == len(records)
         first, fields = index.fields[0], ["id", *index.covering]
         for value in {getattr(record, first) for record in records}:
             wanted = [{name: getattr(one, name) for name in fields} for one in records if getattr(one, first) == value]

@@ -242,7 +242,7 @@ class Releases(RuleBasedStateMachine):
                 assert self.shared_emails(self.live(version))
             else:
                 assert table.index_report(self.db)[name].state == "ready"
-                table.count(self.db.snapshot(), index=name)
+                table.select().using(name).count(self.db.snapshot())
         self.forget_deleted(version, self.shared_emails())
         for key in self.rows:  # a build may upgrade rows
             value = self.db.snapshot().get(row_key_of(table, key))
@@ -266,7 +266,7 @@ class Releases(RuleBasedStateMachine):
     def rows_are_as_written(self):
         snapshot = self.db.snapshot()
         for version, table in self.tables.items():
-            found = {row.id: dataclasses.asdict(row) for row in table.query(snapshot)}
+            found = {row.id: dataclasses.asdict(row) for row in table.select().iter(snapshot)}
             assert found.keys() == self.live(version)
             for key, row in found.items():
                 assert row.items() >= spelled(version, self.seen(version, key)).items()
@@ -275,14 +275,14 @@ class Releases(RuleBasedStateMachine):
     def indexes_are_right_or_refuse(self):
         snapshot = self.db.snapshot()
         for table in self.tables.values():
-            rows = list(table.query(snapshot))
+            rows = table.select().all(snapshot)
             for name, index in table.schema.indexes.items():
                 with contextlib.suppress(SchemaError):
                     self.compare(snapshot, table, index, [row for row in rows if not index.where or index.where(row)])
                     assert name != "email" or not self.shared_emails()
 
     def compare(self, snapshot, table, index, rows):
-        assert table.count(snapshot, index=index.name) == len(rows)
+        assert table.select().using(index.name).count(snapshot) == len(rows)
         field = index.fields[0]
         for value in {getattr(row, field) for row in rows}:
             wanted = {row.id: row.city for row in rows if getattr(row, field) == value}

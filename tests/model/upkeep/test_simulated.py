@@ -147,7 +147,7 @@ class Building(Work):
 
     async def mend(self, txn: AsyncTransaction, email: str) -> None:
         """Keep a value in only one of the rows that have it."""
-        rows = [row async for row in self.people.query(txn, where=lambda row: row.email == email)]
+        rows = [row async for row in self.people.select(lambda row: row.email == email).allow_scan().iter(txn)]
         for row in rows[1:]:
             locked = await self.people.get_for_update(txn, row.id)
             if locked is not None and locked.email == email:
@@ -159,7 +159,7 @@ class Building(Work):
         assert report.problems == []
         assert report.is_sound
         snapshot = db.snapshot()
-        rows = [row async for row in self.people.query(snapshot)]
+        rows = [row async for row in self.people.select().iter(snapshot)]
         emails = [row.email for row in rows if row.email is not None]
         assert len(set(emails)) == len(emails)
         assert report.entries == 2 * len(rows) + sum(len(set(row.tags)) for row in rows)
@@ -270,7 +270,7 @@ class Migrating(Work):
         )
         assert last.rows == len(IDS)
         assert (await self.newer.migrate(db)).changed == 0
-        async for row in self.newer.query(db.snapshot()):
+        async for row in self.newer.select().iter(db.snapshot()):
             assert row.doubled >= 0
         assert (await self.newer.check(db)).problems == []
 
@@ -308,7 +308,7 @@ class Sweeping(Work):
     async def finish(self, db: AsyncTransactionClient) -> None:
         await db._backend.rt.sleep(1)
         self.achieved += (await self.newer.sweep(db, full=True)).changed
-        stored = {row.id async for row in self.older.query(db.snapshot())}
+        stored = {row.id async for row in self.older.select().iter(db.snapshot())}
         assert self.permanent <= stored
         assert None not in await self.newer.get_many(db.snapshot(), stored)
         assert (await self.newer.check(db)).problems == []

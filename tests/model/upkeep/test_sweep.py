@@ -56,7 +56,7 @@ def test_rows_expire_by_the_running_clock_of_pd(db, options):
     db.run(table.put_many, [Login(1, "a", soon), Login(2, "b", soon), Login(3, "c", later)])
     until(lambda: table.get(db.snapshot(), 1) is None)
     db.run(table.insert, Login(4, "a", later))
-    assert [row.id for row in table.query(db.snapshot())] in ([3, 4], [4, 3])
+    assert [row.id for row in table.select().iter(db.snapshot())] in ([3, 4], [4, 3])
     table.sweep(db)
     assert stored_ids(db, table) == [3, 4]
     assert table.check(db).is_sound
@@ -272,7 +272,7 @@ def test_expiry_is_added_to_a_table_in_use_and_removed_again(db, at, options):
     at.now = 30
     assert [(step.action, step.name) for step in plan(db, [older])] == [("describe", ""), ("drop", "until")]
     older.drop_index(db, "until")
-    assert older.count(db.snapshot()) == 2
+    assert older.select().count(db.snapshot()) == 2
     with pytest.raises(SchemaError, match="build"):
         table.sweep(db)
 

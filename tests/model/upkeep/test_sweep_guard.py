@@ -105,7 +105,7 @@ def test_only_a_strict_client_refuses_the_sweep_of_an_earlier_release(strict, ca
 
 
 def test_a_strict_client_sweeps_with_a_new_expiry_that_is_not_applied_yet():
-    with pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as db:
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         older = logins(expires=None, index=["until"])
         apply(db, [older])
         older.put(db, Login(1, None, Clock(db)(-1)))

@@ -57,7 +57,7 @@ def test_a_single_changed_row_among_a_thousand_is_found(db, monkeypatch):
     monkeypatch.setattr(upgrade_proofs, "_PAGE", 256)
     db.run(OLD.put_many, [*(Shop(key, "Rome") for key in range(30, 1100)), Shop(1100, "Christiania")])
     with pytest.raises(SchemaError, match="an upgrade changes its values"):
-        upgraded(Renaming()).count(db.snapshot(), city="Oslo")
+        upgraded(Renaming()).select(city="Oslo").count(db.snapshot())
 
 
 @pytest.mark.own_server("on a cluster, each query tries all rows until a lease has passed")
@@ -65,7 +65,7 @@ def test_each_row_is_tried_once(db):
     function = Renaming()
     new = upgraded(function)
     for key in range(5):
-        assert new.count(db.snapshot(), city="Oslo") == key
+        assert new.select(city="Oslo").count(db.snapshot()) == key
         db.run(OLD.put, Shop(key, "Oslo"))
     assert function.calls <= 2 * 30 + 5
 
@@ -85,17 +85,17 @@ WAYS = {
 def test_a_row_that_an_old_release_writes_later_is_found(db, way):
     new = upgraded(Renaming())
     for _ in range(3):
-        assert new.count(db.snapshot(), city="Oslo") == 0
+        assert new.select(city="Oslo").count(db.snapshot()) == 0
         db.run(OLD.put, Shop(7, "Bergen"))
     way(db)
     with pytest.raises(SchemaError, match="an upgrade changes its values"):
-        new.count(db.snapshot(), city="Oslo")
+        new.select(city="Oslo").count(db.snapshot())
     assert [step.action for step in apply(db, [new])] == ["describe", "migrate"]
-    assert new.count(db.snapshot(), city="Oslo") == 1
+    assert new.select(city="Oslo").count(db.snapshot()) == 1
     assert notes(db) == 0
     db.run(OLD.put, Shop(8, "Christiania"))  # a rollback
     with pytest.raises(SchemaError, match="an upgrade changes its values"):
-        new.count(db.snapshot(), city="Oslo")
+        new.select(city="Oslo").count(db.snapshot())
 
 
 def test_an_older_snapshot_has_its_own_proof(db):
@@ -104,15 +104,15 @@ def test_an_older_snapshot_has_its_own_proof(db):
     before = db.snapshot(db.current_timestamp())
     db.run(new.update, 7)
     for _ in range(2):
-        assert new.count(db.snapshot(), city="Oslo") == 1
+        assert new.select(city="Oslo").count(db.snapshot()) == 1
     with pytest.raises(SchemaError):
-        new.count(before, city="Oslo")
+        new.select(city="Oslo").count(before)
 
 
 def test_an_old_transaction_that_left_no_note_is_rolled_back(db):
     txn = db.begin()
     OLD.put(txn, RARE)
-    assert upgraded(Renaming()).count(db.snapshot(), city="Oslo") == 0
+    assert upgraded(Renaming()).select(city="Oslo").count(db.snapshot()) == 0
     with pytest.raises(pytikv.errors.TransactionAborted):
         txn.commit()
 
@@ -130,10 +130,10 @@ def test_a_plan_writes_nothing_and_lists_the_migration_until_it_has_run(db):
 def test_declared_changes_spare_other_indexes_the_proof(db):
     function = Renaming()
     new = upgraded(Upgrade(function, changes=["rank"]))
-    assert new.count(db.snapshot(), city="Rome") == 30
+    assert new.select(city="Rome").count(db.snapshot()) == 30
     db.run(OLD.put, Shop(1, "Oslo"))
     assert (function.calls, notes(db)) == (0, 0)
-    assert new.first(db.snapshot(), city="Oslo") == Shop(1, "Oslo", rank=1)
+    assert new.select(city="Oslo").first(db.snapshot()) == Shop(1, "Oslo", rank=1)
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -145,7 +145,7 @@ def test_declared_changes_do_not_spare_an_index_that_may_read_them(db, index):
     Table("shop", Shop, key="id", index=[index]).build_index(db, "other")
     new = upgraded(Upgrade(Renaming(), changes=["rank"]), [index])
     with pytest.raises(SchemaError, match="an upgrade changes its values"):
-        new.count(db.snapshot(), index="other")
+        new.select().using("other").count(db.snapshot())
 
 
 @pytest.mark.parametrize(
@@ -186,5 +186,5 @@ def test_a_proof_continues_after_a_deadline_and_begins_again_after_another_error
     with monkeypatch.context() as patch:
         patch.setattr(upgrade_proofs, "read_batch", fail_after_first_page)
         with pytest.raises(error):
-            new.count(snapshot, city="Oslo")
-    assert (new.count(snapshot, city="Oslo"), function.calls) == (0, calls)
+            new.select(city="Oslo").count(snapshot)
+    assert (new.select(city="Oslo").count(snapshot), function.calls) == (0, calls)

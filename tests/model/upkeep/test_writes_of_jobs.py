@@ -60,7 +60,7 @@ def test_a_build_that_upgrades_rows_migrates_the_others_and_keeps_unknown_fields
     new = release(NAME, index=["name"], version=2, upgrade={1: lambda row: row | {"name": row["name"].lower()}})
     assert [new.build_index(db, "name", on_progress=seen.append)] == seen
     assert (catalog(db, new).upgraded, needs_migration(db, new)) == ({"name": 2}, False)
-    assert list(old.query(db)) == [old.cls(0, "ann", 7), old.cls(1, "bob", 8)]
+    assert old.select().all(db) == [old.cls(0, "ann", 7), old.cls(1, "bob", 8)]
 
 
 def test_a_continued_build_counts_only_the_entries_that_it_writes(db):
@@ -89,7 +89,7 @@ def test_with_text_keys_a_migration_needs_a_version_and_converts_each_row_once(d
     with pytest.raises(InterruptedError):
         table.migrate(db, convert=convert, batch=2, on_progress=interrupt)
     table.migrate(db, convert=convert)
-    assert ([row.cents for row in table.query(db)], catalog(db, table).work) == ([1, 1, 1], {})
+    assert ([row.cents for row in table.select().iter(db)], catalog(db, table).work) == ([1, 1, 1], {})
     assert table.migrate(db, jobs=2).changed == 3
 
 

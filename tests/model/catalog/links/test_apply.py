@@ -95,7 +95,7 @@ def test_an_orphan_outside_the_sample_leaves_the_reference_unchecked(db, jobs):
     new = release("cascade")
     with pytest.raises(SchemaError, match="lacks the parents of 1 of its references, for example: the row 20 has 9"):
         apply(db, new, sample=2, batch=7, jobs=jobs)
-    assert (states(db, posts), posts.count(db)) == ({"author": False}, 39)
+    assert (states(db, posts), posts.select().count(db)) == ({"author": False}, 39)
     users.put(db, User(9))
     assert steps(apply(db, new, sample=2)) == [("link", "post.author")]
     assert states(db, posts) == {"author": True}
@@ -190,7 +190,7 @@ def test_a_table_is_dropped_only_if_no_other_row_refers_to_it(db, is_reflected):
     parent = Table.reflect(db, "user", prefix=b"links/") if is_reflected else users
     with pytest.raises(SchemaError, match="'user' was not dropped, because the reference 'author' of table 'post'"):
         drop(db, parent)
-    assert (users.count(db), states(db, posts)) == (2, {"author": True})
+    assert (users.select().count(db), states(db, posts)) == (2, {"author": True})
     posts.delete_many(db, [1, 2])
     assert (drop(db, parent), states(db, posts)) == (2, {})
 
@@ -219,7 +219,7 @@ def test_a_table_is_truncated_only_if_no_other_row_refers_to_it(db, on_delete):
     users, posts = release(on_delete)
     with pytest.raises(SchemaError, match=r"'user' was not truncated, .* first empty table 'post'"):
         users.truncate(db)
-    assert (users.count(db), posts.count(db)) == (2, 3)
+    assert (users.select().count(db), posts.select().count(db)) == (2, 3)
     posts.delete_many(db, [1, 2])
     assert (users.truncate(db).rows, posts.truncate(db).rows, states(db, posts)) == (2, 1, {"author": True})
 
@@ -246,7 +246,7 @@ def test_a_reference_with_one_none_does_not_hold_its_parent(db, index):
 def test_a_table_that_refers_to_itself_can_be_truncated(db, on_delete):
     tree = Table("tree", Post, key="id", index=["author"], refs={"author": Ref("tree", on_delete)})
     tree.put_many(db, [Post(id, (id + 6) % 7) for id in range(7)])
-    assert (tree.truncate(db, batch=2).rows, tree.count(db), tree.check(db).entries) == (7, 0, 0)
+    assert (tree.truncate(db, batch=2).rows, tree.select().count(db), tree.check(db).entries) == (7, 0, 0)
 
 
 @dataclasses.dataclass
@@ -281,7 +281,7 @@ def test_a_tree_can_be_truncated_although_only_its_root_may_lack_a_parent(db, ru
     tree = Table("tree", cls, key="id", index=["up"], refs={"up": Ref("tree", on_delete)}, **options)
     tree.put_many(db, [cls(id, id // 2 if id else None) for id in range(7)])
     tree.truncate(db, batch=2)
-    assert (tree.count(db), tree.check(db).entries) == (0, 0)
+    assert (tree.select().count(db), tree.check(db).entries) == (0, 0)
 
 
 @pytest.mark.long
@@ -290,7 +290,7 @@ def test_a_managed_tree_cascades_if_a_row_may_neither_lack_a_parent_nor_be_its_o
     tree = Table("tree", Branch, key="id", index=["up"], refs={"up": Ref("tree", "cascade")}, checks=checks)
     managed(db, tree).put_many(db, [Branch(id, id // 2 if id else None) for id in range(7)])
     tree.truncate(db, batch=2)
-    assert tree.count(db) == 0
+    assert tree.select().count(db) == 0
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -303,4 +303,4 @@ def test_a_reference_to_itself_that_cannot_be_none_must_cascade_for_that(db):
     with pytest.raises(SchemaError, match="first delete the children"):
         tree("restrict").truncate(db)
     tree("cascade").truncate(db, batch=2)
-    assert tree("cascade").count(db) == 0
+    assert tree("cascade").select().count(db) == 0

@@ -62,7 +62,7 @@ def test_the_first_transaction_can_write_and_delete_in_both_tables(db):
         users.delete(txn, 2)
         posts.put_many(txn, [Post(1, 1), Post(2)])
         users.delete(txn, 1)
-    assert (list(posts.query(db)), states(db, posts)) == ([Post(2)], {"author": True})
+    assert (posts.select().all(db), states(db, posts)) == ([Post(2)], {"author": True})
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -73,4 +73,4 @@ def test_a_cascade_leaves_a_restored_copy_alone(db, tmp_path):
     copy = Table("post2", Post, key="id", prefix=b"links/", index=["author"], refs={"author": Ref(users, "cascade")})
     users.delete(db, 1)
     Table("user2", User, key="id", prefix=b"links/").delete(db, 2)
-    assert (posts.count(db), copy.count(db)) == (2, 3)
+    assert (posts.select().count(db), copy.select().count(db)) == (2, 3)

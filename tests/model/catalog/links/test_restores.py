@@ -171,7 +171,7 @@ def test_a_copy_takes_no_part_in_the_references_of_the_original(db, tables, tmp_
         assert (duty(txn, child).links, referrers_of(txn, parent)) == ((), [])
         assert [one.link.child for one in referrers_of(txn, users)] == [posts.schema.place]
     assert Table.reflect(db, child.name, prefix=prefix).description.refs == ()
-    assert (states(db, posts), child.count(db)) == ({"author": True}, 3)
+    assert (states(db, posts), child.select().count(db)) == ({"author": True}, 3)
 
 
 def test_a_copy_that_is_declared_like_the_original_takes_part_only_after_apply(db, tables, tmp_path):
@@ -188,6 +188,6 @@ def test_a_copy_that_is_declared_like_the_original_takes_part_only_after_apply(d
     users, copied_users = tables[0], Table("user2", User, key="id", prefix=b"links/")
     beside, within = declared(users), declared(copied_users)
     beside.put(db, Post(4, 1))
-    assert (children(users), children(copied_users), within.count(db)) == (["post"], ["post2"], 4)
+    assert (children(users), children(copied_users), within.select().count(db)) == (["post"], ["post2"], 4)
     assert "this copy of table 'post' takes no part in cascades" in apply(db, [beside])[-1].reason
     assert children(users) == ["post", "post2"]

@@ -61,12 +61,12 @@ def test_apply_does_what_is_due_and_drops_nothing(db):
     done = apply(db, [new], batch=8, on_progress=lambda step, at: seen.append((step.action, at.rows)))
     assert listed(done) == [("migrate", ""), ("build", "city")]
     assert seen == [(action, rows) for action in ("migrate", "build") for rows in (8, 16, 20)]
-    assert [row.level for row in new.query(db.snapshot(), city="city 2")] == [2, 7, 12, 17]
+    assert [row.level for row in new.select(city="city 2").iter(db.snapshot())] == [2, 7, 12, 17]
     assert listed(plan(db, [new])) == [("drop", "name")]
     assert apply(db, [new]) == []
 
     # The old release still finds its field and its index.
-    assert {row.fax for row in old.query(db.snapshot(), name="ann")} == {"123"}
+    assert {row.fax for row in old.select(name="ann").iter(db.snapshot())} == {"123"}
     new.drop_index(db, "name")
     assert plan(db, [new]) == []
 
@@ -145,7 +145,7 @@ def test_apply_with_several_jobs(db):
     fill(db, release(), 200)
     new = release(index=["city"], version=1)
     assert listed(apply(db, [new], batch=16, jobs=4, rate=1e6)) == [("migrate", ""), ("build", "city")]
-    assert (plan(db, [new]), new.count(db.snapshot(), city="city 1")) == ([], 40)
+    assert (plan(db, [new]), new.select(city="city 1").count(db.snapshot())) == ([], 40)
     with pytest.raises(InvalidArgument, match="jobs"):
         apply(db, [new], jobs=0)
 

@@ -247,7 +247,7 @@ def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
     upgrading.migrate(db)
 
     cleaned_up = declared([BASE, binary, grouped, {"version": 2}])
-    assert {row.text for row in cleaned_up.query(db.snapshot())} == {b"a"}
+    assert {row.text for row in cleaned_up.select().iter(db.snapshot())} == {b"a"}
     apply(db, [cleaned_up])
     with pytest.raises(SchemaError, match=r"type of text: bytes, now str.*raise the table's version"):
         apply(db, [declared([BASE, grouped])])
@@ -341,7 +341,7 @@ def test_a_lost_entry_is_repaired(db):
     (key, _), _ = db.snapshot().scan(*index_range_of(table, "city"))
     db.run(lambda txn: txn.delete(key))
     assert listed(plan(db, [table])) == listed(apply(db, [table])) == [("repair", "city")]
-    assert table.count(db, city="Oslo") == 2
+    assert table.select(city="Oslo").count(db) == 2
 
 
 def test_apply_records_an_empty_table(db):
@@ -349,4 +349,4 @@ def test_apply_records_an_empty_table(db):
     assert apply(db, [new]) == []
     assert db.snapshot().get(Place("item", b"", is_text=False).description_key) is not None
     old.put_many(db, first_rows(old))
-    assert new.count(db, price=1) == 2
+    assert new.select(price=1).count(db) == 2

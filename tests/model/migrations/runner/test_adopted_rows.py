@@ -15,8 +15,8 @@ CODE = "from typing import Annotated" + RAISE
 
 
 @pytest.fixture
-def db(strict_db):
-    return strict_db
+def db(db):
+    return db
 
 
 def with_fields(*fields, **options):

@@ -36,7 +36,7 @@ def adopt(folder, db, tables):
         stored = [dict(db.snapshot().scan(*keys)) for one in tables for keys in key_ranges_of(one)[:2]]
         return stored, [one.select().allow_scan().all(loose) for one in tables]
 
-    loose = db.with_options(strict=False, isolation="SI")
+    loose = db.with_options(strict=False)
     before = contents()
     folder.make(tables, "initial")
     for call in (folder.apply, folder.finish):

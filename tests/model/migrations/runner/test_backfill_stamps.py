@@ -21,8 +21,8 @@ STAMPS = [("revision", int, 0), ("changed", datetime.datetime | None, None)]
 
 
 @pytest.fixture
-def db(strict_db):
-    return strict_db
+def db(db):
+    return db
 
 
 def items(hint, *more, **options):

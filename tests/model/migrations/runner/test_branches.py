@@ -138,8 +138,8 @@ def is_refused(folder, db):
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_generated_branches_give_the_same_tables_in_either_order(folder, strict_db, new_place, seed):
-    team, db = Team(seed), strict_db
+def test_generated_branches_give_the_same_tables_in_either_order(folder, db, new_place, seed):
+    team, db = Team(seed), db
     team.first.make(folder)
     start(folder, team.first, db)
     branch, last, visits = folder.release(1), {}, dict.fromkeys(TABLES, 0)

@@ -78,8 +78,8 @@ def deploys_as_one_file(folder, db, deployed, commit):
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("seed", range(8))
-def test_files_deploy_together_whenever_one_file_would(folder, strict_db, seed):
-    team, db, production = Team(seed), strict_db, Production(strict_db)
+def test_files_deploy_together_whenever_one_file_would(folder, db, seed):
+    team, db, production = Team(seed), db, Production(db)
     commits = [team.first]
     team.first.make(folder)
     folder.apply(db)

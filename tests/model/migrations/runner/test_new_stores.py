@@ -28,14 +28,14 @@ def with_runs(folder, seeded, count):
 
 
 @pytest.mark.parametrize("seeded", [0, 1])
-def test_the_steps_between_two_runs_share_a_commit(folder, strict_db, monkeypatch, seeded):
+def test_the_steps_between_two_runs_share_a_commit(folder, db, monkeypatch, seeded):
     commits, commit = [], loop.commit
     monkeypatch.setattr(loop, "commit", lambda *arguments: commits.append(1) or commit(*arguments))
-    with_runs(folder, seeded, 20).apply(strict_db)
+    with_runs(folder, seeded, 20).apply(db)
     assert len(commits) < 15 + 15 * seeded
-    assert folder.deploy(strict_db) == []
-    users().put(strict_db, User(1, "a"))
-    assert users(unique=["email"]).by(strict_db, email="a").id == 1
+    assert folder.deploy(db) == []
+    users().put(db, User(1, "a"))
+    assert users(unique=["email"]).by(db, email="a").id == 1
 
 
 FIND = """

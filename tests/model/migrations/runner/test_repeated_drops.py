@@ -28,8 +28,8 @@ FIELD = ('DropField("user", "credit")', 'AddField("user", "credit", int, missing
 
 
 @pytest.fixture
-def db(strict_db):
-    return strict_db
+def db(db):
+    return db
 
 
 @pytest.fixture

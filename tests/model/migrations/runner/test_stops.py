@@ -60,8 +60,8 @@ def put(table, db, fields):
 
 
 @pytest.mark.parametrize("name", CHANGES)
-def test_apply_refuses_unreadable_rows_and_a_stop_with_a_backfill_works(folder, strict_db, name):
-    db, (*_, unreadable, readable) = strict_db, CHANGES[name]
+def test_apply_refuses_unreadable_rows_and_a_stop_with_a_backfill_works(folder, db, name):
+    db, (*_, unreadable, readable) = db, CHANGES[name]
     old, new, path = change(folder, db, name)
     assert "\nstopped = True\n" in path.read_text()
     put(old, db, unreadable)
@@ -77,8 +77,8 @@ def test_apply_refuses_unreadable_rows_and_a_stop_with_a_backfill_works(folder, 
 
 
 @pytest.mark.parametrize("name", ["required", "member", "nested"])
-def test_corrected_rows_need_no_stop(folder, strict_db, name):
-    db, (*_, unreadable, readable) = strict_db, CHANGES[name]
+def test_corrected_rows_need_no_stop(folder, db, name):
+    db, (*_, unreadable, readable) = db, CHANGES[name]
     old, new, _ = change(folder, db, name)
     put(old, db, unreadable)
     with pytest.raises(SchemaError, match="First correct these rows"):
@@ -96,18 +96,18 @@ def test_a_row_that_lacks_the_field_counts_although_the_new_class_has_a_default(
 
 
 @pytest.mark.parametrize("is_nested", [False, True])
-def test_a_row_whose_missing_value_is_excluded_counts_although_none_is_allowed(folder, strict_db, is_nested):
+def test_a_row_whose_missing_value_is_excluded_counts_although_none_is_allowed(folder, db, is_nested):
     def release(**added):
         return trips({"x": record("In", n=int, **added)} if is_nested else added)
 
     folder.make([first := release()], "initial")
-    folder.apply(strict_db)
-    put(first, strict_db, {"x": {"n": 1}} if is_nested else {})
+    folder.apply(db)
+    put(first, db, {"x": {"n": 1}} if is_nested else {})
     folder.make([release(theme=(Literal["old", "dark"] | None, "old"))], "theme")
-    folder.deploy(strict_db)
+    folder.deploy(db)
     folder.make([release(theme=(Literal["dark"] | None, "dark"))], "narrow")
     with pytest.raises(SchemaError, match="could not read all rows"):
-        folder.apply(strict_db)
+        folder.apply(db)
 
 
 @pytest.mark.parametrize("stop", ["", "stopped = True"])
@@ -122,41 +122,41 @@ def test_a_narrower_type_waits_for_a_backfill_that_may_write_what_it_excludes(sh
     shop.release(2).apply(db)
 
 
-def test_a_later_file_that_undoes_the_change_needs_no_stop(folder, strict_db):
-    old, *_ = change(folder, strict_db, "required")
-    put(old, strict_db, {"x": None})
+def test_a_later_file_that_undoes_the_change_needs_no_stop(folder, db):
+    old, *_ = change(folder, db, "required")
+    put(old, db, {"x": None})
     folder.make([old], "undo")
-    folder.deploy(strict_db)
-    assert old.get(strict_db, 1).x is None
+    folder.deploy(db)
+    assert old.get(db, 1).x is None
 
 
 @pytest.mark.parametrize("is_stopped", [True, False])
-def test_a_later_file_that_allows_other_values_does_not_lift_the_stop(folder, strict_db, caplog, is_stopped):
+def test_a_later_file_that_allows_other_values_does_not_lift_the_stop(folder, db, caplog, is_stopped):
     old, narrow, new = (trips({"x": hint}) for hint in (Literal["a", "b"], Literal["a"], Literal["a", "c"]))
     folder.make([old], "initial")
-    folder.apply(strict_db)
-    put(old, strict_db, {"x": "b"})
+    folder.apply(db)
+    put(old, db, {"x": "b"})
     path = folder.make([narrow], "narrow")
     folder.make([new], "other")
     if is_stopped:
         with pytest.raises(SchemaError, match=r"0002_narrow cannot be applied.*could not read all rows"):
-            folder.apply(strict_db)
+            folder.apply(db)
     else:
         path.write_text(path.read_text().replace("stopped = True", ""))
-        folder.apply(strict_db)
+        folder.apply(db)
         assert "Row does not fit a stored row of table 'trip'" in caplog.text
-    put(old, strict_db, {"x": "a"})
-    folder.deploy(strict_db)
-    assert new.get(strict_db, 1).x == "a"
+    put(old, db, {"x": "a"})
+    folder.deploy(db)
+    assert new.get(db, 1).x == "a"
 
 
 @pytest.mark.parametrize("toggled", [f"b{second}{third}" for second in "bcd" for third in "bde"])
-def test_apply_passes_generated_types_only_if_the_last_release_reads_the_row(folder, strict_db, toggled):
+def test_apply_passes_generated_types_only_if_the_last_release_reads_the_row(folder, db, toggled):
     members, name, used = {"a", "b", "c"}, "x", []
     old = new = trips({name: Literal["a", "b", "c"]})
     folder.make([old], "initial")
-    folder.apply(strict_db)
-    put(old, strict_db, {"x": "b"})
+    folder.apply(db)
+    put(old, db, {"x": "b"})
     for member in toggled:
         members ^= {member}
         used.append("b" in members)
@@ -168,13 +168,13 @@ def test_apply_passes_generated_types_only_if_the_last_release_reads_the_row(fol
         new = trips({name: Literal[tuple(sorted(members))]})
         folder.make([new], "type")
     try:
-        folder.apply(strict_db)
+        folder.apply(db)
     except SchemaError:
         # The next file has not undone the first, or the last has repeated it.
         assert not all(used[1:])
     else:
-        assert getattr(new.get(strict_db, 1), name) == "b"
-        folder.finish(strict_db)
+        assert getattr(new.get(db, 1), name) == "b"
+        folder.finish(db)
 
 
 @pytest.mark.parametrize("is_applied", [False, True])
@@ -196,108 +196,106 @@ def test_another_field_of_the_former_name_undoes_nothing(shop, db):
     assert shop.status(db)[2].steps[0].state == "done"
 
 
-def test_a_new_member_with_the_number_of_a_removed_one_undoes_nothing(folder, strict_db):
+def test_a_new_member_with_the_number_of_a_removed_one_undoes_nothing(folder, db):
     kinds = [enum.Enum("Kind", names) for names in ("BUS SHIP", "BUS", "BUS TRAIN")]
     old, narrow, new = (trips({"x": kind}) for kind in kinds)
     folder.make([old], "initial")
-    folder.apply(strict_db)
-    put(old, strict_db, {"x": kinds[0](2)})
+    folder.apply(db)
+    put(old, db, {"x": kinds[0](2)})
     folder.make([narrow], "narrow")
     folder.make([new], "other")
     with pytest.raises(SchemaError, match="0002_narrow"):
-        folder.apply(strict_db)
+        folder.apply(db)
     with pytest.raises(SchemaError, match="0002_narrow failed"):
-        folder.apply(strict_db, stopped=True)
-    assert old.get(strict_db, 1).x.name == "SHIP"
+        folder.apply(db, stopped=True)
+    assert old.get(db, 1).x.name == "SHIP"
 
 
 @pytest.mark.parametrize("between", [[{"BUS": 1, "TRAM": 3}], []], ids=["after a wider type", "in the next file"])
-def test_a_release_cannot_write_the_number_of_a_member_whose_removal_is_unfinished(folder, strict_db, between):
+def test_a_release_cannot_write_the_number_of_a_member_whose_removal_is_unfinished(folder, db, between):
     members = [{"BUS": 1, "SHIP": 2}, {"BUS": 1}, *between, {"BUS": 1, "TRAIN": 2, "TRAM": 3}]
     kinds = [enum.Enum("Kind", one) for one in members]
     old, *later = (trips({"x": kind}) for kind in kinds)
     folder.make([old], "initial")
-    folder.apply(strict_db)
-    put(old, strict_db, {"x": kinds[0].BUS})
+    folder.apply(db)
+    put(old, db, {"x": kinds[0].BUS})
     for table in later:
         folder.make([table], "change")
     with pytest.raises(SchemaError, match=r"000[23]_change"):
-        folder.apply(strict_db)
-    folder.apply(strict_db, stopped=True)
-    assert later[-1].get(strict_db, 1).x.name == "BUS"
+        folder.apply(db)
+    folder.apply(db, stopped=True)
+    assert later[-1].get(db, 1).x.name == "BUS"
 
 
 @pytest.mark.parametrize("last", [{"x": (Literal["a", "b"] | None, None)}, {}], ids=["optional again", "dropped"])
-def test_a_narrower_type_is_not_skipped_if_a_wider_one_relies_on_it(folder, strict_db, last):
+def test_a_narrower_type_is_not_skipped_if_a_wider_one_relies_on_it(folder, db, last):
     first = trips({"x": (Literal["a"] | None, None)})
     folder.make([first], "initial")
-    folder.apply(strict_db)
-    put(first, strict_db, {"x": None})
+    folder.apply(db)
+    put(first, db, {"x": None})
     for kind in (Literal["a"], Literal["a", "b"]):
         folder.make([trips({"x": (kind, "a")})], "change")
     folder.make([trips(last)], "last", drops=[] if last else ["trip.x"])
     with contextlib.suppress(SchemaError):
-        folder.apply(strict_db)
+        folder.apply(db)
     # Either `apply` has refused, or `finish` must get through.
-    assert folder.states(strict_db)[-1] == "pending" or folder.finish(strict_db)
+    assert folder.states(db)[-1] == "pending" or folder.finish(db)
 
 
 @pytest.mark.parametrize("default", [(), ("",)], ids=["no default", "default"])
-def test_a_limit_that_a_later_file_relaxes_is_skipped_although_the_field_stays_required(
-    folder, strict_db, new_place, default
-):
+def test_a_limit_that_a_later_file_relaxes_is_skipped_although_the_field_stays_required(folder, db, new_place, default):
     first = trips({"x": str | None})
     folder.make([first], "initial")
     with new_place().connect() as staging:
-        for db in (strict_db, staging):
+        for db in (db, staging):
             folder.apply(db)
-        put(first, strict_db, {"x": "more than three"})
+        put(first, db, {"x": "more than three"})
         for most in (3, 200):
             text = Annotated[str, msgspec.Meta(max_length=most)]
             folder.make([last := trips({"x": (text, *default) if default else text})], "limit")
             folder.deploy(staging)
-        folder.deploy(strict_db)
-        assert stored_schema(strict_db, "trip") == stored_schema(staging, "trip")
-    assert last.get(strict_db, 1).x == "more than three"
+        folder.deploy(db)
+        assert stored_schema(db, "trip") == stored_schema(staging, "trip")
+    assert last.get(db, 1).x == "more than three"
 
 
 @pytest.mark.parametrize("is_nested", [False, True])
-def test_the_missing_value_of_a_skipped_step_changes_no_row_that_lacks_the_field(folder, strict_db, is_nested):
+def test_the_missing_value_of_a_skipped_step_changes_no_row_that_lacks_the_field(folder, db, is_nested):
     def release(**added):
         return trips({"x": record("In", n=int, **added)} if is_nested else added)
 
     folder.make([first := release()], "initial")
-    folder.apply(strict_db)
-    put(first, strict_db, {"x": {"n": 1}} if is_nested else {})
+    folder.apply(db)
+    put(first, db, {"x": {"n": 1}} if is_nested else {})
     folder.make([release(y=(Literal["a"] | None, None))], "add")
-    folder.deploy(strict_db)
+    folder.deploy(db)
     for kind in (Literal["a"], Literal["a", "b"]):
         path = folder.make([release(y=(kind, "a"))], "change")
         path.write_text(path.read_text().replace("stopped = True", ""))
     with pytest.raises(SchemaError, match=r"key 1"):
-        folder.deploy(strict_db)
+        folder.deploy(db)
 
 
-def test_a_renamed_member_does_not_hold_up_a_new_one(folder, strict_db):
+def test_a_renamed_member_does_not_hold_up_a_new_one(folder, db):
     first, *later = (trips({"x": enum.IntEnum("Kind", names)}) for names in ("BUS SHIP", "BUS BOAT", "BUS BOAT TRAM"))
     folder.make([first], "initial")
-    folder.apply(strict_db)
+    folder.apply(db)
     for table in later:
         folder.make([table], "change")
-    folder.deploy(strict_db)
-    assert set(folder.states(strict_db)) == {"finished"}
+    folder.deploy(db)
+    assert set(folder.states(db)) == {"finished"}
 
 
 @pytest.mark.parametrize("first", [Literal["a", "z"], Literal["a"]])
 @pytest.mark.parametrize("is_new_store", [False, True])
-def test_a_wider_type_without_none_keeps_the_missing_value(folder, strict_db, is_new_store, first):
+def test_a_wider_type_without_none_keeps_the_missing_value(folder, db, is_new_store, first):
     folder.make([trips({"x": (first | None, None)})], "initial")
     if not is_new_store:
-        folder.apply(strict_db)
+        folder.apply(db)
     folder.make([trips({"x": (Literal["a"], "a")})], "require")
     folder.make([trips({"x": (Literal["a", "b"], "a")})], "grow")
-    folder.deploy(strict_db)
-    assert stored_schema(strict_db, "trip").fields["x"].missing == ("a",)
+    folder.deploy(db)
+    assert stored_schema(db, "trip").fields["x"].missing == ("a",)
 
 
 def test_a_narrower_type_without_the_option_waits_for_the_backfill_that_its_rows_need(shop, db):
@@ -322,13 +320,13 @@ def test_each_tenant_needs_the_stop_although_all_share_the_first_table(folder, d
         folder.apply(db)
 
 
-def test_expired_rows_need_no_stop(folder, strict_db):
+def test_expired_rows_need_no_stop(folder, db):
     old, new = (trips({"end": datetime.datetime, "x": hint}, expires="end") for hint in (int | None, int))
     folder.make([old], "initial")
-    folder.apply(strict_db)
-    old.put(strict_db, old.cls(id=1, end=PAST, x=None))
+    folder.apply(db)
+    old.put(db, old.cls(id=1, end=PAST, x=None))
     folder.make([new], "change")
-    assert len(folder.deploy(strict_db)) == 1
+    assert len(folder.deploy(db)) == 1
 
 
 @pytest.mark.parametrize("after", [BACKFILL, ""])
@@ -344,12 +342,12 @@ def test_a_file_without_a_narrower_type_needs_its_stop_if_there_are_rows(shop, d
         assert shop.states(unused) == ["finished"] * 2
 
 
-def test_a_file_from_before_the_option_gets_a_warning(folder, strict_db, caplog, monkeypatch):
+def test_a_file_from_before_the_option_gets_a_warning(folder, db, caplog, monkeypatch):
     monkeypatch.setattr("pytikv.model.references.relations._declared", weakref.WeakValueDictionary())
-    old, _new, path = change(folder, strict_db, "required")
-    put(old, strict_db, {"x": None})
+    old, _new, path = change(folder, db, "required")
+    put(old, db, {"x": None})
     path.write_text(path.read_text().replace("stopped = True", ""))
-    folder.apply(strict_db)
+    folder.apply(db)
     assert "Row does not fit a stored row of table 'trip'" in caplog.text
 
 
