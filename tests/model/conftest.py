@@ -5,5 +5,6 @@ from tests.support.table_fixtures import (
     remote_driver,
     server,
 )
+from tests.support.waivers import waiving_clients
 
-__all__ = ["driver", "remote_driver", "server"]
+__all__ = ["driver", "remote_driver", "server", "waiving_clients"]

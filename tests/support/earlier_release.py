@@ -108,8 +108,8 @@ def act(db, action):
             table.put(db, record)
         if action == "apply":
             apply(db, [table])
-        assert list(table.query(db)) == [record]
-        assert all(table.count(db, index=name) == 1 for name in table.schema.indexes)
+        assert table.select().all(db) == [record]
+        assert all(table.select().using(name).count(db) == 1 for name in table.schema.indexes)
         assert Table.reflect(db, table.name).get(db, 1)["id"] == 1
 
 

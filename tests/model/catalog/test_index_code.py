@@ -13,6 +13,7 @@ import pytest
 from pytikv.model import Index, Table, apply, plan
 from tests.support.cases import each_value
 from tests.support.user_releases import NAME, filled, release, warnings
+from tests.support.waivers import waived
 
 ROWS, SAMPLE = 12, 2
 """The sample has only the first and the last row."""
@@ -58,6 +59,7 @@ def releases_are_separate_programs(monkeypatch):
     monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     "declare", [with_property, with_condition, with_cached_property, with_cached_method, with_post_init, with_validator]
@@ -81,6 +83,7 @@ def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare)
         assert (last.check(db).problems, plan(db, [last])) == ([], [])
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize("parts", [("login",), ("name", "login")], ids="-".join),
@@ -101,6 +104,7 @@ def test_apply_repairs_an_index_whose_part_changes_between_field_and_property(db
         assert (new.check(db).problems, plan(db, [new])) == ([], [])
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_a_write_of_other_code_during_a_repair_needs_another_one(db):
     old, new = filled(db, with_property(str.strip), ROWS), with_property(str.lower)
@@ -117,6 +121,7 @@ def test_a_write_of_other_code_during_a_repair_needs_another_one(db):
     assert (new.select(login="ann").count(db), plan(db, [new])) == (1, [])
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_an_index_still_needs_its_repair_after_a_release_that_did_not_declare_it(db):
     old, new = with_post_init(str.strip), with_post_init(str.lower)
@@ -126,6 +131,7 @@ def test_an_index_still_needs_its_repair_after_a_release_that_did_not_declare_it
     assert (new.select(name="ann").count(db), plan(db, [new])) == (1, [])
 
 
+@waived
 def test_a_table_that_was_empty_needs_no_repair(db):
     apply(db, [with_property(str.strip)])
     new = with_property(str.lower)

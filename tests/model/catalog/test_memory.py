@@ -12,6 +12,7 @@ from pytikv.model import Index, RowError, Table, Upgrade, apply, plan
 from pytikv.model.inferred.description.differences import differences
 from tests.support.cases import each_value
 from tests.support.user_releases import CENTS, CREDIT, NAME, edit_catalog, filled, named, release, warnings
+from tests.support.waivers import waived
 
 TO_CENTS = {1: Upgrade(lambda row: row | {"cents": round(row["credit"] * 100)}, changes=["cents"])}
 
@@ -21,6 +22,7 @@ TO_CENTS = {1: Upgrade(lambda row: row | {"cents": round(row["credit"] * 100)}, 
 UNSAFE_NAME = [("unsafe", "name", "before")]
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("renamed", [{}, {"name": "legal"}], ids=["removed", "renamed"])
 def test_a_name_stays_retired_through_later_releases(db, renamed):
@@ -73,6 +75,7 @@ def test_a_declared_rename_is_no_reuse_before_and_after_its_first_write(db):
     assert warnings(db, old) == []
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("applied", ["", "2", "1", "21", "211"])
 @pytest.mark.parametrize("later", ["RETURNED", "LOST"])
@@ -110,6 +113,7 @@ def test_the_old_name_may_stay_as_a_property_for_good(db):
 LATER_NAMES = [names for count in (1, 2, 3) for names in itertools.permutations("abc", count) if names != ("c",)]
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("sample", [2, None])
 @pytest.mark.parametrize("writers", ["a", "ba", "b"])
@@ -163,6 +167,7 @@ def test_a_migration_stores_the_new_name_in_covering_entries(db, unique):
     assert last.check(db).problems == []
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("source", ["name", "legal"])
 @pytest.mark.parametrize("target", ["name", "legal"])
@@ -201,6 +206,7 @@ READS = {
 }
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("is_applied", [True, False])
 def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
@@ -224,6 +230,7 @@ def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     assert third.check(db).is_sound
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize("upgrade", [TO_CENTS[1], TO_CENTS[1].function], ids=["declared", "bare"]),
@@ -270,6 +277,7 @@ def test_an_upgrade_that_overwrites_a_value_converts_in_place(db, first, cents):
     assert warnings(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS)) == [("unsafe", "cents", "stopped")]
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("applied", ["", "2", "1", "21", "211"])
 def test_a_corrected_upgrade_gets_a_note_also_after_a_rollback(db, applied):
@@ -289,6 +297,7 @@ def test_a_corrected_upgrade_gets_a_note_also_after_a_rollback(db, applied):
     assert ([row.cents for row in again.select().iter(db)], plan(db, [again])) == ([100, 100], [])
 
 
+@waived
 def test_the_rows_of_the_new_release_need_no_upgrade(db):
     filled(db, release(CREDIT), 2)
     new = filled(db, release(CREDIT, CENTS, version=2, upgrade=TO_CENTS), 1)
@@ -342,6 +351,7 @@ def test_with_text_keys_a_computed_default_needs_migrate(db):
     assert new.get(db, 0) == new.get(db, 0)
 
 
+@waived
 def test_one_table_follows_the_past_of_each_store(db, new_place):
     with type(db).connect(new_place().url) as other:
         for store in (db, other):

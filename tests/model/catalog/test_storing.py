@@ -21,6 +21,7 @@ from tests.model.catalog.descriptions import CALLS, KEY, NAME, release, stored, 
 from tests.support.direct_writes import write_pairs
 from tests.support.table_parts import catalog_key_of, catalog_of
 from tests.support.user_releases import edit_catalog
+from tests.support.waivers import waived
 
 
 def catalog_value(db, table):
@@ -56,6 +57,7 @@ CHANGES = {
 }
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
 def test_two_releases_do_not_take_turns(db, change):
@@ -90,6 +92,7 @@ def test_an_empty_table_takes_another_declaration(db):
     assert stored(db) == sharded.description
 
 
+@waived
 def test_a_digest_that_an_older_release_dropped_is_noted_again(db):
     users = release(NAME)
     write(db, users)

@@ -9,6 +9,7 @@ from pytikv.model.inferred.changes.trial import Trial
 from tests.support.cases import each_value
 from tests.support.table_parts import layout_of
 from tests.support.user_releases import CENTS, CREDIT, NAME, filled, named, release, warnings
+from tests.support.waivers import waived
 
 # --- proofs for the rows outside the sample ---------------------------------------------------------------------------
 
@@ -28,6 +29,7 @@ def test_a_default_may_change_once_all_rows_store_the_field(db):
     assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == unsafe
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("computed", [0, 1, 2], ids=["outer", "inner", "neither"])
 def test_a_row_lacks_the_fields_of_a_record_that_a_computed_default_builds(db, computed):
@@ -158,6 +160,7 @@ def test_no_build_is_due_early_if_the_writes_of_the_new_release_harm_the_old_one
 UPGRADING = {"version": 2, "upgrade": {1: lambda row: row | {"name": "Ann"}}}
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("options", [{}, UPGRADING], ids=["alone", "with an upgrade"])
 def test_a_changed_condition_is_repaired_also_outside_the_sample(db, options):
@@ -198,6 +201,7 @@ def test_migrate_deletes_a_removed_group_and_apply_does_not(db):
     assert list(db.snapshot().scan(*layout_of(old).group_range())) == []
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_applied", [False, True])
 def test_migrate_deletes_a_removed_group_in_all_rows_but_those_of_a_newer_release(db, is_applied):

@@ -14,6 +14,7 @@ from tests.support.earlier_release import act, listed, tables
 from tests.support.releases import environment_of
 from tests.support.sample_paths import EARLIER_DESCRIPTIONS
 from tests.support.user_releases import NAME, release
+from tests.support.waivers import waived
 
 NAMES = ["plain", "model", "checked", "tagged", "peer"]
 
@@ -26,6 +27,7 @@ def restored(db, monkeypatch):
     return db
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_the_first_plan_lists_only_the_description_for_unchanged_classes(restored):
     for action in ("read", "write"):
@@ -73,6 +75,7 @@ print(pytikv.__file__)
 """
 
 
+@waived
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_the_earlier_release_runs_beside_this_one(old_program, new_place):

@@ -10,6 +10,7 @@ import pytest
 
 from pytikv.model import Index, Ref, RowError, SchemaError, Table, Upgrade, accept, apply, plan
 from tests.model.inferred.changed_tables import aged, assert_refused, db, record, running, table
+from tests.support.waivers import ignores_waivers
 
 __all__ = ["db"]
 
@@ -58,6 +59,7 @@ def test_a_member_may_go_if_each_search_reads_the_field(db):
         searched({}, RESPELT).select(state=RESPELT.cancelled).allow_scan().count(db)
 
 
+@ignores_waivers
 @pytest.mark.long
 def test_an_upgrade_cannot_go_while_an_index_has_the_values_before_it(db):
     def release(**options):

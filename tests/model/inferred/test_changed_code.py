@@ -22,6 +22,7 @@ from tests.model.description.sources import load
 from tests.model.inferred.changed_tables import assert_refused, db, restart, running, table
 from tests.support.releases import environment_of
 from tests.support.table_parts import codec_of, row_key_of
+from tests.support.waivers import ignores_waivers
 
 __all__ = ["db"]
 
@@ -138,6 +139,7 @@ def test_no_upkeep_stores_a_changed_value(db, release):
     assert old.get(db, 1).name == "Ann"
 
 
+@ignores_waivers
 @pytest.mark.long
 def test_plan_shows_the_changed_rows_of_its_sample_and_apply_tries_all(db, release):
     old, new = release(STRIP), release(LOWER)

@@ -18,6 +18,7 @@ from pytikv.model.storage import registry
 from tests.model.inferred.changed_tables import aged, assert_refused, db, record, restart, running, table
 from tests.support.cases import each_pair, each_value
 from tests.support.table_parts import catalog_key_of
+from tests.support.waivers import ignores_waivers
 
 __all__ = ["db"]
 
@@ -148,6 +149,7 @@ def test_a_script_without_the_default_hides_no_change_of_it(db):
     assert_refused(db, table(tier=(str, "trial")), "t.tier", "its default was 'free'")
 
 
+@ignores_waivers
 def test_a_client_that_is_not_strict_neither_stops_a_release_nor_lets_one_in(db):
     aged(db, table(tier=(str, "free")))
     running(db.with_options(strict=False), table(tier=(str, ""), score=(bytes, b"")))

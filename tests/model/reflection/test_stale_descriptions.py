@@ -15,6 +15,7 @@ from tests.support.cases import each_value
 from tests.support.item_tables import message
 from tests.support.table_parts import row_key_of, row_value_of
 from tests.support.user_releases import NAME, edit_catalog, filled, release
+from tests.support.waivers import waived
 
 UNTIL = ("until", datetime.datetime | None, None)
 PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
@@ -99,6 +100,7 @@ def test_an_export_keeps_a_field_of_a_nested_message_that_the_description_lacks(
     assert new.cls.FromString(base64.b64decode(json.loads(line["model_extra:json"])["@protobuf"])) == row
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "removal",

@@ -12,6 +12,7 @@ from pytikv.model import Index, RowError, Table, UniqueViolation
 from pytikv.model.catalog.transitions import Transitions
 from tests.support.cases import each_value
 from tests.support.user_releases import NAME, filled, release
+from tests.support.waivers import waived
 
 NOON = datetime.datetime(2024, 5, 1, 12, tzinfo=datetime.UTC)
 
@@ -112,6 +113,7 @@ def test_the_trial_before_a_replacement_compares_any_number_of_values(db, monkey
     assert old.index_report(db)["name"].state == "ready"
 
 
+@waived
 def test_duplicates_that_an_upgrade_corrects_do_not_stop_a_replacement(db):
     filled(db, release(NAME, index=["name"]), 2)
     new = release(NAME, unique=["name"], version=2, upgrade={1: lambda row: row | {"name": str(row["id"])}})

@@ -16,6 +16,7 @@ from tests.support.cases import each_value
 from tests.support.stopped_jobs import stop_after
 from tests.support.table_parts import index_range_of, layout_of, row_key_of, row_value_of
 from tests.support.two_clients import simulated
+from tests.support.waivers import waived
 
 _prefixes = itertools.count()
 
@@ -84,6 +85,7 @@ def test_a_duplicate_is_found_in_any_range(db, declare, other):
         declare(unique=["email"]).build_index(db, "email", jobs=4, batch=5)
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize(("first", "second"), [(4, 1), (1, 4), (4, 2)]),
@@ -102,6 +104,7 @@ def test_work_continues_with_any_number_of_jobs(db, declare, first, second, erro
     assert table.check(db).problems == []
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare, jobs):
@@ -145,6 +148,7 @@ def test_bad_options(db, declare, options, error, says):
             call(db, **options)
 
 
+@waived
 def test_rows_without_a_version_are_converted_by_one_job(db, declare):
     with pytest.raises(InvalidArgument, match="use convert with jobs=1"):
         declare(keys="text", version=1).migrate(db, convert=older, jobs=2)

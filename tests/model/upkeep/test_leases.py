@@ -18,6 +18,7 @@ from pytikv.types import Timestamp
 from tests.support.model_simulation import Work, run
 from tests.support.table_parts import catalog_of
 from tests.support.two_clients import PROTOCOLS, simulated
+from tests.support.waivers import waived
 
 
 @dataclasses.dataclass
@@ -138,6 +139,7 @@ def test_readers_notice_an_outdated_index_before_the_write_that_it_lacks(caplog)
     assert sum("the index is now out of date" in text for text in caplog.messages) == 1
 
 
+@waived
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("delay_s", [0, LEASE_S / 2, LEASE_S - 0.01, LEASE_S + 0.01, 3 * LEASE_S])
 def test_a_row_that_an_upgrade_changes_is_found_whenever_an_old_release_writes_it(delay_s, monkeypatch):

@@ -19,6 +19,7 @@ from pytikv.model.storage.tuples import encode
 from pytikv.model.storage.walk import Progress
 from tests.support.cases import each_value
 from tests.support.table_parts import encoded_key_of, index_range_of, key_ranges_of, layout_of, row_key_of, row_value_of
+from tests.support.waivers import waived
 
 _prefixes = itertools.count()
 
@@ -195,6 +196,7 @@ CHANGES: dict[str, tuple[dict[str, Any], Any, dict[str, Any], str]] = {
 }
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
 def test_an_index_that_is_declared_otherwise_is_built_again(
@@ -254,6 +256,7 @@ def test_rows_that_both_releases_wrote_before_the_build(db: pytikv.TransactionCl
         newer.insert(txn, Person(50, "n5", 1, []))
 
 
+@waived
 def test_changes_that_keep_the_entries(db: pytikv.TransactionClient, prefix: bytes) -> None:
     @dataclasses.dataclass
     class Renamed:
@@ -273,6 +276,7 @@ def test_changes_that_keep_the_entries(db: pytikv.TransactionClient, prefix: byt
         assert [row.id for row in table.select(mail="e7").iter(txn)] == [7]
 
 
+@waived
 def test_a_field_gets_another_type_without_a_new_index(db: pytikv.TransactionClient, prefix: bytes) -> None:
     """First the class accepts both types, then the rows are migrated, then only the new type is left."""
     rows = [("id", int), ("code", str)], [("id", int), ("code", int | str)], [("id", int), ("code", int)]
@@ -429,6 +433,7 @@ def test_indexes_that_are_not_built_are_skipped(db: pytikv.TransactionClient, pr
 # --- migrate ----------------------------------------------------------------------------------------------------------
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_migrate_rewrites_rows_of_other_versions(db: pytikv.TransactionClient, prefix: bytes) -> None:
     older = indexed(prefix, version=1)
@@ -461,6 +466,7 @@ def test_migrate_rewrites_rows_of_other_versions(db: pytikv.TransactionClient, p
     assert newer.check(db).problems == []
 
 
+@waived
 def test_migrate_does_not_move_rows(db: pytikv.TransactionClient, prefix: bytes) -> None:
     older = indexed(prefix, version=1)
     with db.begin() as txn:

@@ -12,6 +12,7 @@ import pytest
 from pytikv.errors import TransactionAborted
 from pytikv.model import Index, SchemaError, Table, apply
 from tests.support.table_parts import catalog_key_of
+from tests.support.waivers import waived
 
 
 @pytest.fixture(autouse=True)
@@ -113,6 +114,7 @@ def test_another_covered_field_is_no_rename(db, is_earlier):
     assert other.select(name="ann").only("cents").first(db.snapshot()) == {"cents": 1250}
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("hint", [list[uuid.UUID], set[uuid.UUID] | None, tuple[uuid.UUID, ...]])
 def test_an_index_over_elements_of_another_type_is_built_again(db, hint):
@@ -135,6 +137,7 @@ class Tag:
     name: str
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("hint", "tags"),

@@ -18,6 +18,7 @@ import pytest
 import pytikv
 from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolation
 from pytikv.model.storage import registry
+from tests.support.waivers import waived
 
 Row = dict[str, Any]
 
@@ -119,6 +120,7 @@ class Release:
                         row["email"] = None
 
 
+@waived
 @pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", range(5))
 def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -28,6 +28,7 @@ from tests.support.expiry import Login
 from tests.support.model_simulation import Work, run
 from tests.support.seed_order import starting_at
 from tests.support.table_parts import encoded_key_of, layout_of
+from tests.support.waivers import waived
 
 IDS = range(16)
 EMAILS = [None, *"abcdefghij"]
@@ -314,6 +315,7 @@ class Sweeping(Work):
         assert (await self.newer.check(db)).problems == []
 
 
+@waived
 @pytest.mark.long
 @pytest.mark.parametrize("work", [Building, Rebuilding, Repairing, Migrating, Sweeping])
 def test_nothing_is_lost_under_faults(work: type[Work]) -> None:

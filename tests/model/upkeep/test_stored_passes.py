@@ -45,8 +45,7 @@ def add_parts(db, ranges):
 
 
 @pytest.mark.parametrize("jobs", [1, 3])
-def test_a_build_finishes_the_stored_passes_over_entries_and_earlier_rows(strict_db, jobs):
-    db = strict_db
+def test_a_build_finishes_the_stored_passes_over_entries_and_earlier_rows(db, jobs):
     Table("person", Person, key="id").put_many(db, PEOPLE)
     table = Table("person", Person, key="id", unique=["email"])
     with pytest.raises(InterruptedError):
@@ -63,8 +62,7 @@ def test_a_build_finishes_the_stored_passes_over_entries_and_earlier_rows(strict
     assert (report.rows, report.entries, report.problems) == (40, 40, [])
 
 
-def test_a_migration_finishes_the_stored_pass_over_earlier_rows(strict_db):
-    db = strict_db
+def test_a_migration_finishes_the_stored_pass_over_earlier_rows(db):
     old, new = (Table("person", Person, key="id", version=version) for version in (1, 2))
     old.put_many(db, PEOPLE)
     with pytest.raises(InterruptedError):

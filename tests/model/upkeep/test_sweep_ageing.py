@@ -16,6 +16,7 @@ from tests.support.deleted_keys import skipped
 from tests.support.expiry import Login, at, logins, stored_ids
 from tests.support.table_parts import inner_table
 from tests.support.two_clients import simulated
+from tests.support.waivers import waived
 
 __all__ = ["at", "skipped"]
 
@@ -111,6 +112,7 @@ def test_a_sweeper_continues_at_the_position_of_another(skipped):
     simulated(main)
 
 
+@waived
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_generated_histories(db, at, skipped, seed):

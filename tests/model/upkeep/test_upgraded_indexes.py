@@ -12,6 +12,7 @@ from pytikv.model import Index, RowError, SchemaError, Table, Upgrade, apply, pl
 from pytikv.model.bulk import load
 from pytikv.model.inferred.catalog import upgrade_proofs
 from pytikv.model.storage.tuples import encode, prefix_range
+from tests.support.waivers import waived
 
 
 @dataclasses.dataclass
@@ -52,6 +53,7 @@ def notes(db):
     return len(list(db.snapshot().scan(*prefix_range(encode(("shop", 3))))))
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_a_single_changed_row_among_a_thousand_is_found(db, monkeypatch):
     monkeypatch.setattr(upgrade_proofs, "_PAGE", 256)
@@ -60,6 +62,7 @@ def test_a_single_changed_row_among_a_thousand_is_found(db, monkeypatch):
         upgraded(Renaming()).select(city="Oslo").count(db.snapshot())
 
 
+@waived
 @pytest.mark.own_server("on a cluster, each query tries all rows until a lease has passed")
 def test_each_row_is_tried_once(db):
     function = Renaming()
@@ -80,6 +83,7 @@ WAYS = {
 }
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", WAYS.values(), ids=WAYS)
 def test_a_row_that_an_old_release_writes_later_is_found(db, way):
@@ -98,6 +102,7 @@ def test_a_row_that_an_old_release_writes_later_is_found(db, way):
         new.select(city="Oslo").count(db.snapshot())
 
 
+@waived
 def test_an_older_snapshot_has_its_own_proof(db):
     new = upgraded(Renaming())
     db.run(OLD.put, RARE)
@@ -109,6 +114,7 @@ def test_an_older_snapshot_has_its_own_proof(db):
         new.select(city="Oslo").count(before)
 
 
+@waived
 def test_an_old_transaction_that_left_no_note_is_rolled_back(db):
     txn = db.begin()
     OLD.put(txn, RARE)
@@ -127,6 +133,7 @@ def test_a_plan_writes_nothing_and_lists_the_migration_until_it_has_run(db):
     assert plan(db, [new]) == []
 
 
+@waived
 def test_declared_changes_spare_other_indexes_the_proof(db):
     function = Renaming()
     new = upgraded(Upgrade(function, changes=["rank"]))
@@ -136,6 +143,7 @@ def test_declared_changes_spare_other_indexes_the_proof(db):
     assert new.select(city="Oslo").first(db.snapshot()) == Shop(1, "Oslo", rank=1)
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "index", [Index("rank"), Index("city", covering=["rank"]), Index("city", where=lambda shop: shop.rank == 0)]
@@ -148,6 +156,7 @@ def test_declared_changes_do_not_spare_an_index_that_may_read_them(db, index):
         new.select().using("other").count(db.snapshot())
 
 
+@waived
 @pytest.mark.parametrize(
     ("function", "field"),
     [
@@ -173,6 +182,7 @@ def test_a_plan_reads_only_its_sample_and_finds_duplicates_that_an_upgrade_makes
     assert ("unsafe", "rank") in [(step.action, step.name) for step in plan(db, [upgraded(function, unique)])]
 
 
+@waived
 @pytest.mark.parametrize(("error", "calls"), [(DeadlineExceeded, 30), (TikvError, 25 + 30)])
 def test_a_proof_continues_after_a_deadline_and_begins_again_after_another_error(db, monkeypatch, error, calls):
     function, snapshot, read_batch = Renaming(), db.snapshot(), upgrade_proofs.read_batch

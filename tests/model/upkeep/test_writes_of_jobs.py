@@ -15,6 +15,7 @@ from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs, write_row_only
 from tests.support.table_parts import catalog_key_of, encoded_row, inner_table, layout_of
 from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
+from tests.support.waivers import waived
 
 
 def values(db, table):
@@ -33,6 +34,7 @@ def needs_migration(db, table):
     return in_client(db, lambda core: RowMigration(core, inner_table(table), Pace(), None).needs_migration())
 
 
+@waived
 @each_value(
     pytest.mark.parametrize("field", ["id", "name"]),
     pytest.mark.parametrize("options", [{}, {"version": 2, "upgrade": {1: dict}}], ids=["", "upgrade"]),
@@ -46,6 +48,7 @@ def test_a_build_rewrites_no_row_that_stores_its_values(db, field, options):
     assert (values(db, new), catalog(db, new).upgraded, db.snapshot().get(stale.key)) == (before, {}, None)
 
 
+@waived
 def test_a_build_stores_a_default_and_keeps_version_and_revision_without_a_warning(db, caplog):
     old = filled(db, release(CENTS, revision="cents"), 1)
     new = release(CENTS, ("name", str, "Ann"), unique=["name"], revision="cents", version=2)
@@ -54,6 +57,7 @@ def test_a_build_stores_a_default_and_keeps_version_and_revision_without_a_warni
     assert dataclasses.astuple(release(CENTS, NAME).get(db, 0)) == (0, 1, "Ann")
 
 
+@waived
 def test_a_build_that_upgrades_rows_migrates_the_others_and_keeps_unknown_fields(db):
     old, seen = release(NAME, CENTS), []
     old.put_many(db, [old.cls(0, "Ann", 7), old.cls(1, "bob", 8)])
@@ -78,6 +82,7 @@ def test_only_a_row_of_a_lower_version_needs_a_migration(db):
     assert not needs_migration(db, filled(db, release(keys="text"), 1))
 
 
+@waived
 def test_with_text_keys_a_migration_needs_a_version_and_converts_each_row_once(db):
     def convert(row):
         return dataclasses.replace(row, cents=row.cents + 1)
@@ -93,6 +98,7 @@ def test_with_text_keys_a_migration_needs_a_version_and_converts_each_row_once(d
     assert table.migrate(db, jobs=2).changed == 3
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("upgrade", [{}, {1: dict}])
 def test_an_interrupted_migration_has_its_position_and_gives_no_warning(db, upgrade, caplog):
@@ -105,6 +111,7 @@ def test_an_interrupted_migration_has_its_position_and_gives_no_warning(db, upgr
     assert (new.migrate(db).changed, stored_jobs(db), caplog.messages) == (1, [], [])
 
 
+@waived
 def test_a_migration_without_a_raised_version_stores_new_names_and_deletes_no_field(db):
     filled(db, release(NAME, CENTS), 1, name="Ann", cents=7)
     legal = ("legal", str, "")
@@ -151,6 +158,7 @@ def test_a_repair_writes_no_entry_of_an_index_that_was_dropped_meanwhile(new_pla
         assert (report.found, report.repaired, report.entries) == (1, 0, 0)
 
 
+@waived
 def test_a_check_of_a_table_without_indexes_finds_the_rows_whose_upgrade_is_gone(db):
     filled(db, release(), 2)
     filled(db, release(version=2, upgrade={1: dict}), 1)

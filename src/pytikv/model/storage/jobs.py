@@ -53,15 +53,10 @@ def _with_later_passes(passes: Sequence[Pass], parts: list[JobPart]) -> list[Job
     """
     parts = list(parts)
     for stage, one in enumerate(passes):
-        if not one.is_planned:
+        if not one.is_planned or one.repeats is None:
             continue
         earlier = [part for part in parts if part.stage == stage]
-        if one.repeats is not None:
-            ranges = _done_ranges([part for part in parts if part.stage == one.repeats], earlier)
-        elif one.is_for_continued and not earlier:
-            ranges = [(one.spans[0][0], one.spans[-1][1])]
-        else:
-            ranges = []
+        ranges = _done_ranges([part for part in parts if part.stage == one.repeats], earlier)
         for start, end in ranges:
             parts.append(JobPart(len(parts), start, end, stage=stage))
     return parts
@@ -223,7 +218,7 @@ class Walk:
 
     async def _plan(self, passes: Sequence[Pass], after: bytes | None) -> list[JobPart]:
         planned = {at: one for at, one in enumerate(passes) if one.is_planned}
-        first = {at: one.spans for at, one in planned.items() if one.repeats is None and not one.is_for_continued}
+        first = {at: one.spans for at, one in planned.items() if one.repeats is None}
         parts = await self._cut(first)
         if after is None:
             return parts

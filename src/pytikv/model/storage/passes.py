@@ -56,7 +56,6 @@ class Pass(NamedTuple):
         is_reported: Whether the steps are reported, and their changes count.
         repeats: The number of an earlier pass. This pass then exists only in a continued walk, and covers the keys
             that the earlier pass had done before the interruption. With None, it covers all its spans.
-        is_for_continued: Whether the pass exists only in a continued walk.
         calls_program: Whether the step calls a function of the program, which may be slow.
         is_planned: Whether this call may add parts for the pass. If False, it only finishes those that are stored.
     """
@@ -66,7 +65,6 @@ class Pass(NamedTuple):
     is_counted: bool = True
     is_reported: bool = True
     repeats: int | None = None
-    is_for_continued: bool = False
     calls_program: bool = False
     is_planned: bool = True
 

@@ -5,9 +5,7 @@ declaration, and those of rows that were changed while the index was missing. Th
 rows and locks the rows, so a concurrent change conflicts with the step, which is retried with the new row. Steps of
 different parts that find the same unique value conflict too, because both write the key of its entry.
 
-* An interrupted build continues at the positions of its parts, unless the index was taken out of use meanwhile. If the
-  client is not strict, it then reads all entries and the earlier rows again, because version 0.1.0 changes rows without
-  maintaining the index or marking it as out of date. Once these two passes are stored, every client finishes them.
+* An interrupted build continues at the positions of its parts, unless the index was taken out of use meanwhile.
 * A build *fails* if the index cannot hold a row (RowError), or if two rows have the same unique value
   (UniqueViolation); an expired row that shares one is deleted instead. A failed build takes the index out of use, or
   the index would refuse the writes of releases that do not declare it. The next build begins at the first row.
@@ -130,12 +128,12 @@ class Build(TableJob):
     async def _walk(self) -> Progress:
         entries, rows = [self._layout.index_range(self._name)], self._layout.ranges(None)
         cleanup = Pass(entries, self._delete_stale, is_counted=False, is_reported=False)
-        # A stored job may have parts of the last two passes, whichever client continues it.
+        # Releases up to 0.6 added the last two passes to a continued build. Their stored parts must still finish.
         passes = [
             cleanup,
             Pass(rows, self._step),
-            cleanup._replace(is_for_continued=True, is_planned=self._may_miss_writes),
-            Pass(rows, self._step_again, is_counted=False, repeats=1, is_planned=self._may_miss_writes),
+            cleanup._replace(is_planned=False),
+            Pass(rows, self._step_again, is_counted=False, is_planned=False),
         ]
 
         async def finish(job: Job, parts: list[JobPart]) -> None:

@@ -101,14 +101,6 @@ class TableJob:
         """Raise InvalidArgument if the executor cannot run this job. Call this before the catalog is changed."""
         await check_workers(self._backend.rt, [self._db], self._pace.executor, (self, function))
 
-    @property
-    def _may_miss_writes(self) -> bool:
-        """Whether version 0.1.0 may have written during an interruption. It leaves no trace in the catalog.
-
-        This is false for a strict client: all its rules need the catalog, so it cannot share a table with that version.
-        """
-        return not self._backend.config.strict
-
 
 async def revise(catalog: Catalog, txn: AsyncTransaction, edit: Callable[[CatalogRow], object]) -> bool:
     """Let `edit` change the catalog row, and write the row if it differs. Return whether it was written.

@@ -9,6 +9,7 @@ from pytikv.model import Desc, Index, Ref, SchemaError, Table
 from tests.model.catalog.links.support import Post, User, catalog, duty, referrers_of, release, states
 from tests.support.cases import each_pair, only
 from tests.support.table_parts import catalog_key_of
+from tests.support.waivers import waived
 
 
 @pytest.mark.long(after=3, on_tikv=True)
@@ -60,6 +61,7 @@ def test_a_table_without_references_has_none_in_its_catalog_row(db):
         assert (duty(txn, posts).links, duty(txn, users).children) == ((), frozenset())
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 def test_a_link_follows_the_renames_of_its_field(db):
     @dataclasses.dataclass
@@ -141,6 +143,7 @@ def test_the_only_index_of_a_reference_cannot_be_dropped(db):
     assert states(db, posts) == {"author": True}
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 def test_a_rollback_to_a_class_without_the_field_takes_the_reference_out_of_use(db):
     users, posts = release("restrict")

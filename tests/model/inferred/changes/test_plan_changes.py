@@ -33,6 +33,7 @@ from tests.support.table_changes import (
 )
 from tests.support.table_parts import catalog_key_of, index_range_of
 from tests.support.tested_changes import OF_REFERENCES, OF_THE_PAST, OF_UPGRADES
+from tests.support.waivers import waived
 
 NOT_DESCRIBED = (
     *(Change.VALIDATOR_CHANGED, Change.CONVERTED_IN_PLACE, Change.SECRET_CHANGED, Change.DEFAULT_UNUSED),
@@ -125,6 +126,7 @@ def test_every_kind_of_change_has_an_example():
     assert {example.change for example in EXAMPLES} | tested_below | OF_MEANINGS | OF_THE_PAST == set(Change)
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: example.change.name.lower())
 def test_plan_gives_the_verdict_of_the_list(db, example):
@@ -239,6 +241,7 @@ def test_apply_refuses_a_declaration_that_would_misread(db):
         apply(db, [declared([BASE, field("text", bytes, b"")])])
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
     binary, grouped = field("text", bytes, b""), field("notes", str, "") | {"groups": {"cold": ["notes"]}}
@@ -256,6 +259,7 @@ def test_a_higher_version_is_not_held_to_the_types_of_a_lower_one(db):
 # --- what only the rows show ------------------------------------------------------------------------------------------
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(
     ("first", "removal", "reason"),

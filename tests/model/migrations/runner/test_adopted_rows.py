@@ -14,11 +14,6 @@ POSITIVE = (USER % "").replace("int, missing=0", "Annotated[int, Limits(ge=0)], 
 CODE = "from typing import Annotated" + RAISE
 
 
-@pytest.fixture
-def db(db):
-    return db
-
-
 def with_fields(*fields, **options):
     return Table("user", dataclasses.make_dataclass("User", fields, bases=(User,), kw_only=True), key="id", **options)
 

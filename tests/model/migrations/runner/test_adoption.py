@@ -3,8 +3,6 @@
 import dataclasses
 import json
 import re
-import subprocess
-import sys
 import uuid
 from typing import Literal
 
@@ -12,7 +10,6 @@ import pytest
 
 from pytikv import model
 from pytikv.model import Index, Ref, SchemaError, Table, columns
-from pytikv.model.catalog import leases
 from tests.jobs.counting import stored_jobs
 from tests.model.inferred.changed_tables import table
 from tests.model.managed import stores
@@ -20,7 +17,6 @@ from tests.model.migrations.runner.shop import ORDER, USER, User, fill, pairs, u
 from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
 from tests.support.frozen import opened
 from tests.support.paths import ROOT
-from tests.support.releases import RELEASES, environment_of
 from tests.support.sample_paths import EARLIER_DESCRIPTIONS, FACTS_0_4, JOBS_0_4, REVIEWS_0_3
 from tests.support.table_parts import key_ranges_of
 
@@ -220,57 +216,3 @@ def test_an_adoption_whose_rows_do_not_fit_can_be_corrected(folder, db):
     folder.write(1, USER % "").finish(db)
     fill(db)
     assert folder.states(db) == ["finished"]
-
-
-OLD_PROGRAM = """
-import dataclasses, json, sys, pytikv
-from pytikv.model import Table, apply
-from pytikv.model.catalog import leases
-leases.LEASE_S = float(sys.argv[2])
-User = dataclasses.make_dataclass("User", [("id", int), ("email", str), ("credit", int, 0)])
-tables = [Table("user", User, key="id", unique=["email"], keys=one, prefix=one.encode()) for one in ("tuple", "text")]
-
-def outcome(call, *arguments):
-    try:
-        call(db, *arguments)
-    except Exception as error:
-        return type(error).__name__
-    return "done"
-
-with pytikv.TransactionClient.connect(sys.argv[1]) as db:
-    for line in sys.stdin:
-        calls = [[(one.put, User(int(line), line)), (apply, [one]), (one.get, 1)] for one in tables]
-        print(json.dumps([[outcome(*call) for call in own] for own in calls]), flush=True)
-"""
-
-
-@pytest.mark.long
-@pytest.mark.process
-@pytest.mark.own_server("it shortens the leases")
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0"])
-def test_a_running_earlier_version_works_until_finish(folder, new_place, tmp_path, monkeypatch, version):
-    def outcomes(key):
-        print(key, file=old.stdin, flush=True)
-        return json.loads(old.stdout.readline())
-
-    monkeypatch.setattr(leases, "LEASE_S", 0.05)
-    place, environment = new_place("served v2"), environment_of(dict(RELEASES)[version], tmp_path)
-    command = [sys.executable, "-P", "-c", OLD_PROGRAM, place.url, str(leases.LEASE_S)]
-    tables = [users(unique=["email"], keys=keys, prefix=keys.encode()) for keys in ("tuple", "text")]
-    folders = [type(folder)(tmp_path / str(number)) for number in range(2)]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen(command, env=environment, **pipes) as old, place.connect() as db:
-        assert outcomes(1) == [["done"] * 3] * 2
-        for one, its in zip(tables, folders, strict=True):
-            its.make([one], "initial")
-            its.apply(db)
-        assert outcomes(2) == [["done"] * 3] * 2
-        for its in folders:
-            its.finish(db)
-        assert outcomes(3) == [["SchemaError"] * 3] * 2
-
-        assert [one.by(db, email="2\n").id for one in tables] == [2, 2]
-        assert [one.truncate(db).rows for one in tables] == [2, 2]
-        before = pairs(db)
-        assert outcomes(4) == [["SchemaError"] * 3, ["TypeError", "TypeError", "done"]]
-        assert pairs(db) == before

@@ -20,11 +20,6 @@ THEN = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 STAMPS = [("revision", int, 0), ("changed", datetime.datetime | None, None)]
 
 
-@pytest.fixture
-def db(db):
-    return db
-
-
 def items(hint, *more, **options):
     cls = dataclasses.make_dataclass("Item", [("id", int), ("value", hint), *STAMPS, *more])
     return Table("item", cls, key="id", revision="revision", updated="changed", **options)

@@ -17,8 +17,8 @@ CENTS = [0, 100, 200, 300, 400]
 
 
 @pytest.fixture
-def db(strict_db):
-    return strict_db
+def db(db):
+    return db
 
 
 def lenient(db):

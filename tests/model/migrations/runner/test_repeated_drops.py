@@ -28,11 +28,6 @@ FIELD = ('DropField("user", "credit")', 'AddField("user", "credit", int, missing
 
 
 @pytest.fixture
-def db(db):
-    return db
-
-
-@pytest.fixture
 def saved(shop, db, tmp_path, monkeypatch):
     monkeypatch.setattr(leases, "LEASE_S", 0.02)
     backup(db, tmp_path / "saved", kind="txn")

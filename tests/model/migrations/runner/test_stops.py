@@ -247,8 +247,8 @@ def test_a_limit_that_a_later_file_relaxes_is_skipped_although_the_field_stays_r
     first = trips({"x": str | None})
     folder.make([first], "initial")
     with new_place().connect() as staging:
-        for db in (db, staging):
-            folder.apply(db)
+        for store in (db, staging):
+            folder.apply(store)
         put(first, db, {"x": "more than three"})
         for most in (3, 200):
             text = Annotated[str, msgspec.Meta(max_length=most)]

@@ -1,8 +1,6 @@
 """`Table.migrate`: rewrite the rows of older versions, and build the marks which say that none is left.
 
-If an older release has written during an interruption, the marks begin anew, and so does the migration. Version 0.1.0
-leaves no such trace, so unless the client is strict, a continued migration finally passes once more over the rows that
-were done before the interruption.
+If an older release has written during an interruption, the marks begin anew, and so does the migration.
 """
 
 from __future__ import annotations
@@ -144,8 +142,8 @@ class RowMigration(TableJob):
             own = call_ledger(self._db, place, kind, await fence_of(self._db, place, ts), ts)
             return await walk.run_passes(own, [converting], after=after, finish=finish)
         passes = [Pass(rows, self._step, calls_program=self._migration.convert is not None)]
-        # A stored job may have parts of the second pass, whichever client continues it.
-        is_planned = not self._schema.is_text and (self._may_miss_writes or after is not None or not version)
+        # A stored job may have parts of the second pass, whichever release has begun it.
+        is_planned = not self._schema.is_text and (after is not None or not version)
         passes.append(passes[0]._replace(is_counted=False, repeats=0, is_planned=is_planned))
         # An interrupted job is continued only if it deleted the same fields as this call does.
         retired = None if fields is None else await fields.retired_names()
