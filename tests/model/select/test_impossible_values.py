@@ -78,23 +78,23 @@ def db(request, new_place):
 
 
 def test_a_condition_with_an_impossible_value_is_refused(db):
+    # Some operators already raise when the condition is built.
     for condition in (
-        c.past == ["held"],
-        c.past != ["held"],
-        c.past.in_([["open"], ["held"]]),
-        ~c.past.in_([["held"], ["open", "held"]]),
-        c.place != Place(status="held"),
-        c.status != "held",
-        ~c.status.in_(["open", "held"]),
-        (c.code == "held") | (c.id == 1),
-        ~((c.code == "held") | (c.id == 7)),
-        (c.code != "held") & (c.status != "paid"),
-        (c.code != "held") | (c.code == "open"),
+        lambda: c.past == ["held"],
+        lambda: c.past != ["held"],
+        lambda: c.past.contains("held"),
+        lambda: c.past.in_([["open"], ["held"]]),
+        lambda: ~c.past.in_([["held"], ["open", "held"]]),
+        lambda: c.place != Place(status="held"),
+        lambda: c.status != "held",
+        lambda: ~c.status.in_(["open", "held"]),
+        lambda: (c.code == "held") | (c.id == 1),
+        lambda: ~((c.code == "held") | (c.id == 7)),
+        lambda: (c.code != "held") & (c.status != "paid"),
+        lambda: (c.code != "held") | (c.code == "open"),
     ):
         with pytest.raises(RowError, match="contain 'held'"):
-            orders.select(condition).allow_scan().delete(db)
-    with pytest.raises(RowError, match="contain 'held'"):
-        c.past.contains("held")
+            orders.select(condition()).allow_scan().delete(db)
     with pytest.raises(RowError, match="contain 'held'"):
         orders.select(status="held").allow_scan().count(db)
     assert orders.select().all(db) == ORDERS

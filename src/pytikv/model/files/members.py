@@ -38,25 +38,6 @@ def unknown_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
     return TypeNames(hints).unknown(value)
 
 
-def unknown_plain_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
-    """Like `unknown_members`, only for records without code or other alternatives. All releases refuse these names."""
-    return TypeNames(hints, _is_not_plain).unknown(value)
-
-
-def _is_not_plain(options: Sequence[Any]) -> bool:
-    is_record = [bool(member_hints(arm)) for arm in options]
-    is_mixed = any(is_record) and not all(is_record)
-    return is_mixed or any(_has_own_rules(class_of(arm)) for arm in options)
-
-
-def _has_own_rules(cls: Any) -> bool:
-    if not is_model(cls):
-        return is_pydantic_dataclass(cls)
-    own = pydantic_decorators(cls)
-    has_paths = any(not isinstance(info.validation_alias, str | None) for info in cls.model_fields.values())
-    return bool(has_paths or own.model_validators or own.field_serializers)
-
-
 def renamer(hint: Any) -> Callable[[str], str] | None:
     """Return a function that renames the members in the JSON of a type, or None if no struct needs it."""
     names = {name for arm in reachable(hint) for name in wire_names_of(class_of(arm))}
@@ -130,21 +111,14 @@ class KnownNames(Protocol):
 class TypeNames:
     """The names that any of some types has. Those of its parts are found on demand, since a type may contain itself.
 
-    `skips` gets the alternatives of each type, and tells whether to leave its values alone.
     `dataclass_aliases`: whether the decoder reads the aliases of pydantic's dataclasses, as only that of a model does.
     """
 
-    def __init__(
-        self,
-        hints: Sequence[Any],
-        skips: Callable[[Sequence[Any]], bool] = lambda options: False,
-        *,
-        dataclass_aliases: bool = True,
-    ) -> None:
+    def __init__(self, hints: Sequence[Any], *, dataclass_aliases: bool = True) -> None:
         self._dataclass_aliases = dataclass_aliases
-        self._names_of = functools.partial(TypeNames, skips=skips, dataclass_aliases=dataclass_aliases)
+        self._names_of = functools.partial(TypeNames, dataclass_aliases=dataclass_aliases)
         self._options = [arm for hint in hints for arm in arms(hint) if arm not in (type(None), ...)]
-        self._takes_any = not self._options or any(map(_may_take_any, self._options)) or skips(self._options)
+        self._takes_any = not self._options or any(map(_may_take_any, self._options))
         self._objects = [arm for arm in self._options if member_hints(arm) or is_a(arm, Mapping)]
         self._is_map = not any(map(member_hints, self._objects))
         self._members: dict[str, TypeNames | None] = {}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import json
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -73,12 +72,12 @@ def _record(table: Table[Any], row: str) -> Any:
 
 def _refuse_surplus(table: Table[Any], name: str, value: Any) -> None:
     """Raise Failure if the value of a field has a member that its class would ignore."""
-    from pytikv.model.files.members import unknown_members, unknown_plain_members
+    from pytikv.model.files.members import unknown_members
 
     # A field with its own serializer may be written in any shape.
     field = None if name in texts_of(table).ambiguous else table.rows.records.fields.get(name)
     hints = [field.hint] if field else []
-    for member in itertools.chain(unknown_plain_members(hints, value), unknown_members(hints, value)):
+    for member in unknown_members(hints, value):
         raise _not_written(f"field {name!r} of table {table.name!r} has no member {member!r}")
 
 
