@@ -12,9 +12,10 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, TypeVar
 
 from pytikv import AsyncTransactionClient
-from pytikv.model import SchemaError
+from pytikv.model import Progress, SchemaError, StepStatus
 from tests.application.client import Client, Runtime
 from tests.application.fleet import Command, Fleet
+from tests.application.interruptions import Interrupted
 from tests.application.truth.answers import Call
 from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, Rule, Rules, Unique
@@ -30,6 +31,8 @@ REPLICAS = {"shop-1": "shop", "shop-2": "shop", "billing": "billing"}
 _SCRIPT = "script"
 _ATTEMPTS = 8
 _FRESH_ROWS = 4
+_UNFINISHED_STOP = "belongs to an unfinished apply --stopped"
+_STALE_ROWS = "may be out of date"
 
 
 class Operator:
@@ -42,6 +45,11 @@ class Operator:
         self._releases = fleet.app.releases
         self._rt = rt
         self._draw = Draw(fleet.app.seed, "operator")
+        self._stop_draw = Draw(fleet.app.seed, "stopped runs")
+        self._may_have_stale_rows = False
+        """Whether a row was written since the present command first ran."""
+        self._has_stale_rows = False
+        """Whether a converted row was written in a table from which the present command has yet to drop a field."""
 
     async def deploy_all(self) -> None:
         last = len(self._releases) - 1
@@ -55,7 +63,8 @@ class Operator:
 
     async def deploy(self, target: int) -> None:
         draw, previous = self._draw, self.applied
-        if draw.chance(0.08) or not self._can_run_beside(target):
+        is_conversion = self._releases[previous + 1].backfills and self._drops_field(target)
+        if draw.chance(0.08) or (is_conversion and self._stop_draw.chance(0.7)) or not self._can_run_beside(target):
             await self._deploy_stopped(target)
         elif not await self._apply(target):
             await self._follow_advice(target)
@@ -78,13 +87,18 @@ class Operator:
             except SchemaError as error:
                 # Only the old store knows that the releases in between have stopped, and that it has done their drops.
                 is_expected = is_new_store or "a second time" in str(error)
-                if not (is_expected and self._is_right_refusal(error, target)):
+                # A backup may have been made during a stopped deployment.
+                is_resumed = is_new_store and _UNFINISHED_STOP in str(error)
+                if not is_resumed and not (is_expected and self._is_right_refusal(error, target)):
                     raise
                 await self._run("apply", target, during, stopped=True)
             await self._retire_values()
             await self._roll_out(target)
             await self._run("finish", target, during)
         await self._expect_finished(target)
+
+    def _drops_field(self, target: int) -> bool:
+        return any("drop_field" in release.changes for release in self._releases[self.applied + 1 : target + 1])
 
     def _can_run_beside(self, target: int) -> bool:
         views = [*self._fleet.views.values(), *(self._releases.view(self.applied, one) for one in REPLICAS.values())]
@@ -190,8 +204,61 @@ class Operator:
         await self._write_rows()
         await self._break_coming_rule(self._releases.rules([target]))
         with self._backfills(target) as during:
+            if options.get("stopped") and self._releases[self.applied + 1].backfills and self._stop_draw.chance(0.8):
+                await self._give_up_stop(target, during)
             await self._run(command, target, during, **options)
         await self._expect_finished(target)
+
+    async def _give_up_stop(self, target: int, during: Rules) -> None:
+        """Interrupt a stopped deployment in a backfill of its first new release, and let the old release write."""
+        self._fleet.change_rules(during)
+        first, reached = f"{self.applied + 2:04}_", []
+
+        def interrupt(step: StepStatus, progress: Progress) -> None:
+            # A failed backfill that has changed no row would start over.
+            if step.migration.startswith(first) and step.description.startswith("backfill") and progress.changed:
+                reached.append((step.tables[0], progress.position))
+                raise Interrupted
+
+        command = self._command("apply", target, stopped=True)
+        # After a failed step, `_run` meets the same rows again.
+        with contextlib.suppress(Interrupted, SchemaError, *self._app.expected_errors):
+            await command(self.db, on_progress=interrupt)
+        if not reached:
+            return
+        self._note("interrupted stops", target)
+        assert not await self._refusal_of_apply(self.applied), "the old release cannot start"
+        assert _UNFINISHED_STOP in await self._refusal_of_apply(target), "apply has passed an unfinished stopped run"
+        # The old names of renamed fields end ahead of the backfills.
+        old, new = self._releases[self.applied].names, self._releases[self.applied + 1].names
+        has_renames = any(new.get(id_, name) != name for id_, name in old.items())
+        if self._can_run_beside(self.applied + 1) and not has_renames and self._stop_draw.chance(0.7):
+            before = await self._retried(functools.partial(self._passed_rows, *reached[0]))
+            await self._write_rows()
+            await self._fleet.drain()
+            after = await self._retried(functools.partial(self._passed_rows, *reached[0]))
+            self._may_have_stale_rows = True
+            self._has_stale_rows = self._drops_field(target) and bool(after.items() - before.items())
+
+    async def _refusal_of_apply(self, target: int) -> str:
+        try:
+            await self._retried(functools.partial(self._command("apply", target), self.db))
+        except SchemaError as error:
+            return str(error)
+        return ""
+
+    async def _passed_rows(self, table: str, position: bytes | None) -> dict[bytes, bytes]:
+        """Return the stored rows up to the position of a backfill. None is its end."""
+        snapshot, ranges = await self.db.snapshot(), self._app.witness.row_ranges(table)
+        pairs = [pair for start, end in ranges async for pair in snapshot.scan(start, end)]
+        return {key: value for key, value in pairs if position is None or key <= position}
+
+    def _convert_again(self, error: SchemaError, target: int) -> None:
+        assert self._may_have_stale_rows, f"an undisturbed run was refused: {error}"
+        self._note("repeated conversions", target)
+        self._app.log.append(str(error))
+        self._app.repository.add_repetitions(str(error))
+        self._has_stale_rows = False
 
     async def _expect_finished(self, target: int) -> None:
         self.applied = self.finished = target
@@ -217,8 +284,11 @@ class Operator:
             self._note(name, target)
             activity = self._app.witness.begin(f"{name} of release {target}")
             try:
-                return await fleet.run(command, is_quiet=attempt > 1)
+                await fleet.run(command, is_quiet=attempt > 1)
             except SchemaError as error:
+                if _STALE_ROWS in str(error):
+                    self._convert_again(error, target)
+                    continue
                 is_unreadable = "First correct these rows" in str(error)
                 if "Correct the rows" not in str(error) and not is_unreadable:
                     raise
@@ -226,12 +296,17 @@ class Operator:
                 self._note("failed steps", target)
                 self._app.log.append(str(error))
                 reason = Call(f"rows break a new rule: {error}", lambda db, rules=rules: bool(broken(db, rules)))
+            else:
+                assert not self._has_stale_rows, "a field was dropped although a converted row was written"
+                self._may_have_stale_rows = False
+                return
             activity.event.steps.append((reason, True))
             self._app.witness.succeed(activity)
             if is_unreadable:
                 self._note("files that need a stop", target)
                 fleet.retired.update((rule.field, rule.value) for rule in rules)
             await self._repair(target, rules)
+            self._may_have_stale_rows = True
         raise AssertionError(f"{name} keeps failing, although the rows are corrected")
 
     def _command(self, name: str, release: int, **options: Any) -> Command:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 import shutil
 from pathlib import Path
 from typing import Any
@@ -30,6 +31,11 @@ def fill{number}(row): return or_failure(on_flat_row(row, lambda row: {changes})
 fill{number}.name_in_truth = {name!r}
 """
 """Each file has the same names for its functions, as if it were copied from the last one."""
+_REPETITION = """
+def {function}(row): return None
+{function}.name_in_truth = None
+after.insert(sum(isinstance(step, Backfill) for step in after), Backfill({table!r}, {function}))
+"""
 
 
 class Repository:
@@ -64,6 +70,15 @@ class Repository:
         while len(self.files) <= number:
             self._make(self.releases[len(self.files)])
         return Migrations(self._root / str(number))
+
+    def add_repetitions(self, advice: str) -> None:
+        """Add the backfills that a refusal names. They change nothing, because no backfill reads a dropped field."""
+        (file,) = re.findall(r"\) to (\w+) directly", advice)
+        steps = dict.fromkeys(re.findall(r"Backfill\('(\w+)', (\w+)\)", advice))
+        text = _IMPORTS + "".join(_REPETITION.format(table=table, function=function) for table, function in steps)
+        for path in self._root.glob(f"*/{file}.py"):
+            path.write_text(path.read_text() + text)
+        self.files[int(file[:4]) - 1] += text
 
     def _make(self, release: Release) -> None:
         number, answers = release.number, {}

@@ -2,11 +2,12 @@
 
 import asyncio
 import itertools
+from unittest import mock
 
 import pytest
 
 from pytikv.model.managed.participants import OmittedFields, Validation
-from pytikv.model.migrations.runner import backfills
+from pytikv.model.migrations.runner import backfills, loop, planning
 from tests.application.restores import run_with_restores
 from tests.application.runs import KINDS, run_app, seed_with, seed_with_releases
 from tests.application.truth.replay import Disagreement
@@ -39,6 +40,25 @@ def test_some_seed_finds_writes_that_ignore_the_stored_schema(monkeypatch, parti
     outcomes = map(KINDS["deployments"], starting_at(0, 250))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     assert isinstance(failed.error, (Disagreement, AssertionError)), failed.describe()
+
+
+def test_an_operator_converts_the_rows_again_after_an_interrupted_stopped_run():
+    outcomes = map(KINDS["deployments"], starting_at(39, 250))
+    outcome = next(one for one in outcomes if not one.ok or one.counts().get("repeated conversions"))
+    assert outcome.ok, outcome.describe()
+
+
+@pytest.mark.parametrize(
+    ("module", "guard", "complaint"),
+    [
+        (planning, "refuse_plain_apply", "apply has passed an unfinished stopped run"),
+        (loop, "refuse_stale_conversions", "although a converted row was written"),
+    ],
+)
+def test_some_seed_finds_a_stopped_run_that_ignores_its_interruption(monkeypatch, module, guard, complaint):
+    monkeypatch.setattr(module, guard, mock.create_autospec(getattr(module, guard)))
+    failed = next(outcome for outcome in map(KINDS["deployments"], starting_at(39, 250)) if not outcome.ok)
+    assert complaint in str(failed.error), failed.describe()
 
 
 def test_some_seed_finds_an_interrupted_backfill_that_starts_again(monkeypatch):

@@ -78,6 +78,9 @@ class Witness:
                 activity.transactions.append(txn)
 
         async def following(job: BackfillJob, schema: Any, function: Any, *arguments: Any) -> Any:
+            # A repeated conversion changes no row; see `Repository.add_repetitions`.
+            if function.name_in_truth is None:
+                return await backfill(job, schema, function, *arguments)
             if function.name_in_truth not in self._backfills:
                 raise Disagreement(f"the backfill {function.name_in_truth} runs, although it is not due")
             with self.following(self._backfills[function.name_in_truth]):
@@ -137,6 +140,9 @@ class Witness:
         for txn in committed:
             event = self._step(activity, txn, txn.commit_ts) if activity.job else activity.event
             self._guessed = after(event, self.guess())
+
+    def row_ranges(self, table: str) -> list[tuple[bytes, bytes]]:
+        return list(self._layouts[table].ranges(None))
 
     def guess(self) -> Database:
         """Return roughly the present rows, from the commits that clients were told of. No verdict depends on them."""
