@@ -138,6 +138,14 @@ def test_a_drop_that_has_waited_for_a_later_migration_is_refused_too(shop, db):
     assert column(db, "cents")[0] == 9900
 
 
+def test_the_copy_from_before_a_correction_is_refused_too(shop, db):
+    interrupt_stopped(write(shop, BACKFILL), db)
+    earlier = shop.release(2)
+    interrupt_stopped(shop.write(2, ADD, f"{BACKFILL}, {DROP}", CODE.replace("* 100", "* 10 * 10")), db)
+    with pytest.raises(SchemaError, match="unfinished apply --stopped"):
+        earlier.apply(db)
+
+
 def test_the_deployed_release_still_starts_although_the_run_finishes_its_migration(shop, db):
     shop.write(2, ADD, BACKFILL, CODE).apply(db)
     interrupt_stopped(shop.write(3, "", DROP), db)

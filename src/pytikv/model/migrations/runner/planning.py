@@ -25,8 +25,10 @@ Command = Literal["apply", "stopped", "finish"]
 
 def plan(folder: Folder, state: State, command: Command, skip: Collection[str] = ()) -> list[Task]:
     """Return the tasks in their order. `skip` has the `skip_name` of data steps. Raises SchemaError."""
-    if command == "apply" and is_superseded(folder, state):
-        return []
+    if command == "apply":
+        refuse_plain_apply(folder, state)
+        if is_superseded(folder, state):
+            return []
     check_history(folder, state, skip)
     applies = len(folder.names)
     if command == "finish":
@@ -35,7 +37,6 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
     pending = pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip))
     finishes = applies
     if command == "apply":
-        refuse_plain_apply(folder, state)
         pending = with_checks_dropped_early(folder, state, pending)
         finishes = _files_to_finish(folder, state, pending)
 

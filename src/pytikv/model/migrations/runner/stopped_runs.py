@@ -3,6 +3,7 @@
 Such a run may convert values and then drop their source, because no program writes. After an interruption that no
 longer holds: the old release may have run again. So each table stores a `StoppedRun` until the run's migrations are
 finished, and a pending destructive step depends on the `checksums` of the rows that were converted before it.
+`stale_rows` compares them.
 """
 
 from __future__ import annotations
@@ -47,6 +48,8 @@ def _unfinished_files(folder: Folder, state: State, run: StoppedRun) -> list[str
 def _unrecorded_run(folder: Folder, state: State, place: Place) -> StoppedRun:
     """Recognize a run of pytikv 0.6.0, which stored no `StoppedRun`, by a conversion that plain `apply` refuses."""
     first = max(state.folder.position.finished, state.folder.initial)
+    if first >= len(folder.names):
+        return _NO_RUN
     # A plain `apply` may convert and drop in a table that the same deployment creates.
     if state.folder.created.get(place.name) in folder.names[first:]:
         return _NO_RUN
