@@ -10,12 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import pytikv
-from pytikv.client.txn.for_tables.access import has_writes
-from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import DeadlineExceeded, TikvError
 from pytikv.model import SchemaError, Table
 from pytikv.model.migrations.runner import lock
 from tests.jobs.counting import stored_jobs
+from tests.model.migrations.runner.commits import at_commits, store_with
 from tests.model.migrations.runner.shop import (
     BACKFILL,
     ORDER,
@@ -63,25 +62,6 @@ def outcome(db):
     jobs = users().schema.place.jobs_head
     stored = {key: value for key, value in pairs(db).items() if key[:1] == b"\x02" and not key.startswith(jobs)}
     return {key: re.sub(rb"\d{18}", b"", value) for key, value in stored.items()}, stored_jobs(db)
-
-
-def at_commits(patch, callback):
-    """Call a function before each commit that writes, and the function that it returns afterwards."""
-    commit = AsyncTransaction.commit
-
-    async def noting(txn):
-        after = callback(txn) if has_writes(txn) else None
-        await commit(txn)
-        if after:
-            after()
-
-    patch.setattr(AsyncTransaction, "commit", noting)
-
-
-def store_with(stored):
-    db = pytikv.connect("embedded://:memory:")
-    db.run(lambda txn: txn.batch_put(stored))
-    return db
 
 
 STEPS = {

@@ -10,8 +10,8 @@ import pytest
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.model import SchemaError
 from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
+from tests.model.migrations.runner.commits import at_commits, store_with
 from tests.model.migrations.runner.shop import User, column, fill, pairs, rows, users
-from tests.model.migrations.runner.test_kills import at_commits, store_with
 from tests.support.stopped_jobs import interrupt
 
 pytestmark = pytest.mark.long(after=3)
