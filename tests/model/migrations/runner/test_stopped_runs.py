@@ -10,8 +10,8 @@ import pytest
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.model import SchemaError
 from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
+from tests.model.migrations.runner.commits import at_commits, store_with
 from tests.model.migrations.runner.shop import User, column, fill, pairs, rows, users
-from tests.model.migrations.runner.test_kills import at_commits, store_with
 from tests.support.stopped_jobs import interrupt
 
 pytestmark = pytest.mark.long(after=3)
@@ -136,6 +136,14 @@ def test_a_drop_that_has_waited_for_a_later_migration_is_refused_too(shop, db):
     again = CODE + "def to_cents_again(row): return to_cents(row)"
     shop.write(3, ADD, f'{BACKFILL}, Backfill("user", to_cents_again)', again).apply(db, stopped=True)
     assert column(db, "cents")[0] == 9900
+
+
+def test_the_copy_from_before_a_correction_is_refused_too(shop, db):
+    interrupt_stopped(write(shop, BACKFILL), db)
+    earlier = shop.release(2)
+    interrupt_stopped(shop.write(2, ADD, f"{BACKFILL}, {DROP}", CODE.replace("* 100", "* 10 * 10")), db)
+    with pytest.raises(SchemaError, match="unfinished apply --stopped"):
+        earlier.apply(db)
 
 
 def test_the_deployed_release_still_starts_although_the_run_finishes_its_migration(shop, db):
