@@ -149,13 +149,13 @@ def test_pyproject_may_have_a_bom(tmp_path):
     assert setting("folder") == ("steps", tmp_path)
 
 
-def test_a_protobuf_table_is_left_out_and_the_others_get_their_file(run, module):
+def test_a_protobuf_table_gets_its_file_with_the_others(run, module):
     messages = "from google.protobuf.type_pb2 import EnumValue\nvalues = Table('value', EnumValue, key='name')\n"
     declare(module, "mail: str; fax: str; city: str = ''")
     module.write_text(module.read_text() + messages)
     made = run("schema", "make", "city")
-    assert (made.code, "table 'value' has protobuf messages" in made.err) == (0, True)
-    assert "value" not in (module.parent / "steps/0002_city.py").read_text()
+    assert made.code == 0
+    assert 'Field("name", str, number=1)' in (module.parent / "steps/0002_city.py").read_text()
     assert [run("schema", *words).code for words in (["make", "--check"], ["apply"], ["finish"])] == [0, 0, 0]
 
 
@@ -166,10 +166,10 @@ def test_a_table_of_the_folder_cannot_become_protobuf(run, module):
         "rooms = Table('room', make_dataclass('Room', [('id', int)]), key='id')\n"
     )
     refused = run("schema", "make", "more")
-    assert (refused.code, "'guest' cannot have migrations" in refused.err) == (1, True)
+    assert (refused.code, "is declared with codec='protobuf'" in refused.err) == (1, True)
 
 
-def test_the_tables_below_a_protobuf_table_are_left_out_too_so_a_new_store_can_apply_the_file(run, module):
+def test_other_tables_can_refer_to_a_protobuf_table(run, module):
     more = (
         "from dataclasses import make_dataclass\nfrom google.protobuf.type_pb2 import EnumValue\n"
         "from pytikv.model import Ref\nvalues = Table('value', EnumValue, key='name')\n"
@@ -181,5 +181,6 @@ def test_the_tables_below_a_protobuf_table_are_left_out_too_so_a_new_store_can_a
     declare(module, "mail: str; fax: str; city: str = ''")
     module.write_text(module.read_text() + more)
     made = run("schema", "make", "city")
-    assert (made.code, "table 'comment' refers to table 'note'" in made.err) == (0, True)
+    assert made.code == 0
+    assert 'Reference("up", "value")' in (module.parent / "steps/0002_city.py").read_text()
     assert [run("schema", *words).code for words in (["make", "--check"], ["apply"], ["finish"])] == [0, 0, 0]

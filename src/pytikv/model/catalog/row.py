@@ -35,6 +35,11 @@ MAX_WRITERS: Final = 8
 """The most programs that `memory` lists. A further one would write without a trace."""
 _OF_ALL_ROWS: Final = frozenset({"lacking", "filling"})
 """The facts that hold only while all writers keep them."""
+_PROTOBUF_SCHEMA: Final = "protobuf_schema"
+"""The member that has the digest of a protobuf table's schema, until the first `finish` shuts earlier versions out.
+
+pytikv 0.5 and 0.6 refuse a protobuf class if the member `schema` is set. They ignore this one, and keep it.
+"""
 _SEAL: Final = "sealed"
 """A member of `memory` with the digest of the description that the facts refer to.
 
@@ -79,6 +84,7 @@ class CatalogRow:
         stored_facts: What the rows of a table without migrations can contain, as JSON.
         schema: The digest of the stored schema (see `stored_schema`). Only a managed table has one.
         lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lock_out`.
+        is_protobuf: Whether that schema is of protobuf messages; see `_PROTOBUF_SCHEMA`.
         closed: Why programs must refuse the table; see `closed_tables`.
     """
 
@@ -103,6 +109,7 @@ class CatalogRow:
     schema: str = ""
     lockout: str = ""
     closed: str = ""
+    is_protobuf: bool = dataclasses.field(default=False, compare=False)
 
     @staticmethod
     def decode(value: bytes | None) -> CatalogRow:
@@ -122,7 +129,8 @@ class CatalogRow:
         others["children"] = set(map(place_in, held.pop("children", ())))
         others["closed"] = held.pop("closed", "")
         others["original"] = held.pop("original", "")
-        others["schema"] = held.pop("schema", "")
+        others["is_protobuf"] = _PROTOBUF_SCHEMA in held and "schema" not in held
+        others["schema"] = held.pop("schema", held.pop(_PROTOBUF_SCHEMA, ""))
         return CatalogRow(indexes, work, **others, description=description, lockout=lockout, unknown=held)
 
     def encode(self) -> bytes:
@@ -146,7 +154,7 @@ class CatalogRow:
             "children": sorted(map(place_text, self.children)),
             "original": self.original,
             "closed": self.closed,
-            "schema": self.schema,
+            _PROTOBUF_SCHEMA if self.is_protobuf and not self.lockout else "schema": self.schema,
         }
         held |= without_empty(optional) | self.unknown
         if self.lockout:

@@ -27,6 +27,7 @@ async def write_schema(txn: AsyncTransaction, row: CatalogRow, schema: StoredSch
     """Store a schema, and name it in a catalog row. The caller writes the row, and then waits for the leases."""
     await txn.put(schema.place.schema_key, encode(schema))
     row.schema = digest_of(schema)
+    row.is_protobuf = schema.codec == "protobuf"
 
 
 async def schema_in(backend: TxnBackend, place: Place, view: View) -> StoredSchema:

@@ -289,7 +289,7 @@ class Catalog:
         build = f"run table.build_index(db, {index!r}) or pytikv table build-index"
         # Migrations adopt an index only as it is declared in the store.
         if status.state == "unbuilt":
-            build = migrations_or(build, self.declaration.cls, is_admitted=True)
+            build = migrations_or(build, is_admitted=True)
         advice = f"To build it, {build}"
         if status is _UNMIGRATED:
             advice = "Run pytikv table apply"  # `migrate` would also delete the fields that the class lacks

@@ -268,7 +268,8 @@ _PLAIN: Final = (*_CONTAINERS, str, int, float, bool, type(None), None)
 """The classes whose defaults need no conversion, unlike a Decimal that is written as 0."""
 
 
-def _records_within(first: Iterable[RecordFit]) -> list[RecordFit]:
+def records_within(first: Iterable[RecordFit]) -> list[RecordFit]:
+    """Return some records and all that are nested in them."""
     found = list(first)
     for record in found:
         found += [inner for field in record.fields for inner in field.records if inner not in found]
@@ -312,11 +313,11 @@ def _is_untyped(field: ClassField, reads_enum_values: bool) -> bool:
 
 
 def _fields_within(fits: Iterable[RecordFit]) -> list[FieldFit]:
-    return [field for record in _records_within(fits) for field in record.fields]
+    return [field for record in records_within(fits) for field in record.fields]
 
 
 def _hides_fields(fits: Iterable[RecordFit]) -> bool:
-    return any(record.omitted or record.stored.dropped for record in _records_within(fits))
+    return any(record.omitted or record.stored.dropped for record in records_within(fits))
 
 
 def _with_other_missing(records: Records[Any], fits: Iterable[RecordFit]) -> Iterator[Field]:
@@ -355,7 +356,7 @@ def _adds_members(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
     """Tell whether a new record must be stored with fields that the class does not encode."""
     configs = [getattr(class_of(arm), "__struct_config__", None) for arm in reachable(records.cls)]
     omits_defaults = any(config is not None and config.omit_defaults for config in configs)
-    return any(omits_defaults or any(one.fill for one in record.omitted) for record in _records_within(fits))
+    return any(omits_defaults or any(one.fill for one in record.omitted) for record in records_within(fits))
 
 
 def encodes_all_fields(records: Records[Any], fit: RecordFit) -> bool:
@@ -369,18 +370,18 @@ def omits_fields(records: Records[Any], fit: Fit, schema: StoredSchema) -> bool:
     """Tell whether a put could remove values that the class does not show."""
     if schema.has_extras and not records.has_extras:
         return True
-    return any(record.omitted for record in _records_within([fit.record]))
+    return any(record.omitted for record in records_within([fit.record]))
 
 
 def open_records(records: Records[Any], fit: Fit) -> list[RecordFit]:
     """Return the nested records whose extra members the class reads and writes itself."""
     untyped = [field for field in fit.record.fields if records.fields[field.declared.name].hint is Any]
-    found = _records_within(record for field in untyped for record in field.records)
+    found = records_within(record for field in untyped for record in field.records)
     if may_have_extras(records.cls):
         # A dataclass or a typed dict takes the setting of the model around it.
         models = filter(is_model, reachable(records.cls))
         closed = {model.__name__ for model in models if model.model_config.get("extra") != "allow"}
-        found += [record for record in _records_within(nested_in(fit)) if record.declared.name not in closed]
+        found += [record for record in records_within(nested_in(fit)) if record.declared.name not in closed]
     return found
 
 
@@ -407,7 +408,7 @@ def _may_break(omitted: Field) -> bool:
 
 
 def _is_proven(records: Records[Any], field: FieldFit) -> bool:
-    nested = _records_within(field.records)
+    nested = records_within(field.records)
     # A validator may return a value of any type.
     if records.runs_code or field.stored.writable is not None:
         return False
@@ -438,5 +439,5 @@ def _is_exact(field: FieldFit) -> bool:
 def groups_in_use(fit: Fit, schema: StoredSchema) -> list[str]:
     """Return the groups that the class must read and write. It leaves the values of the others alone."""
     used = {*fit.names.values(), *(path[0] for _, path in schema.uses())}
-    used.update(field.name for field in fit.record.omitted if field.fill or _may_break(field))
+    used.update(field.name for field in fit.record.omitted if field.fill or field.oneof or _may_break(field))
     return [group for group, fields in schema.groups.items() if not used.isdisjoint(fields)]

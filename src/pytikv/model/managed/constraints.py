@@ -15,9 +15,12 @@ import msgspec
 from pytikv.model.description.field_types import LIMITS
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.managed.codec import ManagedCodec
+from pytikv.model.managed.message_constraints import MessageTypes
+from pytikv.model.managed.messages import MessageCodec
 from pytikv.model.managed.structs import hint_of, struct_of
 from pytikv.model.managed.translation import Members, older_names
 from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.decoders import new_decoder
 from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.schemas.fields import Field
@@ -57,9 +60,41 @@ class Constraints:
         self._table = schema.name
         read = {field for check in schema.checks.values() for field in check.fields}
         records, declared = struct_of(schema, read, is_lenient=True)
-        self._codec = ManagedCodec(records, schema, fit(declared, schema))
-        self._body = self._codec.translated
-        self._checks = RowChecks(schema.name, schema.checks) if schema.checks else None
+        self._codec: RowCodec[Any]
+        self._types: MessageTypes | _MemberTypes
+        if schema.codec == "protobuf":
+            self._codec = MessageCodec(records, schema)
+            self._types = MessageTypes(schema.name, self._fields, self._codec)
+        else:
+            self._codec = codec = ManagedCodec(records, schema, fit(declared, schema))
+            self._types = _MemberTypes(schema, self._fields, codec)
+        # Only the records know that a protobuf field is unset.
+        get = records.get if schema.codec == "protobuf" else getattr
+        self._checks = RowChecks(schema.name, schema.checks, get) if schema.checks else None
+
+    def check_stored(self, values: Sequence[bytes]) -> None:
+        """Raise RowError or CheckViolation unless the row with these values, the main one first, meets the schema."""
+        codec = self._codec
+        if self._fields:
+            try:
+                self._types.check(values)
+            except RowError:
+                raise
+            except REFUSALS as error:
+                text = f"table {self._table!r} has a stored row that cannot be read: {explained(error)}"
+                raise RowError(text, table=self._table) from error
+        if self._checks is not None:
+            self._checks.enforce(codec.decode_one(values[0]) if len(values) == 1 else codec.decode(values))
+
+
+class _MemberTypes:
+    """The types of some fields of rows in JSON or MessagePack."""
+
+    def __init__(self, schema: StoredSchema, fields: Sequence[Field], codec: ManagedCodec[Any]) -> None:
+        self._table = schema.name
+        self._fields = fields
+        self._codec = codec
+        self._body = codec.translated
         self._has_older_names = bool(older_names(schema.record))
         self._slow: list[Field] = []
         """The fields that msgspec cannot check."""
@@ -77,21 +112,8 @@ class Constraints:
         stored_names = {field.name: field.stored_name for field in self._fields}
         return msgspec.defstruct("Exact", members, kw_only=True, rename=stored_names)
 
-    def check_stored(self, values: Sequence[bytes]) -> None:
-        """Raise RowError or CheckViolation unless the row with these values, the main one first, meets the schema."""
-        codec = self._codec
-        if self._fields:
-            try:
-                self._check_types(values)
-            except RowError:
-                raise
-            except REFUSALS as error:
-                text = f"table {self._table!r} has a stored row that cannot be read: {explained(error)}"
-                raise RowError(text, table=self._table) from error
-        if self._checks is not None:
-            self._checks.enforce(codec.decode_one(values[0]) if len(values) == 1 else codec.decode(values))
-
-    def _check_types(self, values: Sequence[bytes]) -> None:
+    def check(self, values: Sequence[bytes]) -> None:
+        """Raise RowError for a value that the schema does not allow, or one of `REFUSALS` for a damaged row."""
         if len(values) == 1 and not self._has_older_names:
             body = self._codec.opened(values[0])
         else:

@@ -12,8 +12,10 @@ from typing import Any, TypeVar
 from pytikv.model.errors import RowError
 from pytikv.model.managed.codec import ManagedCodec, groups_in_use, has_stored_values
 from pytikv.model.managed.constraints import Constraints
+from pytikv.model.managed.messages import MessageCodec
 from pytikv.model.managed.structs import struct_of
 from pytikv.model.records.classes import Records
+from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.new_rows import MAX_KEY, Encoder, NewRow
 from pytikv.model.schemas.fit import Fit, fit
 from pytikv.model.schemas.schema import StoredSchema
@@ -30,8 +32,13 @@ def indexed_fields(schema: StoredSchema) -> set[str]:
     return {field for index in schema.indexes.values() for field in index.read_fields}
 
 
+def codec_of(records: Records[R], schema: StoredSchema, view: Fit) -> ManagedCodec[R] | MessageCodec[R]:
+    """Return the codec of a class under a schema."""
+    return MessageCodec(records, schema) if schema.codec == "protobuf" else ManagedCodec(records, schema, view)
+
+
 def layout_of(
-    records: Records[Any], codec: ManagedCodec[Any], schema: StoredSchema, view: Fit, indexes: Mapping[str, IndexSchema]
+    records: Records[Any], codec: RowCodec[Any], schema: StoredSchema, view: Fit, indexes: Mapping[str, IndexSchema]
 ) -> Layout:
     """Return the layout of a class under a schema. It has the class's names of the fields."""
     own = {name: declared for declared, name in view.names.items()}
@@ -53,7 +60,7 @@ def layout_of(
     return (TextLayout if table.is_text else Layout)(table, records, codec)
 
 
-def encoder_of(records: Records[R], codec: ManagedCodec[R], schema: StoredSchema, view: Fit) -> Encoder[R]:
+def encoder_of(records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit) -> Encoder[R]:
     """Return the encoder of a class under a schema."""
     if not has_stored_values(records, view, indexed_fields(schema)):
         return IndirectEncoder(records, codec, schema, view)
@@ -68,7 +75,7 @@ class _ManagedRows(StoredRows[R]):
     """Stored rows whose missing values are fixed."""
 
     def __init__(
-        self, layout: Layout, records: Records[R], codec: ManagedCodec[R], schema: StoredSchema, view: Fit
+        self, layout: Layout, records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit
     ) -> None:
         super().__init__(layout, records, codec, None)
         if schema.expires is not None and schema.expires not in view.names.values():
@@ -85,7 +92,7 @@ class IndirectEncoder(Encoder[R]):
     Its own layout has no indexes, so a new row gets all its entries from `with_entries`.
     """
 
-    def __init__(self, records: Records[R], codec: ManagedCodec[R], schema: StoredSchema, view: Fit) -> None:
+    def __init__(self, records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit) -> None:
         layout = layout_of(records, codec, schema, view, {})
         super().__init__(records, codec, layout, _ManagedRows(layout, records, codec, schema, view))
         self.can_drift = self.is_direct = False
@@ -95,7 +102,7 @@ class IndirectEncoder(Encoder[R]):
         main = schema.replace(fields={name: one for name, one in schema.fields.items() if not one.group}, dropped=())
         struct, declared = struct_of(main, indexed_fields(schema), is_lenient=True)
         its_view = fit(declared, main)
-        its_codec = ManagedCodec(struct, main, its_view)
+        its_codec = codec_of(struct, main, its_view)
         self.entry_layout = layout_of(struct, its_codec, main, its_view, schema.indexes)
         self.entry_rows = _ManagedRows(self.entry_layout, struct, its_codec, main, its_view)
 

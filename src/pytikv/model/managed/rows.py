@@ -19,9 +19,9 @@ from pytikv.model.catalog.rules import Rules
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import SchemaError
 from pytikv.model.managed import codec
-from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.constraints import Constraints
-from pytikv.model.managed.encoders import encoder_of, layout_of
+from pytikv.model.managed.encoders import codec_of, encoder_of, layout_of
+from pytikv.model.managed.messages import MessageCodec, message_hooks, wider_fields
 from pytikv.model.managed.participants import (
     DeclaredCheck,
     KeptUpdated,
@@ -77,7 +77,7 @@ class BoundRows(Rows[R]):
         keeps_updated: bool = False,
     ) -> None:
         self.stored_schema = schema
-        self.managed_codec = codec = ManagedCodec(records, schema, fit)
+        self.managed_codec = codec = codec_of(records, schema, fit)
         encoder = encoder_of(records, codec, schema, fit)
         encoder.declared_indexes = {name: own for own, name in fit.indexes.items()}
         layout = encoder.layout
@@ -101,13 +101,7 @@ class BoundRows(Rows[R]):
         id_field = self.schema.key_fields[-1]
         if schema.ids and self.writer.ids is None and records.fields[id_field].constant:
             yield OmittedIds(records, id_field, schema.ids)
-        omits_fields = codec.omits_fields(records, fit, schema)
-        if omits_fields or codec.nested_in(fit):
-            yield OmittedFields(self.managed_codec, omits_fields)
-        omitted = {field.name: field for field in fit.record.omitted}
-        revision, updated = omitted.get(schema.revision or ""), omitted.get(schema.updated or "")
-        if revision or updated:
-            yield OmittedStamps(self.managed_codec, revision, updated)
+        yield from self._for_omitted_fields(fit)
         unproven = self._unproven_fields(fit)
         if unproven or schema.checks:
             yield Validation(Constraints(schema, unproven))
@@ -115,7 +109,22 @@ class BoundRows(Rows[R]):
             if check not in schema.checks.values():
                 yield DeclaredCheck(RowChecks(schema.name, {name: declared.checks[name]}, records.get))
 
+    def _for_omitted_fields(self, fit: Fit) -> Iterator[Participant]:
+        schema, records = self.stored_schema, self.records
+        if isinstance(self.managed_codec, MessageCodec):
+            yield from message_hooks(self.managed_codec, records, schema, fit)
+            return
+        omits_fields = codec.omits_fields(records, fit, schema)
+        if omits_fields or codec.nested_in(fit):
+            yield OmittedFields(self.managed_codec, omits_fields)
+        omitted = {field.name: field for field in fit.record.omitted}
+        revision, updated = omitted.get(schema.revision or ""), omitted.get(schema.updated or "")
+        if revision or updated:
+            yield OmittedStamps(self.managed_codec, revision, updated)
+
     def _unproven_fields(self, fit: Fit) -> list[str]:
+        if isinstance(self.managed_codec, MessageCodec):
+            return wider_fields(fit)
         return codec.unproven_fields(self.records, fit)
 
     # --- a class without the field by which rows expire ---------------------------------------------------------------
@@ -174,7 +183,7 @@ class BoundDeclaration(Declaration):
         # The name of a field is left out, because a later field may get it.
         fields = [self._fields.get(part.removeprefix("-")) for part in form["fields"]]
         pairs = zip(fields, form["fields"], strict=True)
-        return {**form, "names": [sorted(field.stored_names) if field else [part] for field, part in pairs]}
+        return {**form, "names": [_names_in_forms(field) if field else [part] for field, part in pairs]}
 
     def moved(self, row: CatalogRow) -> str:
         """Return an empty text: `fit` has compared the keys."""
@@ -224,6 +233,11 @@ class BoundDeclaration(Declaration):
     def link_in_class(self, link: Link) -> Link | None:
         """Return a link with the class's names of its fields. None: the class omits one."""
         return _named_like(link, self._fields)
+
+
+def _names_in_forms(field: Field) -> list[str]:
+    # The first releases noted only the name of a protobuf field. Links go by its number.
+    return sorted([*field.stored_names, field.name] if field.number else field.stored_names)
 
 
 def _named_like(link: Link, fields: Mapping[str, Field]) -> Link | None:

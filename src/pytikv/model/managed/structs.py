@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from pytikv.model.description.field_types import scalar_in
+from pytikv.model.managed.message_classes import message_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.kinds import records_of
 from pytikv.model.schemas.fields import Field, Record, by_name, records_in
@@ -100,7 +101,10 @@ def struct_of(
     """Return the records of a struct with the key and some fields, and its declaration for `fit`.
 
     `is_lenient`: a field that has no value is None, as in a row that is not complete yet; see `_stays_absent`.
+    A protobuf table gets a message in place of a struct.
     """
+    if schema.codec == "protobuf":
+        return message_of(schema, names)
     declared = declaration_of(schema, names)
     fields = declared.fields
     members, untyped, used = [], {}, {path[0] for _, path in schema.uses()}

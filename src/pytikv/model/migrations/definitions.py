@@ -10,9 +10,11 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.schemas import fields, schema
 from pytikv.model.schemas.hints import Described, type_of, with_implied_missing
 from pytikv.model.schemas.limits import TESTS
+from pytikv.model.schemas.messages import is_well_known, stored_name_of, with_well_known
 from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import ANY, Type, map_records, record_name
 from pytikv.model.schemas.values import as_json, fault_of, typed, with_field_names
+from pytikv.model.schemas.wire_types import zero_value
 from pytikv.model.storage.table_schema import NAME, check_name
 
 
@@ -30,6 +32,8 @@ def Field(
     type: object,
     *,
     missing: object = ...,
+    number: int | None = None,
+    oneof: str | None = None,
     group: str | None = None,
     may_be_absent: bool = False,
     stored_name: str | None = None,
@@ -43,6 +47,8 @@ def Field(
         type: A type hint, with `Record` in place of the application's classes.
         missing: The value of the rows that lack the field. Default: None if the type allows that. A field without
             such a value is required.
+        number: The number of a protobuf field. Its missing value is protobuf's own default.
+        oneof: The name of the protobuf oneof that it belongs to.
         group: The group in which it is stored.
         may_be_absent: Whether a record may have no value at all, as with `NotRequired` or `msgspec.UNSET`.
         stored_name: Its name in stored values, if that differs.
@@ -56,16 +62,32 @@ def Field(
     field = fields.Field(name, stored_name or name, checked_type(type), may_be_absent=may_be_absent, group=group)
     held = checked_value(field, "missing", missing)
     field = dataclasses.replace(field, older_stored_names=tuple(older_stored_names), retired_names=tuple(retired_names))
-    return with_implied_missing(dataclasses.replace(field, missing=held))
+    field = dataclasses.replace(field, missing=held, oneof=oneof)
+    return with_implied_missing(field) if number is None else _numbered(field, number)
+
+
+def _numbered(field: fields.Field, number: int) -> fields.Field:
+    if field.stored_names != (field.name,):
+        raise SchemaError(f"the field {field.name!r} is stored under its number, so it cannot have stored names")
+    zero = (zero_value(field.type),)
+    if field.missing not in ((), zero):
+        raise SchemaError(
+            f"the protobuf field {field.name!r} cannot have another missing value than {zero[0]!r}, which all other "
+            "readers of the message assume: store the value with a Backfill"
+        )
+    return dataclasses.replace(
+        field, stored_name=stored_name_of(number), type=with_well_known(field.type), missing=zero
+    )
 
 
 def Record(name: str, *members: fields.Field, dropped: Sequence[Sequence[str]] = ()) -> Any:
     """The type of a nested record: `Record("Address", Field("city", str))`.
 
     Without fields, it stands for the record of this name that encloses it, or that an altered field has already.
-    `dropped` is as in `CreateTable`.
+    It can also name a well-known type of protobuf, as in `Record("google.protobuf.Timestamp")`. `dropped` is as in
+    `CreateTable`.
     """
-    if not isinstance(name, str) or not name.isidentifier():
+    if not isinstance(name, str) or not (name.isidentifier() or (is_well_known(name) and not members)):
         raise SchemaError(f"{name!r} is not a valid name for a record")
     if not members and not dropped:
         return Annotated[object, Described({"$ref": name})]
@@ -120,6 +142,8 @@ def checked_fields(given: Sequence[object]) -> dict[str, fields.Field]:
     for field in given:
         if not isinstance(field, fields.Field):
             raise SchemaError(f'{field!r} is not a field: write Field("name", str)')
+        if field.number and any(one.number == field.number for one in found.values()):
+            raise SchemaError(f"the number {field.number} is listed twice")
         if any(one.name == field.name or one.stored_name == field.stored_name for one in found.values()):
             raise SchemaError(f"the field {field.name!r} is listed twice")
         found[field.name] = field

@@ -23,8 +23,6 @@ from pytikv.model.table import ReflectedTable, Table
 
 logger: Final = logging.getLogger("pytikv")
 
-_LEFT_OUT: Final = "table {!r} {}, so it gets no migrations. Change it with pytikv table apply"
-
 
 def make(
     folder: str | os.PathLike[str],
@@ -39,8 +37,6 @@ def make(
     """Write the next migration and return its path, or None if nothing has changed; see `Migrations.make`."""
     check_migration_name(name)
     maker = Maker(folder, tables)
-    for note in maker.notes:
-        logger.warning("%s", note)
     draft = maker.draft(Answers(renames, drops, values))
     if empty:
         require_no_changes(draft)
@@ -88,24 +84,9 @@ class Maker:
         self._migrations = load(folder) if self._folder.exists() else ()
         self._schemas = replay(self._migrations)
         log_warnings(self._migrations)
-        left_out = self._left_out(given)
-        self.notes = [_LEFT_OUT.format(name, reason) for name, reason in left_out.items()]
-        """A warning for each table that gets no migrations."""
-        self._declared = [schema_of(table) for table in given if table.name not in left_out]
+        self._declared = [schema_of(table) for table in given]
         for schema in self._declared:
             _check_part_names(schema)
-
-    def _left_out(self, tables: list[Table[Any]]) -> dict[str, str]:
-        """Return the names of the protobuf tables and of those below them, which no file could create, with reasons.
-
-        `schema_of` refuses a protobuf table that the folder has, or if no other table would remain.
-        """
-        new = [one for one in tables if one.name not in self._schemas]
-        found = {one.name: "has protobuf messages" for one in new if one.rows.records.kind == "protobuf"}
-        refs = [(one.name, ref) for one in new if found and one.name not in found for ref in schema_of(one).refs]
-        while below := {name: ref.parent for name, ref in refs if ref.parent in found and name not in found}:
-            found |= {name: f"refers to table {parent!r}, which is left out" for name, parent in below.items()}
-        return found if len(found) < len(tables) else {}
 
     @property
     def undeclared(self) -> list[str]:

@@ -9,7 +9,8 @@ from pytikv.introspection.libraries import sql_attribute_name
 
 def sql_advice(value: object) -> str:
     """Describe a value such as `User.age + 1`, and what to write. Empty for a value that is not of SQLAlchemy."""
-    if not type(value).__module__.startswith("sqlalchemy.") or not hasattr(value, "get_children"):
+    # A protobuf class that was made from a descriptor has None as its module.
+    if not str(type(value).__module__).startswith("sqlalchemy.") or not hasattr(value, "get_children"):
         return ""
     name = _field_in(value) or "name"
     return f"an expression of SQLAlchemy, which tables cannot use: write table.c.{name} for the attribute of the class"

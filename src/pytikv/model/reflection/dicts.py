@@ -21,8 +21,9 @@ from pytikv.model.errors import explained, read_only
 from pytikv.model.records.bodies import REFUSALS, Body
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.fields import ClassView, Field, classes_of, message_values
+from pytikv.model.records.fields import ClassView, Field, classes_of
 from pytikv.model.records.framing import BODY
+from pytikv.model.records.message_dicts import dict_of
 from pytikv.model.records.renames import resolved
 
 Row = dict[str, Any]
@@ -105,7 +106,8 @@ class DictBody(Body[Row]):
 
     def _members(self, bodies: list[bytes]) -> Row:
         if self._codec == "protobuf":
-            return self._of_bytes(b"".join(bodies))
+            found = self._of_bytes(b"".join(bodies))
+            return found if self._translate is None else self._translate(found)
         library: Any = msgspec.json if self._codec == "json" else msgspec.msgpack
         merged: Row = {}
         for body in bodies:
@@ -115,26 +117,17 @@ class DictBody(Body[Row]):
     def _of_bytes(self, whole: bytes) -> Row:
         if not self._message:
             return {BODY: whole}
-        message = self._message.FromString(whole)
-        size = message.ByteSize()
-        message.DiscardUnknownFields()
-        if message.ByteSize() < size:
-            return _of_message(message) | {BODY: whole}
-        return _of_message(message)
+        return row_of_message(self._message, whole)
 
 
-def _of_message(message: Any) -> Row:
-    return {name: _of_value(value) for name, value in message_values(message).items()}
-
-
-def _of_value(value: Any) -> Any:
-    if value is None or isinstance(value, (int, float, str, bytes)):
-        return value
-    if hasattr(value, "ListFields"):
-        return _of_message(value)
-    if isinstance(value, Mapping):
-        return {key: _of_value(value[key]) for key in sorted(value)}
-    return list(map(_of_value, value))
+def row_of_message(cls: Any, body: bytes) -> Row:
+    """Decode a protobuf message. If the class lacks some of its fields, the row also has its bytes."""
+    message = cls.FromString(body)
+    size = message.ByteSize()
+    message.DiscardUnknownFields()
+    if message.ByteSize() < size:
+        return dict_of(message) | {BODY: body}
+    return dict_of(message)
 
 
 class DictCodec(RowCodec[Row]):

@@ -55,9 +55,10 @@ async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
     value = await snapshot.get(place.catalog_key)
     catalog = CatalogRow.decode(value if is_catalog(value) else None)
     if catalog.schema and (schema := await read_schema(snapshot, place)):
-        return Reflection(
-            dataclasses.replace(description_of(schema), refs=_present_refs(schema, catalog)), catalog, schema=schema
-        )
+        description = dataclasses.replace(description_of(schema), refs=_present_refs(schema, catalog))
+        # Programs in other languages may store fields that the schema lacks.
+        has_others = schema.codec == "protobuf" and await _shows_others(snapshot, place.rows_head, description)
+        return Reflection(description, catalog, has_others=has_others, schema=schema)
     stored = await read_stored(snapshot, place)
     head = place.rows_head
     if stored is not None and _is_current(stored.description, catalog):

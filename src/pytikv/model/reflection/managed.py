@@ -8,9 +8,14 @@ from typing import Any
 import msgspec
 
 from pytikv.model.description.field_types import REFERENCE
+from pytikv.model.description.message_types import described
 from pytikv.model.description.value import Description, FieldDescription, IndexDescription
+from pytikv.model.managed.message_classes import class_of, message_of
+from pytikv.model.managed.message_merging import Purger
 from pytikv.model.managed.structs import declaration_of
 from pytikv.model.managed.translation import Context, Members, RecordTranslation
+from pytikv.model.records.framing import BODY
+from pytikv.model.reflection.dicts import row_of_message
 from pytikv.model.schemas.fields import Field, Record, by_name
 from pytikv.model.schemas.fit import fit
 from pytikv.model.schemas.schema import StoredSchema
@@ -37,6 +42,8 @@ def description_of(schema: StoredSchema) -> Description:
         for name, one in schema.indexes.items()
     }
     options = {name: getattr(schema, name) for name in _OPTIONS}
+    if schema.codec == "protobuf":
+        return Description(indexes=indexes, **described(message_of(schema, schema.fields)[0].view, {}), **options)
     return Description(fields=fields, definitions=definitions, indexes=indexes, **options)
 
 
@@ -63,6 +70,8 @@ def _described(type_: Type, definitions: dict[str, Type], around: dict[str, str]
 
 def translation_of(schema: StoredSchema) -> Callable[[Members], Members]:
     """Return a function that adds the missing values to the members of a row, and takes out the dropped ones."""
+    if schema.codec == "protobuf":
+        return _message_translation(schema)
     library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
     context = Context(library, shows_unknown=True, open_records=(), translations={})
     translation = RecordTranslation(fit(declaration_of(schema, schema.fields), schema).record, context)
@@ -77,10 +86,20 @@ def translation_of(schema: StoredSchema) -> Callable[[Members], Members]:
     return translated
 
 
+def _message_translation(schema: StoredSchema) -> Callable[[Members], Members]:
+    cls, purged = class_of(schema.record), Purger(schema.record, {})
+
+    def translated(members: Members) -> Members:
+        # A row shows its bytes if it has unknown fields. Dropped ones do not count.
+        return row_of_message(cls, purged(members[BODY])) if BODY in members else members
+
+    return translated
+
+
 def require_fit(description: Description, table: DeclaredTable, schema: StoredSchema) -> None:
     """Raise SchemaError if a migration has changed what a reflected table relies on."""
     found = [(one, schema.record.find(name)) for name, one in description.fields.items()]
-    names = {one.name: field.name for one, field in found if field and field.stored_name == one.stored_name}
+    names = {one.name: field.name for one, field in found if field and field.stored_name == one.identity}
     indexes = [(one, schema.indexes[name]) for name, one in table.indexes.items() if name in schema.indexes]
     is_same = all((one.renamed(names).parts, one.is_unique) == (now.parts, now.is_unique) for one, now in indexes)
     if len(names) < len(found) or not is_same or names.get(description.expires or "") != schema.expires:

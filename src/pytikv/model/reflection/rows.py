@@ -64,7 +64,7 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
 
 def _managed_rows(reflection: Reflection, stored_schema: StoredSchema) -> Rows[Row]:
     one, catalog = reflection.description, reflection.catalog
-    records = DictRecords(one, has_extras=one.has_extras)
+    records = DictRecords(one, has_extras=one.has_extras or reflection.has_others)
     codec = DictCodec(one, records, translation_of(stored_schema))
     indexes = {name: index for name, index in stored_schema.indexes.items() if name in catalog.live()}
     schema = dataclasses.replace(_without_indexes(one, catalog, one.expires), indexes=indexes)

@@ -179,11 +179,11 @@ class UncheckedValues(Participant):
         for name in sorted(write.duty.unchecked):
             # The entries of an index with another stored declaration do not tell which values are new.
             if name in claimed or maintained[name] != schema.indexes[name]:
-                raise _not_built(schema.name, write.encoder.records.cls, name)
+                raise _not_built(schema.name, name)
 
 
-def _not_built(table: str, cls: type, index: str) -> SchemaError:
-    advice = migrations_or("run pytikv table apply", cls, is_admitted=True)
+def _not_built(table: str, index: str) -> SchemaError:
+    advice = migrations_or("run pytikv table apply", is_admitted=True)
     return SchemaError(
         f"the unique index {index!r} of table {table!r} is not built, so it cannot check this write, and nothing was "
         f"written: {advice}. Over a new field or a property, or with a condition, the index stays built "

@@ -13,6 +13,7 @@ from pytikv.model.records.plain import model_form
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, by_name
 from pytikv.model.schemas.hints import fields_of, tag_of, with_implied_missing
+from pytikv.model.schemas.messages import message_fields
 from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.schemas.types import arms_of, union
 from pytikv.model.storage.table_schema import DeclaredTable
@@ -31,6 +32,9 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
     """
     for reason in _refusals(table, records, options):
         raise SchemaError(f"table {table.name!r} cannot have migrations, because {reason}")
+    cls: Any = records.cls
+    is_message = records.kind == "protobuf"
+    fields = message_fields(cls.DESCRIPTOR) if is_message else fields_of(records.view)
     return StoredSchema(
         name=table.name,
         prefix=table.prefix,
@@ -41,11 +45,11 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
         compress=bool(options["compress"]),
         version=options.get("version", 0),
         tag=tag_of(records.cls),
-        has_extras=records.has_extras,
-        fields=by_name(_field(field, table, options) for field in fields_of(records.view).values()),
+        has_extras=bool(cls.DESCRIPTOR.extension_ranges) if is_message else records.has_extras,
+        fields=by_name(_field(field, table, options) for field in fields.values()),
         indexes=dict(table.indexes),
         checks=dict(table.checks),
-        refs=tuple(sorted(_reference(fields, ref, table) for fields, ref in options["refs"].items())),
+        refs=tuple(sorted(_reference(names, ref, table) for names, ref in options["refs"].items())),
         revision=options["revision"],
         updated=options["updated"],
         expires=table.expires,
@@ -54,8 +58,6 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
 
 
 def _refusals(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
-    if records.kind == "protobuf":
-        yield "its rows are protobuf messages: use a dataclass, struct or pydantic model, or change it by table apply"
     if options["upgrade"]:
         yield "it has upgrade functions: run its migrate, then remove upgrade=. Later conversions are Backfill steps"
     serialized = model_form(records.cls, False).encoded if records.kind == "pydantic" else frozenset()
@@ -84,7 +86,8 @@ def _field(field: Field, table: DeclaredTable, options: Mapping[str, Any]) -> Fi
     group = next((group for group, names in table.groups.items() if field.name in names), None)
     older = tuple(old for old, new in options["renamed"].items() if new == field.name)
     field = dataclasses.replace(field, group=group, older_stored_names=older)
-    if field.name not in table.key_fields:
+    # A message does not store a key that is zero, and its presence is a part of its type.
+    if field.name not in table.key_fields or field.number:
         return field
     if options["ids"] and field.name == table.key_fields[-1]:
         # None only asks for an id, and is never stored.

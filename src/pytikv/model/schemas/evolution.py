@@ -8,6 +8,7 @@ from typing import Final
 
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, Record, by_name
+from pytikv.model.schemas.messages import faults_of_messages
 from pytikv.model.schemas.paths import resolved, visits
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import Reference, StoredSchema
@@ -24,6 +25,7 @@ from pytikv.model.schemas.types import (
     is_record,
     kind_of,
 )
+from pytikv.model.schemas.wire_types import PROTOBUF, wire_conflict
 
 NEW_FIELD: Final = """Convert it in three releases:
   1. Add a new field, write both, and add a Backfill of the new one to `after`.
@@ -47,7 +49,8 @@ def conversion_reason(schema: StoredSchema, path: Path, old: Type, new: Type) ->
             f"the field {'.'.join(path)!r} cannot gain or lose {changed}, whose values would pass for a {kept}. "
             + _tag_advice(kept)
         )
-    reason = conflict(old, new) or next(misreadings(old, new), "")
+    reason = wire_conflict(old, new) if schema.codec == PROTOBUF else ""
+    reason = reason or conflict(old, new) or next(misreadings(old, new), "")
     if not reason and _kinds_within(old) != _kinds_within(new):
         # The entry of a stored value depends on its type: 1 has another key than 1.0, and a date than its text.
         in_keys: list[Path] = [(name,) for name in schema.key_fields]
@@ -121,7 +124,7 @@ def _kinds_within(type_: Type) -> set[str]:
 
 def check_schema(schema: StoredSchema) -> None:
     """Raise SchemaError if the rules of a table do not fit its fields."""
-    for faults in (_faults_of_names, _faults_of_keys, _faults_of_options):
+    for faults in (_faults_of_names, faults_of_messages, _faults_of_keys, _faults_of_options):
         for fault in faults(schema):
             raise schema.error(fault)
     for ref in schema.refs:
@@ -153,7 +156,9 @@ def _fault_in_key(field: Field) -> str:
 
 
 def _faults_of_options(schema: StoredSchema) -> Iterator[str]:
-    for option, kind in _OPTION_KINDS.items():
+    # The time in a protobuf message is a record; see `faults_of_messages`.
+    kinds = _OPTION_KINDS | ({"updated": "record"} if schema.codec == PROTOBUF else {})
+    for option, kind in kinds.items():
         if (name := getattr(schema, option)) and _kinds(schema.fields[name].type) != {kind}:
             yield f"{option}={name!r} needs a field of the type {kind}, without a serializer"
     if schema.expires and not schema.expiry_index:

@@ -9,6 +9,9 @@ from typing import Any, Final, Literal, NamedTuple
 
 from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record
 
+MAX_RECORDS: Final = 1000
+"""The most places with a nested record in one class. Classes that contain each other multiply them."""
+
 _KEYWORDS: Final = {
     "writable": "x-writable",
     "announced": "x-announced",
@@ -17,6 +20,7 @@ _KEYWORDS: Final = {
     "older_stored_names": "x-older-stored-names",
     "may_be_absent": "x-absent",
     "group": "x-group",
+    "oneof": "x-oneof",
     "is_dropping": "x-dropping",
     "is_closed": "x-closed",
 }
@@ -30,7 +34,7 @@ class Field:
 
     name: str
     stored_name: str
-    """Its name in stored values. It never changes, and no later field gets it."""
+    """Its name in stored values. It never changes, and no later field gets it. In protobuf, it is like `#2`."""
     type: Type
     """What rows may hold."""
     missing: tuple[Any, ...] = ()
@@ -56,6 +60,13 @@ class Field:
     """Whether `finish` will drop the field."""
     is_closed: bool = False
     """Whether its drop has begun. No class may declare it, but writers keep its values for those with older leases."""
+    oneof: str | None = None
+    """The protobuf oneof that it belongs to."""
+
+    @property
+    def number(self) -> int:
+        """The number of a protobuf field. Otherwise 0."""
+        return number_in(self.stored_name) if self.name != self.stored_name else 0
 
     @property
     def is_required(self) -> bool:
@@ -132,6 +143,12 @@ class Record:
             taken.update((field.stored_name, *field.older_stored_names))
         numbered = (f"{wanted}~{number}" for number in itertools.count(2))
         return next(name for name in itertools.chain([wanted], numbered) if name not in taken)
+
+
+def number_in(stored_name: str) -> int:
+    """Return the protobuf field number that a stored name stands for, or 0."""
+    digits = stored_name[1:]
+    return int(digits) if stored_name.startswith("#") and digits.isdecimal() else 0
 
 
 def by_name(fields: Iterable[Field]) -> dict[str, Field]:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, Record, definitions_in, records_in, tag_in
+from pytikv.model.schemas.messages import number_conflict, oneof_conflict
 from pytikv.model.schemas.paths import resolved
 from pytikv.model.schemas.schema import FIELD_OPTIONS, Reference, StoredSchema
 from pytikv.model.schemas.source import one_line
@@ -19,6 +20,7 @@ from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.text import key_source, type_text
 from pytikv.model.schemas.types import ANY, Type, arms_of, arms_within, inner_types, kind_of, record_name
 from pytikv.model.schemas.values import Scope
+from pytikv.model.schemas.wire_types import PROTOBUF, wire_conflict
 
 MIGRATE: Final = "run pytikv schema make and pytikv schema apply"
 _DROPPED: Final = "was dropped: remove it from the class"
@@ -67,6 +69,8 @@ class Fit(NamedTuple):
 
 def fit(declared: StoredSchema, stored: StoredSchema) -> Fit:
     """Compare the `schema_of` a declared table with the stored schema. Raises SchemaError."""
+    if declared.codec != stored.codec and PROTOBUF in (declared.codec, stored.codec):
+        raise stored.error(f"it has codec={stored.codec!r}, but is declared with codec={declared.codec!r}")
     record = _Matcher(stored).record(declared.record.type, stored.record.type, "", ({}, {}))
     names = {one.declared.name: one.stored.name for one in record.fields}
     own = in_names_of(declared, stored)
@@ -158,21 +162,23 @@ class _Matcher:
             pairs = paired_records(own.type, field.type, scopes)
             records = tuple(self.record(mine, theirs, f"{path}.", scopes) for mine, theirs in pairs)
             found.fields.append(FieldFit(own, field, records))
+        if reason := oneof_conflict([(one.declared, one.stored) for one in found.fields]):
+            raise self._schema.error(f"the fields {reason}")
         del self._open[names]
         return found
 
     def _field(self, record: RecordFit, own: Field, path: str) -> Field:
         field = field_for(own, record.stored)
         if field is None:
-            raise self._schema.error(f"the field {path!r} {_why_unknown(own.name, record.stored)}")
+            raise self._schema.error(f"the field {path!r} {_why_unknown(own, record.stored)}")
         # Only a struct that was generated from this schema has a closed field.
         if field.is_closed and not own.is_closed:
             raise self._schema.error(f"the field {path!r} {_DROPPED}")
         for other in record.fields:
             if other.stored.name == field.name:
                 raise self._schema.error(f"{other.declared.name!r} and {own.name!r} are one field: declare only one")
-        reason = conflict(field.type, own.type)
-        if reason and (field.announced is None or conflict(field.announced, own.type)):
+        reason = type_conflict(field, own.type)
+        if reason and (field.announced is None or field.number or conflict(field.announced, own.type)):
             types = f"has the type {type_text(field.type)}, but is declared as {type_text(own.type)}"
             raise self._schema.error(f"the field {path!r} {types}: {reason}")
         if (
@@ -188,6 +194,12 @@ class _Matcher:
         return field
 
 
+def type_conflict(stored: Field, declared: Type) -> str:
+    """Return why a type would misread the values of a field, or an empty string."""
+    reason = wire_conflict(stored.type, declared) if stored.number else ""
+    return reason or conflict(stored.type, declared)
+
+
 def _hides_members(arm: Type) -> bool:
     record = Record.of(arm)
     return bool(record.dropped) or any(field.retired_names for field in record.fields.values())
@@ -198,11 +210,13 @@ def _takes_maps(type_: Type) -> bool:
     return type_ == ANY or any(_takes_maps(inner) for arm in arms_of(type_) for inner in inner_types(arm))
 
 
-def _why_unknown(name: str, record: Record) -> str:
+def _why_unknown(own: Field, record: Record) -> str:
     for field in record.fields.values():
-        if name in field.retired_names:
+        if own.name in field.retired_names and own.number == field.number:
             return f"was renamed to {field.name!r}: use that name in the class"
-    if any(one.name == name for one in record.dropped):
+    if reason := number_conflict(own, record):
+        return reason
+    if not own.number and any(one.name == own.name for one in record.dropped):
         return _DROPPED
     return f"is not in its schema: {MIGRATE}"
 
@@ -212,8 +226,14 @@ def _why_unknown(name: str, record: Record) -> str:
 
 
 def field_for(declared: Field, record: Record) -> Field | None:
-    """Return the field that has the name of a class's field, or else its stored name."""
-    if field := record.find(declared.name):
+    """Return the field that has the name of a class's field, or else its stored name.
+
+    A protobuf field needs both its name and its number, or a new field could silently read the values of a former one.
+    """
+    field = record.find(declared.name)
+    if declared.number:
+        return field if field and field.number == declared.number else None
+    if field:
         return field
     # A struct may call a field `user_name` and store it as `userName`, which is its name in another class.
     for field in record.fields.values():

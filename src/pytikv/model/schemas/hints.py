@@ -26,7 +26,7 @@ from pytikv.model.records import fields as classes
 from pytikv.model.records.hints import aliased, arms, class_of, is_model, stored_value, wire_names_of
 from pytikv.model.records.plain import model_form
 from pytikv.model.records.scalars import scalar_of
-from pytikv.model.schemas.fields import Field, Record, by_name, tag_in
+from pytikv.model.schemas.fields import MAX_RECORDS, Field, Record, by_name, tag_in
 from pytikv.model.schemas.limits import limits_in, with_limits
 from pytikv.model.schemas.types import (
     ANY,
@@ -41,9 +41,6 @@ from pytikv.model.schemas.types import (
     with_inner_types,
 )
 from pytikv.model.schemas.values import as_json, fault_of, typed
-
-MAX_RECORDS: Final = 1000
-"""The most places with a nested record in one class. Classes that contain each other multiply them."""
 
 _TEXT_MODULES: Final = ("pathlib", "ipaddress", "zoneinfo", "pydantic.networks")
 _WRAPPERS: Final = (typing.Final, typing.Required, typing.NotRequired, typing.Union, types.UnionType)

@@ -1,6 +1,7 @@
 """The constraints of a type, such as `max_length`, by the names that pydantic and msgspec give them. No I/O.
 
-A bound that is no int or float is kept as the codec JSON stores it. `mask` has the bits of a Flag.
+A bound that is no int or float is kept as the codec JSON stores it. `mask` has the bits of a Flag, and `protobuf` a
+wire type; see `wire_types`.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import msgspec
 
 from pytikv.model.description.field_types import LIMITS, scalar_in
 from pytikv.model.schemas.types import Type, kind_of
+from pytikv.model.schemas.wire_types import PLAIN, PROTOBUF, is_in_range, is_read_by
 
 
 def _places(number: decimal.Decimal) -> int:
@@ -47,22 +49,24 @@ TESTS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
     "allow_inf_nan": lambda value, allows: allows or math.isfinite(value),
     "uuid_version": lambda value, version: value.version == version,
     "mask": lambda value, bits: not value & ~bits,
+    PROTOBUF: is_in_range,
 }
 """Each takes a typed value and the limit."""
 
 _BOUNDS: Final = ("gt", "ge", "lt", "le")
 _LENGTHS: Final = ("min_length", "max_length")
 _BY_KIND: Final[Mapping[str, tuple[str, ...]]] = {
-    "int": (*_BOUNDS, "multiple_of", "mask"),
+    "int": (*_BOUNDS, "multiple_of", "mask", PROTOBUF),
     # The libraries round in different ways to tell whether one float is a multiple of another.
-    "float": (*_BOUNDS, "allow_inf_nan"),
+    "float": (*_BOUNDS, "allow_inf_nan", PROTOBUF),
+    "bytes": (*_LENGTHS, PROTOBUF),
     "Decimal": (*_BOUNDS, "multiple_of", "max_digits", "decimal_places"),
     "str": (*_LENGTHS, "pattern"),
     "UUID": ("uuid_version",),
     # pydantic compares a time that has a zone with a bound that has none, which Python cannot.
     **dict.fromkeys(("datetime", "time"), ("tz",)),
     **dict.fromkeys(("date", "timedelta"), _BOUNDS),
-    **dict.fromkeys(("bytes", "list", "dict"), _LENGTHS),
+    **dict.fromkeys(("list", "dict"), _LENGTHS),
 }
 _LIBRARIES: Final = ("annotated_types", "msgspec", "pydantic", "pytikv", "sqlmodel")
 _IMPLIED_BY: Final[Mapping[str, Mapping[str, Callable[[Any, Any], object]]]] = {
@@ -73,6 +77,7 @@ _IMPLIED_BY: Final[Mapping[str, Mapping[str, Callable[[Any, Any], object]]]] = {
     "min_length": {"min_length": operator.ge},
     **{name: {name: operator.le} for name in ("max_length", "max_digits", "decimal_places")},
     **{name: {name: TESTS[name]} for name in ("multiple_of", "mask")},
+    PROTOBUF: {PROTOBUF: is_read_by},
 }
 """For a limit: the limits that may imply it, each with a test of their value and its own."""
 
@@ -88,6 +93,9 @@ def limits_in(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
 
 def with_limits(arm: Type, limits: Mapping[str, Any]) -> Type:
     """Add constraints to an alternative. Those that a table cannot check for it are left to the class."""
+    if "enum" in arm and limits.get(PROTOBUF) == "enum":
+        # An open enum allows the numbers that have no name yet.
+        arm = {"type": "integer", **{word: value for word, value in arm.items() if word != "enum"}}
     if "enum" in arm:
         return arm
     kind = kind_of(arm)
@@ -101,7 +109,7 @@ def with_limits(arm: Type, limits: Mapping[str, Any]) -> Type:
 def _stored(kind: str, name: str, value: Any) -> Any:
     if name == "pattern":
         return _portable(value)
-    if (name, value) in (("allow_inf_nan", True), ("min_length", 0)):
+    if (name, value) in (("allow_inf_nan", True), ("min_length", 0), (PROTOBUF, PLAIN.get(kind))):
         return None
     if not isinstance(value, (float, decimal.Decimal)):
         return msgspec.to_builtins(value)
@@ -128,7 +136,7 @@ def typed_limits(arm: Type) -> dict[str, Any]:
     """Return the constraints of an alternative, with bounds that can be compared with its values."""
     limits, scalar = dict(arm.get(LIMITS, {})), scalar_in(arm)
     for name, value in limits.items():
-        if scalar and name != "pattern" and isinstance(value, str):
+        if scalar and name not in ("pattern", PROTOBUF) and isinstance(value, str):
             limits[name] = msgspec.convert(value, scalar.cls)
     return limits
 

@@ -22,8 +22,9 @@ from pytikv.model.schemas.source import (
     one_line,
     with_double_quotes,
 )
-from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, is_nullable, kind_of, outline
+from pytikv.model.schemas.types import ANY, Type, arms_of, inner_types, is_nullable, kind_of, outline, record_name
 from pytikv.model.schemas.values import as_json, typed, with_field_names
+from pytikv.model.schemas.wire_types import WELL_KNOWN, wire_type_of
 from pytikv.model.storage.table_schema import IndexSchema, Part, index_name
 
 
@@ -56,8 +57,8 @@ def _arm(arm: Type) -> Source:
         return _with_members(arm, inner)
     if "enum" in arm:
         return listed(map(literal, arm["enum"]), "Literal")
-    if "$ref" in arm:
-        return call("Record", literal(arm["$ref"]))
+    if "$ref" in arm or record_name(arm).startswith(WELL_KNOWN):
+        return call("Record", literal(record_name(arm)))
     if "properties" in arm:
         record = Record.of(arm)
         return call(
@@ -76,7 +77,7 @@ def _with_members(arm: Type, inner: list[Source]) -> Source:
     title, members = literal(arm["title"]), arm[MEMBERS]
     if "prefixItems" in arm:
         return call("NamedTuple", title, listed(call("", literal(name), inner[at]) for name, at in members.items()))
-    if "enum" in arm:
+    if "enum" in arm or wire_type_of(arm) == "enum":
         return call("Enum", title, literal(members))
     return call("Flag" if "mask" in typed_limits(arm) else "IntFlag", title, literal(members))
 
@@ -91,18 +92,18 @@ def field_source(field: Field) -> Source:
     """Return a field of a table or a record."""
     options = field_options(field)
     if field.missing == (None,) and is_nullable(field.type):
-        del options["missing"]
+        options.pop("missing", None)
     return call("Field", literal(field.name), type_source(field.type), **options)
 
 
 def field_options(field: Field) -> dict[str, Source]:
     """Return the keyword arguments of `Field` and `AddField`."""
     options = {}
-    if field.missing:
+    if field.missing and not field.number:
         options["missing"] = literal(file_value(field.type, field.missing[0]))
-    if field.stored_name != field.name:
+    if field.stored_name != field.name and not field.number:
         options["stored_name"] = literal(field.stored_name)
-    for name in ("older_stored_names", "retired_names", "may_be_absent", "group"):
+    for name in ("number", "oneof", "older_stored_names", "retired_names", "may_be_absent", "group"):
         if value := getattr(field, name):
             options[name] = literal(value)
     return options

@@ -313,4 +313,4 @@ def way_to_accept(table: str, cls: type, changes: Sequence[Difference]) -> str:
     """Return a clause that says how to go on with changes that are right."""
     subjects = dict.fromkeys(f"{table}.{one.name}" if one.name else table for one in changes)
     accept = f"run: pytikv table accept {' '.join(subjects)} --tables MODULE"
-    return accept if any(one.change in _OF_CODE for one in changes) else migrations_or(accept, cls)
+    return accept if any(one.change in _OF_CODE for one in changes) else migrations_or(accept)

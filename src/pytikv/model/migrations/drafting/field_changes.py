@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.schemas.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
 from pytikv.model.schemas.fields import Field, Record, records_in, tag_in
 from pytikv.model.schemas.fit import field_for, in_names_of, layout_difference, rivals
+from pytikv.model.schemas.messages import number_conflict, oneof_conflict
 from pytikv.model.schemas.paths import records_along, retyped
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import StoredSchema
@@ -66,6 +68,9 @@ class FieldChanges:
 
     def compare(self, declared: StoredSchema) -> None:
         """Add the steps. Raises SchemaError for what needs several releases, and collects the questions."""
+        if declared.codec != self.schema.codec and "protobuf" in (declared.codec, self.schema.codec):
+            codecs = f"it has codec={self.schema.codec!r}, but is declared with codec={declared.codec!r}"
+            raise self.schema.error(f"{codecs}. {NEW_TABLE}")
         self._rename_and_drop(declared.record, ())
         difference = layout_difference(in_names_of(declared, self.schema), self.schema)
         # The key may only have a field whose rename is not confirmed yet.
@@ -105,17 +110,26 @@ class FieldChanges:
                 continue
             full_name = self._full_name(*path, field.name)
             condition = ""
+            if field.number and field.name in declared.fields:
+                self._refuse_number(declared.fields[field.name], stored, path)
             if not self._answers.drops.pop(full_name, False):
-                candidates = [name for name, match in matches.items() if match is None]
+                unmatched = [declared.fields[name] for name, match in matches.items() if match is None]
+                candidates = [one.name for one in unmatched if one.number == field.number]
                 self._answers.questions.append(FieldGone.at(full_name, candidates))
                 self._may_be_renamed.update((*path, name) for name in candidates)
                 condition = "if you drop it, "
             self._drop(field, (*path, field.name), condition)
 
+    def _refuse_number(self, own: Field, stored: Record, path: Path) -> None:
+        if reason := number_conflict(own, stored):
+            raise self.schema.error(f"the field {'.'.join((*path, own.name))!r} {reason}")
+
     def _rename(self, declared: Record, path: Path, new_name: str) -> None:
         name = ".".join(path)
         if new_name not in declared.fields:
             raise self.schema.error(f"cannot rename {name!r}, because no class has the field {new_name!r}")
+        if declared.fields[new_name].number != (number := self._stored(path[:-1]).fields[path[-1]].number):
+            raise self.schema.error(f"cannot rename {name!r}, because {new_name!r} does not have its number, {number}")
         if path[-1] in declared.fields:
             advice = "Use the new name in all classes. A later migration can give the old one to another field"
             raise self.schema.error(f"cannot rename {name!r}, because a class still has it. {advice}")
@@ -144,9 +158,8 @@ class FieldChanges:
         elif field.missing not in ((), (None,)):
             # This is the first default of the field, and the old release may have another by now.
             value = one_line(literal(file_value(field.type, field.missing[0])))
-            note = (
-                f"Until finish, the old release reads {value} in the rows that the new one adds, unless you set fill=."
-            )
+            note = f"Until finish, the old release reads {value} in the rows that the new one adds"
+            note += "." if field.number else ", unless you set fill=."
         self.dropped.append(DropField(self.schema.name, ".".join(path), fill=fill))
         self._draft.add(Stage.DROP_DATA, self.dropped[-1], note)
 
@@ -154,12 +167,18 @@ class FieldChanges:
 
     def _add_and_alter(self, declared: Record, path: Path) -> None:
         stored = self._stored(path)
+        pairs = [(own, field) for own in declared.fields.values() if (field := field_for(own, stored))]
+        if reason := oneof_conflict(pairs):
+            raise self.schema.error(f"the fields {reason}")
         for own in declared.fields.values():
             if field := field_for(own, stored):
                 self._compare_field(field, own, (*path, field.name))
                 self._keep_optional(field, own, (*path, field.name))
-            else:
+            elif not own.number:
                 self._add(own, (*path, own.name))
+            elif (*path, own.name) not in self._may_be_renamed:
+                self._refuse_number(own, stored, path)
+                self._add(_in_stored_oneof(own, pairs), (*path, own.name))
 
     def _add(self, field: Field, path: Path) -> None:
         table, name, full_name = self.schema.name, ".".join(path), self._full_name(*path)
@@ -176,11 +195,12 @@ class FieldChanges:
         options: dict[str, Any] = {
             "group": field.group,
             "may_be_absent": field.may_be_absent,
-            "stored_name": field.stored_name,
+            **({"number": field.number, "oneof": field.oneof} if field.number else {"stored_name": field.stored_name}),
         }
         self.added.append(AddField(table, name, type_, missing=missing, **options))
         note = self._note_on_old_values(field, path)
-        if self._is_in_element_without_id(path):
+        # An element of a protobuf message carries the fields that its class does not have.
+        if not field.number and self._is_in_element_without_id(path):
             note = f"{_WITHOUT_ID} {note}".strip()
         self._expand(self.added[-1], note)
 
@@ -194,6 +214,8 @@ class FieldChanges:
         self._answers.questions.append(ValueNeeded.at(full_name, need, other_way, condition))
 
     def _note_on_old_values(self, field: Field, path: Path) -> str:
+        if field.number:
+            return ""
         if any(one.name == path[-1] for one in self._stored(path[:-1]).dropped):
             return "It does not get the values of the dropped field. To keep these, add cancels= with its file."
         if self.schema.has_extras and len(path) == 1:
@@ -284,6 +306,18 @@ class FieldChanges:
         elif not widens and not is_same(old, new):
             note = f"Was {type_text(old)}. {_RENAMED_MEMBERS}"
             self._draft.add(Stage.LOOSEN, AlterField(table, name, new, may_be_absent=may_be_absent), note)
+
+
+def _in_stored_oneof(new: Field, pairs: Sequence[tuple[Field, Field]]) -> Field:
+    """Give a new protobuf field the name that its oneof has in the schema. `pairs` has the class's other fields."""
+    if new.oneof is None:
+        return new
+    name = next((field.oneof for own, field in pairs if own.oneof == new.oneof), None)
+    if name is None:
+        name, others = new.oneof, {field.oneof for _, field in pairs}
+        while name in others:
+            name += "_"
+    return dataclasses.replace(new, oneof=name)
 
 
 def _lists_without_id(type_: Type, record: Record, containers: tuple[str, ...] = ()) -> bool:

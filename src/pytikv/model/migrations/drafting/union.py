@@ -11,6 +11,7 @@ from pytikv.model.migrations.drafting.alignment import aligned
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.fields import Field, Record, records_in
 from pytikv.model.schemas.fit import field_for, in_names_of, layout_difference
+from pytikv.model.schemas.messages import number_conflict
 from pytikv.model.schemas.schema import OPTIONS, StoredSchema
 from pytikv.model.schemas.subtypes import conflict, joined
 from pytikv.model.schemas.text import type_text
@@ -67,6 +68,8 @@ def _records(table: StoredSchema, first: Record, second: Record, scope: Scope) -
     both, scope = first, {**scope, first.name: first.type}
     for other in second.fields.values():
         field = field_for(other, first)
+        if field is None and number_conflict(other, first):
+            raise table.error(f"its classes differ in the name or the number of the field {other.name!r}")
         if field is None:
             both = both.with_field(other.name, other)
             continue
@@ -78,6 +81,7 @@ def _records(table: StoredSchema, first: Record, second: Record, scope: Scope) -
             may_be_absent=not missing and (field.may_be_absent or other.may_be_absent),
             older_stored_names=field.older_stored_names or other.older_stored_names,
             group=field.group or other.group,
+            oneof=field.oneof or other.oneof,
         )
         both = both.with_field(field.name, merged)
     return both

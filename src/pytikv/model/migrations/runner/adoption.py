@@ -28,6 +28,7 @@ from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
 from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults, described_fields
+from pytikv.model.migrations.runner.earlier_messages import check_numbers, message_differences
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import Scan, shared_rows
 from pytikv.model.migrations.runner.tasks import Kind, Task
@@ -187,9 +188,10 @@ def _differences(schema: StoredSchema, past: Past) -> Iterator[str]:
     yield from _of_links(schema, row)
     written = set(row.stored_memory.get("undescribed", {}).get(TOP, ()))
     if described is not None:
-        written.update(field.stored_name for field in described.fields.values())
+        written.update(field.identity for field in described.fields.values())
         yield from _of_description(schema, described)
-    for name in sorted(written - names_in(schema.record) - schema.tag.keys()):
+    reserved = {one.stored_name for one in schema.dropped} if schema.codec == "protobuf" else set[str]()
+    for name in sorted(written - names_in(schema.record) - schema.tag.keys() - reserved):
         yield f"it leaves out the field {name!r}"
 
 
@@ -236,6 +238,9 @@ def _of_description(schema: StoredSchema, described: Description) -> Iterator[st
     for option in FIELD_OPTIONS:
         if (field := fields.get(getattr(described, option))) and getattr(schema, option) != field.name:
             yield f"it leaves out {option}={field.name!r}"
+    if described.codec == "protobuf":
+        yield from message_differences(schema, described)
+        return
     for name, field in fields.items():
         stored = described.fields[name].schema
         # A description defines its records elsewhere, and earlier ones describe some types differently.
@@ -246,7 +251,7 @@ def _of_description(schema: StoredSchema, described: Description) -> Iterator[st
 def _fields_for(schema: StoredSchema, described: Description) -> dict[str, Field]:
     """Return the fields of a schema by their names in a description."""
     own = {name: field for field in schema.fields.values() for name in field.stored_names}
-    return {name: own[field.stored_name] for name, field in described.fields.items() if field.stored_name in own}
+    return {name: own[field.identity] for name, field in described.fields.items() if field.identity in own}
 
 
 # --- the rows ---------------------------------------------------------------------------------------------------------
@@ -277,6 +282,8 @@ class EarlierRows:
     def __call__(self, row: StoredRow) -> None:
         """Raise RowError for a row that fails."""
         self._check_converted(row)
+        if self._schema.codec == "protobuf" and not self._schema.has_extras:
+            check_numbers(self._known, map(self._rows.codec.opened, row.values))
         members = plain_fields(self._rows.codec, self._rows.records, row.values)
         for name in self._unknown(members):
             raise RowError(

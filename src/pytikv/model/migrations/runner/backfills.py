@@ -29,6 +29,7 @@ from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.runner.tasks import Task
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.writing.stepwise import StepwiseChange
+from pytikv.model.records.message_dicts import dict_of, with_messages
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas.fields import Record, definitions_in
 from pytikv.model.schemas.schema import StoredSchema
@@ -78,15 +79,27 @@ def _with_fills(type_: Type, value: Any) -> Any:
 
 
 class _OnDicts:
-    """Gives the generated structs of a table to a function that takes dicts."""
+    """Gives the generated structs or messages of a table to a function that takes dicts."""
 
     def __init__(self, function: Function, schema: StoredSchema) -> None:
         self._function = function
+        self._table = schema.name
         self._fixed = {*schema.key_fields, schema.revision, schema.updated}
         self._filled = {name: field.type for name, field in schema.fields.items() if _has_fills(field.type)}
 
-    def __call__(self, record: msgspec.Struct) -> Any:
-        stored = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not msgspec.UNSET}
+    def __call__(self, record: Any) -> Any:
+        if isinstance(record, msgspec.Struct):
+            members = msgspec.structs.asdict(record)
+            return self._changes({name: value for name, value in members.items() if value is not msgspec.UNSET})
+        stored = dict_of(record)
+        changes = self._changes(stored)
+        if not isinstance(changes, Mapping):
+            return changes
+        # If the function returns the whole row, the former member of a oneof must not replace the new one.
+        differing = {name: value for name, value in changes.items() if name not in stored or value != stored[name]}
+        return with_messages(record, differing or changes, self._table)
+
+    def _changes(self, stored: dict[str, Any]) -> Any:
         row = _copied(stored)
         changes = self._function(row)
         # Once the step is recorded, it is too late to correct the function.
@@ -238,7 +251,7 @@ def _changes_values(rows: Rows[Any], old: Any, changes: Changes) -> bool:
     for name, value in changes.items():
         if name not in rows.records.fields:
             return True
-        if type(value) not in _SCALARS or type(before := getattr(old, name)) not in _SCALARS:
+        if type(value) not in _SCALARS or type(before := rows.records.get(old, name)) not in _SCALARS:
             others[name] = value
         elif before != value or type(before) is not type(value):
             return True

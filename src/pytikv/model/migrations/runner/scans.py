@@ -18,8 +18,10 @@ from pytikv.jobs.engine import Job
 from pytikv.jobs.parts import JobPart, Label
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.binding import rows_of
+from pytikv.model.managed.message_merging import Purger
 from pytikv.model.migrations.runner.members import nested_records, surplus_in
 from pytikv.model.records.bodies import REFUSALS
+from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas import stored_form
 from pytikv.model.schemas.schema import StoredSchema
@@ -121,6 +123,7 @@ class Purge(TableJob):
     ) -> None:
         super().__init__(db, shared_rows(schema), pace, on_progress)
         self._dropped = {one.stored_name for one in schema.dropped}
+        self._purger = Purger(schema.record, {}) if schema.codec == "protobuf" else None
         self._nested = {
             name: field.type
             for field in schema.fields.values()
@@ -148,6 +151,8 @@ class Purge(TableJob):
 
     def _purged(self, value: bytes) -> bytes:
         codec = self._rows.codec
+        if self._purger is not None:
+            return _purged_message(codec, self._purger, value)
         library: Any = getattr(msgspec, codec.name)
         try:
             members = library.decode(codec.opened(value), type=dict[str, msgspec.Raw])
@@ -160,6 +165,15 @@ class Purge(TableJob):
                 del one.members[one.name]
                 kept[name] = nested
         return value if kept == members else codec.closed(library.encode(kept), codec.version_of(value))
+
+
+def _purged_message(codec: RowCodec[Any], purger: Purger, value: bytes) -> bytes:
+    try:
+        body = codec.opened(value)
+        purged = purger(body)
+    except (RowError, *REFUSALS):
+        return value  # a check of the table reports such a row
+    return value if purged == body else codec.closed(purged, codec.version_of(value))
 
 
 # --- schema rows ------------------------------------------------------------------------------------------------------

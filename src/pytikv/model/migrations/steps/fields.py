@@ -15,6 +15,7 @@ from pytikv.model.schemas import paths, rules
 from pytikv.model.schemas.evolution import conversion_reason
 from pytikv.model.schemas.fields import Dropped, Field, Record, records_in
 from pytikv.model.schemas.hints import with_implied_missing
+from pytikv.model.schemas.messages import number_conflict
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.subtypes import conflict, includes, joined, renames_members
@@ -94,7 +95,7 @@ def check_free(schema: StoredSchema, record: Record, name: str) -> None:
 def _shape(field: Field) -> object:
     """Return what later steps rely on in a field. Its stored names may differ between stores."""
     nested = [{name: _shape(one) for name, one in record.fields.items()} for record in records_in(field.type)]
-    return outline(field.type), field.group, nested
+    return outline(field.type), field.group, field.number, field.oneof, nested
 
 
 class AddField(FieldStep):
@@ -137,8 +138,19 @@ class AddField(FieldStep):
         records = self._records(schema)
         check_free(schema, records[-1], self.field.name)
         type_ = definitions.with_records(self.field.type, {}, [record.name for record in records])
+        if self.field.number:
+            return self._with_number(schema, records[-1], dataclasses.replace(self.field, type=type_))
         stored_name = records[-1].free_stored_name(self.field.stored_name)
         return self._with_field(schema, self.field, type=type_, stored_name=stored_name)
+
+    def _with_number(self, schema: StoredSchema, record: Record, field: Field) -> StoredSchema:
+        if self.cancelled:
+            # A protobuf field cannot get another stored name, so it takes its number back.
+            reserved = tuple(one for one in record.dropped if one.stored_name != field.stored_name)
+            record = dataclasses.replace(record, dropped=reserved)
+        if reason := number_conflict(field, record):
+            raise schema.error(f"the field {self.name!r} {reason}")
+        return self._with_record(schema, record.with_field(field.name, field))
 
     def check(self, schema: StoredSchema) -> None:
         check_free(schema, self._records(schema)[-1], self.field.name)
@@ -161,6 +173,7 @@ class AddField(FieldStep):
         if _shape(own[-1].dropped) != _shape(self.field):
             raise SchemaError(
                 f"it must have the group and the type of the dropped field, {type_text(own[-1].dropped.type)}"
+                + (", and also its number and oneof" if self.field.number else "")
             )
 
     def cancels(self, earlier: MigrationStep) -> bool:
@@ -358,6 +371,10 @@ class DropField(FieldStep):
 
     def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.WAIT
+
+    def check(self, schema: StoredSchema) -> None:
+        if self.fill is not ... and schema.codec == "protobuf":
+            raise schema.error("a message that lacks a field has protobuf's own default in it: leave out fill=")
 
     def check_fill(self, schema: StoredSchema) -> None:
         """Raise SchemaError if a class without the field cannot add rows under a schema that announces the step."""

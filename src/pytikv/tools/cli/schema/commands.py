@@ -81,8 +81,6 @@ def make(
             require_no_changes(draft)
     except SchemaError as error:
         raise Failure(str(error)) from error
-    for note in maker.notes:
-        output.warn(note)
     for table in sorted(set(maker.undeclared).difference(answers.drop or ())):
         output.warn(f"table {table!r} has no class here, so it stays as it is. To delete it, add --drop {table}")
 

@@ -1,0 +1,73 @@
+"""Protobuf messages as dicts, for reflected tables and the functions of migrations. No I/O.
+
+A nested message is a dict too, also a well-known type. A repeated field is a list, and a field that is unset is None.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from pytikv.model.errors import RowError, explained, shown
+from pytikv.model.records.fields import is_repeated, message_values
+
+
+def dict_of(message: Any) -> dict[str, Any]:
+    """Return the known fields of a message."""
+    return {name: _plain(value) for name, value in message_values(message).items()}
+
+
+def _plain(value: Any) -> Any:
+    if value is None or isinstance(value, (int, float, str, bytes)):
+        return value
+    if hasattr(value, "ListFields"):
+        return dict_of(value)
+    if isinstance(value, Mapping):
+        return {key: _plain(value[key]) for key in sorted(value)}
+    return list(map(_plain, value))
+
+
+def with_messages(message: Any, changes: Mapping[str, Any], table: str) -> dict[str, Any]:
+    """Return changes for a message in which the dicts of nested messages are messages again. Raises RowError."""
+    found = dict(changes)
+    for name, value in changes.items():
+        field = message.DESCRIPTOR.fields_by_name.get(name)
+        if field is None or field.message_type is None or value is None:
+            continue
+        holder = type(message)()
+        try:
+            _set(holder, field, value)
+        except (TypeError, ValueError, AttributeError) as error:
+            text = f"table {table!r}: the field {name!r} cannot be {shown(value)}: {explained(error)}"
+            raise RowError(text, table=table, field=name) from error
+        found[name] = getattr(holder, name)
+    return found
+
+
+def _set(message: Any, field: Any, value: Any) -> None:
+    # The constructor would take the dict of a Struct for its JSON, and older versions take no dicts in maps.
+    nested = field.message_type
+    is_map = nested is not None and nested.GetOptions().map_entry
+    if is_map and nested.fields_by_name["value"].message_type is not None:
+        for key, one in value.items():
+            _fill(getattr(message, field.name)[key], one)
+    elif nested is None or is_map:
+        message.MergeFrom(type(message)(**{field.name: value}))
+    elif is_repeated(field):
+        for one in value:
+            _fill(getattr(message, field.name).add(), one)
+    else:
+        _fill(getattr(message, field.name), value)
+
+
+def _fill(message: Any, members: Any) -> None:
+    message.SetInParent()
+    if not isinstance(members, Mapping) and hasattr(message, "FromDatetime"):
+        message.FromDatetime(members)
+        return
+    for name, value in members.items():
+        field = message.DESCRIPTOR.fields_by_name.get(name)
+        if field is None:
+            raise ValueError(f"its message has no field {name!r}")
+        if value is not None:
+            _set(message, field, value)
