@@ -1,48 +1,56 @@
-"""The catalog that a `Table` makes for its class. It gets the rules of `inferred`, which lies above `catalog`.
+"""The catalog that a `Table` makes for its class. It serves the reads of a table that has no stored schema yet.
 
-A managed table uses the catalog of `managed.rows` instead, so a program with only such tables never
-imports these rules.
+Such a table is new, or an earlier version of pytikv wrote it. A write first stores a schema (`automatic`), and then
+uses the catalog of `managed.rows`.
 """
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from pytikv._support.properties import cached_property
 from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.ignored_rules import IgnoredRules
+from pytikv.model.catalog.leases import View, lease, share
+from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.rules import Rules
+from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.value import Description
+from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
+from pytikv.observe.redaction import free_of_values
+from pytikv.types import MAX_TIMESTAMP
+
+if TYPE_CHECKING:
+    from pytikv.model.schemas.schema import StoredSchema
 
 
 class DeclaredCatalog(Catalog):
-    """Infers its rules at their first use, from `options`: the arguments of the `Table`."""
+    """`options` are the arguments of the `Table`."""
 
     _ends_with_adoption = True
 
     def __init__(self, declaration: Declaration, stored: StoredRows[Any], options: Mapping[str, Any]) -> None:
         def make_rules(catalog: Catalog) -> Rules:
-            from pytikv.model.inferred.rules import InferredRules
-
-            return InferredRules(catalog, stored, options)
+            return self.inferred if declaration.records.kind == "protobuf" else _UnstoredRules(catalog, stored, options)
 
         super().__init__(declaration, make_rules)
+        self._stored, self._options = stored, options
         self.ignored = IgnoredRules(declaration, declaration.records, options)
 
-    async def _admit(self, backend: TxnBackend) -> None:
-        if "rules" not in vars(self):
-            await self._import_inference(backend)
-        await super()._admit(backend)
+    @cached_property
+    def inferred(self) -> Rules:
+        """The rules of the inference."""
+        from pytikv.model.inferred.rules import InferredRules
 
-    async def _import_inference(self, backend: TxnBackend) -> None:
-        await import_for_call(backend.rt, "pytikv.model.inferred.rules")
-        # This part needs msgspec, which a table of protobuf messages does not.
-        if self.declaration.records.kind != "protobuf":
-            await import_for_call(backend.rt, "pytikv.model.inferred.description.class_types")
+        return InferredRules(self, self._stored, self._options)
 
 
 def declared_description(catalog: Catalog) -> Description:
@@ -50,3 +58,80 @@ def declared_description(catalog: Catalog) -> Description:
     from pytikv.model.inferred.rules import rules_of
 
     return rules_of(catalog).comparisons.declared
+
+
+class _UnstoredRules(Rules):
+    """Lets a class read a table without a schema, unless the catalog row or the description shows that it must not."""
+
+    def __init__(self, catalog: Catalog, stored: StoredRows[Any], options: Mapping[str, Any]) -> None:
+        self._catalog = catalog
+        self._declaration = catalog.declaration
+        self._upgrades = stored.upgrades
+        self._options = options
+        self._verdict: tuple[bytes | None, str] = (None, "")
+        """The catalog row that was compared last, and why the class would misread that table."""
+
+    @cached_property
+    def _schema(self) -> StoredSchema | None:
+        """The fields and options of the class, or None if no schema can express even these."""
+        from pytikv.model.schemas.declared import declared_schema
+
+        own = self._declaration
+        table = dataclasses.replace(own.schema, indexes={}, checks={})
+        try:
+            return declared_schema(table, own.records, {**self._options, "version": own.version, "upgrade": {}})
+        except SchemaError:
+            return None
+
+    async def _misread(self, backend: TxnBackend, view: View) -> str:
+        # If the table has got a schema during this read, the next read is bound to it.
+        if view.value is None or view.row.schema:
+            return ""
+        compared, reason = self._verdict
+        if compared == view.value:
+            return reason
+        place = self._declaration.schema.place
+        key = (place.description_key, view.value)
+        described = await share(backend, key, lambda: read_stored(snapshot_at(backend, view.until - lease()), place))
+        await import_for_call(backend.rt, "pytikv.model.automatic.earlier", "pytikv.model.schemas.declared")
+        from pytikv.model.automatic.earlier import Past, misreads
+
+        past = Past(view.row, described.description if described else None)
+        reason = next(misreads(self._declaration, self._schema, past), "")
+        self._verdict = (view.value, reason)
+        return reason
+
+    async def fits(self, backend: TxnBackend, view: View) -> bool:
+        return not self._catalog.duty_of(view).moved and not await self._misread(backend, view)
+
+    async def refuse_misfit(self, backend: TxnBackend, view: View) -> None:
+        if await self.fits(backend, view):
+            return
+        if await is_empty(snapshot_at(backend, None), self._declaration.layout.everything()):
+            return
+        self._catalog.refuse_moved(self._catalog.duty_of(view).moved)
+        table, reason = self._declaration.schema.name, await self._misread(backend, view)
+        raise free_of_values(SchemaError(f"table {table!r} cannot be read with this class: {reason}"))
+
+    async def introduce(self, backend: TxnBackend, view: View) -> View:
+        await self.refuse_misfit(backend, view)
+        return view
+
+    def _may_be_stale(self, row: CatalogRow, index: str, moment: int) -> bool:
+        """Return True if an upgrade may change the entries of an index in rows that are not converted yet."""
+        upgrades = self._upgrades
+        if upgrades is None or row.oldest_version(moment) >= upgrades.version:
+            return False
+        return upgrades.may_change(self._declaration.schema.indexes[index])
+
+    async def is_unmigrated(self, backend: TxnBackend, row: CatalogRow, index: str, moment: int) -> bool:
+        return row.indexes.get(index) == READY and self._may_be_stale(row, index, moment)
+
+    async def unmigrated(self, backend: TxnBackend, row: CatalogRow, *, tries_upgrades: bool) -> list[str]:
+        names = self._declaration.schema.indexes
+        return [name for name in names if await self.is_unmigrated(backend, row, name, MAX_TIMESTAMP)]
+
+    def digest(self, index: str | None = None) -> str:
+        from pytikv.model.schemas.stored_form import digest_of
+
+        return "" if index is not None or self._schema is None else digest_of(self._schema)

@@ -57,6 +57,7 @@ from pytikv.model.records.kinds import records_of
 from pytikv.model.references.declaration import Refs, checked_refs
 from pytikv.model.references.participant import References
 from pytikv.model.references.relations import Relations
+from pytikv.model.rows.bindings import AutomaticSchemas
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
@@ -218,6 +219,9 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
         arguments = {"cls": self.cls, "version": self.version, **self._options}
         self.rows.origin = functools.partial(_reduced, self.references, arguments)
         self.rows.bind = functools.partial(_bound, self.references, arguments)
+        if self.rows.records.kind != "protobuf":
+            self.rows.awaits_schema = True
+            self.rows.bindings.automatic = functools.partial(_first_use, self.references, arguments)
 
     def __getstate__(self) -> dict[str, Any]:
         forget_decoders(self.cls)
@@ -504,6 +508,12 @@ def _bound(relations: Relations, arguments: dict[str, Any], schema: StoredSchema
     from pytikv.model.managed.binding import bound
 
     return bound(relations, arguments, schema)
+
+
+def _first_use(relations: Relations, arguments: dict[str, Any]) -> AutomaticSchemas[Rows[Any]]:
+    from pytikv.model.automatic.first_use import FirstUse
+
+    return FirstUse(relations, arguments)
 
 
 async def _indexed_rows(txn: AsyncReader, place: Place) -> Rows[Any]:

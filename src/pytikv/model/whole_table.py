@@ -87,6 +87,7 @@ class TableUpkeep(Generic[R]):
         is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
         index writes meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
         """
+        from pytikv.model.automatic.indexes import build_index
         from pytikv.model.upkeep.builds import Build
 
         pace, schema = Pace(batch, jobs, rate, executor), self.rows.schema
@@ -95,6 +96,8 @@ class TableUpkeep(Generic[R]):
             await refuse_managed(await core.snapshot(), schema.place, "build_index")
             if name not in schema.indexes:
                 raise InvalidArgument(f"table {schema.name!r} has no index {name!r}: declare it first")
+            if self.rows.awaits_schema:
+                return await build_index(core, self.rows, name, pace, on_progress)
             built = await Build(core, self.rows, pace, on_progress, name).run()
             # A build has reported its end already.
             migrated = await self._migrate_for_index(core, name, pace, None if built else on_progress)
@@ -317,13 +320,13 @@ class TableUpkeep(Generic[R]):
         On a cluster it first waits about 4 s, until all programs have stopped using the index. Raises InvalidArgument
         if this table still declares the index, and SchemaError if a stored reference needs it.
         """
-        from pytikv.model.upkeep.maintenance import Maintenance
+        from pytikv.model.automatic.indexes import drop_index
 
         pace = Pace(batch)
         return self._run_job(
             "drop_index",
             db,
-            lambda core: Maintenance(for_deleting(core), self.rows, pace, on_progress).drop_index(name),
+            lambda core: drop_index(for_deleting(core), self.rows, name, pace, on_progress),
         )
 
     @overload  # generated

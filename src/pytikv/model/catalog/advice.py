@@ -2,6 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Final
+
+CONVERT_ROWS: Final = (
+    "move upgrade= from the table to the CreateTable that pytikv schema make initial writes, and run pytikv schema "
+    "apply --stopped"
+)
+
 
 def migrations_or(other: str, *, is_admitted: bool = False) -> str:
     """Return a clause that advises migrations, and then the `other` way.

@@ -28,11 +28,11 @@ logger: Final = logging.getLogger("pytikv")
 class Linking:
     """Changes the links of one declared table, in transactions of its own."""
 
-    def __init__(self, declaration: Declaration, backend: TxnBackend) -> None:
+    def __init__(self, declaration: Declaration, backend: TxnBackend, transitions: Transitions | None = None) -> None:
         self._declaration = declaration
         self._place = declaration.schema.place
         self._backend = backend
-        self._transitions = Transitions(declaration, backend)
+        self._transitions = transitions or Transitions(declaration, backend)
 
     async def introduce(self, *, warns: bool = True) -> None:
         """Before a first write, make the declared links ready if the table is empty. Otherwise `apply` must."""

@@ -85,6 +85,9 @@ class CatalogRow:
         schema: The digest of the stored schema (see `stored_schema`). Only a managed table has one.
         lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lock_out`.
         is_protobuf: Whether that schema is of protobuf messages; see `_PROTOBUF_SCHEMA`.
+        is_automatic: Whether a write has stored the schema, and no migration owns the table yet.
+        new_fields: The stored names of fields that programs with an older lease may not know. Their `put` would erase
+            these fields, so a writer of one first waits for a lease, and then empties the list.
         closed: Why programs must refuse the table; see `closed_tables`.
     """
 
@@ -110,6 +113,8 @@ class CatalogRow:
     lockout: str = ""
     closed: str = ""
     is_protobuf: bool = dataclasses.field(default=False, compare=False)
+    is_automatic: bool = False
+    new_fields: list[str] = dataclasses.field(default_factory=list)
 
     @staticmethod
     def decode(value: bytes | None) -> CatalogRow:
@@ -128,6 +133,8 @@ class CatalogRow:
         others["links"] = list(map(Link.decode, held.pop("links", ())))
         others["children"] = set(map(place_in, held.pop("children", ())))
         others["closed"] = held.pop("closed", "")
+        others["is_automatic"] = held.pop("automatic", False)
+        others["new_fields"] = held.pop("new_fields", [])
         others["original"] = held.pop("original", "")
         others["is_protobuf"] = _PROTOBUF_SCHEMA in held and "schema" not in held
         others["schema"] = held.pop("schema", held.pop(_PROTOBUF_SCHEMA, ""))
@@ -155,6 +162,8 @@ class CatalogRow:
             "original": self.original,
             "closed": self.closed,
             _PROTOBUF_SCHEMA if self.is_protobuf and not self.lockout else "schema": self.schema,
+            "automatic": self.is_automatic,
+            "new_fields": self.new_fields,
         }
         held |= without_empty(optional) | self.unknown
         if self.lockout:

@@ -37,13 +37,12 @@ from pytikv.client.txn.for_tables.access import (
 )
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
-from pytikv.model.catalog.advice import migrations_or
+from pytikv.model.catalog.advice import CONVERT_ROWS
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
-from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.ignored_rules import IgnoredRules
 from pytikv.model.catalog.leases import LeasedCondition, Leases, RowCondition, View
 from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.row import MISSING, CatalogRow
+from pytikv.model.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.catalog.rules import RecordChecks, Rules
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
@@ -231,7 +230,10 @@ class Catalog:
 
         def is_ready(later: View) -> bool:
             # The catalog row is gone if somebody has deleted the whole table, as test suites do.
-            return later.value is None or self.duty_of(later).usable.get(index) == since
+            if later.value in (None, view.value):
+                return True
+            # The first write of a new table makes its indexes ready from the beginning.
+            return self.duty_of(later).usable.get(index) == (since or 0)
 
         failure = (
             f"index {index!r} of table {self._schema.name!r} was taken out of use while the transaction ran, so the "
@@ -264,8 +266,8 @@ class Catalog:
 
     async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
         since = self.duty_of(view).usable.get(index)
-        if since is None and await is_followed(backend, self.key, moment) and await self._is_new(backend, view, moment):
-            # Only the follower may change the row, so no first use has made the index ready.
+        if since is None and await self._is_new(backend, view, moment):
+            # Reads never write, so the index becomes ready only with the first write.
             since = 0
         if since is None:
             return self._not_ready(view.row, index, self.declaration.status(view.row, index))
@@ -280,19 +282,21 @@ class Catalog:
 
     async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
         """Tell whether the first use of the table makes all its indexes ready."""
-        if view.value is None and self._schema.is_text:
+        if view.value is None and (self._schema.is_text or self._was_wiped(backend)):
             return True
         return await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything())
+
+    def _was_wiped(self, backend: TxnBackend) -> bool:
+        """Return True if a test suite has deleted the catalog row, in which all declared indexes were ready."""
+        row = Leases.of(backend, self.key).wiped_row()
+        return row is not None and all(self.declaration.state(row, name) == READY for name in self._schema.indexes)
 
     def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:
         state = "out of date" if status.state in ("outdated", "unmigrated") else self.declaration.state(row, index)
         build = f"run table.build_index(db, {index!r}) or pytikv table build-index"
-        # Migrations adopt an index only as it is declared in the store.
-        if status.state == "unbuilt":
-            build = migrations_or(build, is_admitted=True)
         advice = f"To build it, {build}"
         if status is _UNMIGRATED:
-            advice = "Run pytikv table apply"  # `migrate` would also delete the fields that the class lacks
+            advice = f"To convert them, {CONVERT_ROWS}"
         table = self._schema.name
         error = SchemaError(f"index {index!r} of table {table!r} is {state}, because {status.reason}. {advice}")
         return free_of_values(error)
@@ -324,8 +328,11 @@ class Catalog:
         """Return the current state of every declared index: READY, BUILDING or MISSING."""
         if not self._schema.indexes:
             return {}
-        row = (await self.load(backend)).row
+        view = await self.load(backend)
+        row = view.row
         states = {name: self.declaration.state(row, name) for name in self._schema.indexes}
+        if set(states.values()) != {READY} and await self._is_new(backend, view, None):
+            return dict.fromkeys(states, READY)
         return states | dict.fromkeys(await self._unmigrated(backend, row, tries_upgrades=True), MISSING)
 
     async def report(self, backend: TxnBackend, *, tries_upgrades: bool = True) -> dict[str, IndexStatus]:

@@ -41,13 +41,19 @@ async def is_empty(txn: Reader, ranges: Sequence[tuple[bytes, bytes]]) -> bool:
 
 
 async def is_managed(reader: Reader, place: Place) -> bool:
-    """Tell whether a migration has created or adopted a table."""
+    """Return True if a table has a stored schema."""
     return bool(CatalogRow.decode(await reader.get(place.catalog_key)).schema)
+
+
+async def is_owned(reader: Reader, place: Place) -> bool:
+    """Return True if a migration has created or adopted a table."""
+    row = CatalogRow.decode(await reader.get(place.catalog_key))
+    return bool(row.schema) and not row.is_automatic
 
 
 async def refuse_managed(reader: Reader, place: Place, operation: str) -> None:
     """Raise SchemaError if a call that goes by a declaration meets a managed table."""
-    if await is_managed(reader, place):
+    if await is_owned(reader, place):
         raise SchemaError(
             f"table {place.name!r} is managed by migrations, so {operation} does not work on it: write a migration "
             "with pytikv schema make, and run pytikv schema apply and finish"
@@ -110,7 +116,9 @@ class Transitions:
         declaration, row = self._declaration, CatalogRow({}, {})
         has_no_rows = await is_empty(txn, self._layout.everything()[:1])
         if not has_no_rows and (wiped := self._leases.wiped_row()) is not None:
-            return dataclasses.replace(wiped, work={}, description="")
+            # The next write stores an automatic schema again.
+            schema = "" if wiped.is_automatic else wiped.schema
+            return dataclasses.replace(wiped, work={}, description="", schema=schema, is_automatic=False)
         if has_no_rows:
             rows = first_rows(await self._new_family(txn), int(txn.start_ts))
             await claim(txn, declaration.schema, declaration.forms)

@@ -262,5 +262,6 @@ class InferredRules:
 
 def rules_of(catalog: Catalog) -> InferredRules:
     """Return the rules of the catalog that a `Table` has made for its class."""
-    assert isinstance(catalog.rules, InferredRules)
-    return catalog.rules
+    rules = getattr(catalog, "inferred", None)
+    assert isinstance(rules, InferredRules)
+    return rules

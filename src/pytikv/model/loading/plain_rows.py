@@ -150,7 +150,7 @@ class PlainRows:
         self, txn: AsyncTransaction, rows: Sequence[PlainRow]
     ) -> tuple[Mapping[bytes, bytes], Collection[bytes]]:
         """Implements `RowWriter`."""
-        bound = self._bound = await self._rows.on(txn)
+        bound = self._bound = await self._rows.bindings.for_writing(txn)
         duty = await bound.catalog.duty(txn)
         self._duty = None if bound is self._rows else duty
         columns: list[Sequence[Any]] = list(zip(*rows, strict=True))

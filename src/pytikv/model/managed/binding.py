@@ -6,7 +6,7 @@ import dataclasses
 import functools
 import logging
 import weakref
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv._support.properties import cached_property
@@ -46,10 +46,15 @@ R = TypeVar("R")
 logger: Final = logging.getLogger("pytikv")
 
 
-def bound(relations: Relations, options: Mapping[str, Any], schema: StoredSchema) -> Rows[Any]:
-    """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit."""
+def bound(
+    relations: Relations, options: Mapping[str, Any], schema: StoredSchema, unstored_indexes: Collection[str] = ()
+) -> BoundRows[Any]:
+    """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit.
+
+    `unstored_indexes` are declared with code that no adoption has compared with the schema. They are never ready.
+    """
     declared = relations.rows
-    own, view = _compared(declared, options, schema)
+    own, view = _compared(declared, options, schema, unstored_indexes)
     for rule in waiting_rules(own, schema):
         logger.warning("table %r: %s has no effect until pytikv schema finish", schema.name, rule)
     rows = BoundRows(declared.records, own, schema, view, declared.bindings, options["ids"])
@@ -60,7 +65,9 @@ def bound(relations: Relations, options: Mapping[str, Any], schema: StoredSchema
     return _with_references(rows, relations.children)
 
 
-def _compared(declared: Rows[Any], options: Mapping[str, Any], schema: StoredSchema) -> tuple[StoredSchema, Fit]:
+def _compared(
+    declared: Rows[Any], options: Mapping[str, Any], schema: StoredSchema, unstored_indexes: Collection[str]
+) -> tuple[StoredSchema, Fit]:
     """Return what a table declares, and how that shows a schema.
 
     The release before an adoption may have indexes with code. The adoption has shown that the schema's index of the
@@ -70,6 +77,7 @@ def _compared(declared: Rows[Any], options: Mapping[str, Any], schema: StoredSch
     coded = {
         name: name for name, one in table.indexes.items() if one.runs_code(records.fields) and name in schema.indexes
     }
+    coded |= {name: f"~{name}" for name in unstored_indexes}
     others = {name: index for name, index in table.indexes.items() if name not in coded}
     own = declared_schema(dataclasses.replace(table, indexes=others), records, options)
     view = fit(own, schema)
@@ -80,7 +88,7 @@ def _bound_again(declared: Rows[R], schema: StoredSchema) -> Rows[R]:
     return declared.bindings.to(digest_of(schema), schema)
 
 
-def _with_references(rows: BoundRows[R], children: Mapping[Place, Relations]) -> Rows[R]:
+def _with_references(rows: BoundRows[R], children: Mapping[Place, Relations]) -> BoundRows[R]:
     rows.catalog.declaration.children_by_name = functools.partial(children_of, rows.schema.place)
     rows.writer.add(References(rows.catalog, children, indexed_rows))
     return rows

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, TypeVar
@@ -9,14 +10,17 @@ from typing import Any, TypeVar
 from pytikv._support.dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration, Duty, IndexStatus
+from pytikv.model.catalog.followed import Followed
 from pytikv.model.catalog.index_forms import IndexForm
-from pytikv.model.catalog.leases import View
+from pytikv.model.catalog.leases import Leases, View, share
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.rules import Rules
 from pytikv.model.catalog.table_catalog import Catalog
+from pytikv.model.catalog.transitions import SchemaChanged, Transitions
 from pytikv.model.errors import SchemaError
 from pytikv.model.managed import codec
 from pytikv.model.managed.constraints import Constraints
@@ -77,6 +81,8 @@ class BoundRows(Rows[R]):
         keeps_updated: bool = False,
     ) -> None:
         self.stored_schema = schema
+        self.schema_in_store = schema
+        """Differs from `stored_schema` if that is provisional: it has additions that no write has stored yet."""
         self.managed_codec = codec = codec_of(records, schema, fit)
         encoder = encoder_of(records, codec, schema, fit)
         encoder.declared_indexes = {name: own for own, name in fit.indexes.items()}
@@ -93,6 +99,10 @@ class BoundRows(Rows[R]):
         self.layout, self.schema = layout, layout.schema
         for participant in self._participants(declared, fit, KeptUpdated if keeps_updated else Updated):
             self.writer.add(participant)
+
+    def await_schema(self, in_store: StoredSchema) -> None:
+        """Make these rows provisional: they can read a table that still has the schema `in_store`."""
+        self.awaits_schema, self.schema_in_store = True, in_store
 
     def _participants(self, declared: StoredSchema, fit: Fit, time_rule: type[Updated]) -> Iterator[Participant]:
         schema, records = self.stored_schema, self.records
@@ -155,7 +165,7 @@ class BoundRows(Rows[R]):
 
 
 # --- catalog ----------------------------------------------------------------------------------------------------------
-# The catalog of a class that is bound to a schema. It only reads: migrations make all changes of the catalog row.
+# The catalog of a class that is bound to a schema. Migrations and `automatic` change that schema.
 #
 # The schema says what the indexes and references are, and the row says which of them are in use.
 
@@ -193,33 +203,46 @@ class BoundDeclaration(Declaration):
         """Return an empty text: a migration gives a changed index another name."""
         return ""
 
+    def stored_index(self, name: str) -> str:
+        """Return the schema's name for a declared index."""
+        return self._index_names.get(name, name)
+
     def state(self, row: CatalogRow, name: str) -> str:
-        return super().state(row, self._index_names.get(name, name))
+        return super().state(row, self.stored_index(name))
 
     def status(self, row: CatalogRow, name: str) -> IndexStatus:
+        if row.is_automatic and name not in self.forms and name not in self._index_names.values():
+            return IndexStatus("undeclared", "the table does not declare it")
         if self.state(row, name) == READY:
             return IndexStatus("ready")
+        if row.is_automatic:
+            return IndexStatus("unbuilt", "the table had rows before the index was declared, or it was dropped")
         return IndexStatus("unbuilt", "its migration has not built it")
 
     def duty(self, row: CatalogRow) -> Duty:
         layout, decoder = self._encoder.entry_layout, self._encoder.entry_rows
         live = {name: index for name, index in layout.schema.indexes.items() if name in row.live()}
-        if len(live) < len(layout.schema.indexes):
-            layout = type(layout)(dataclasses.replace(layout.schema, indexes=live), decoder.records, decoder.codec)
         ready = frozenset(name for name in live if row.indexes[name] == READY)
+        # A migration builds an index before classes declare it. Without one, the class that declares it must wait.
+        declared = set(self._index_names.values()) if row.is_automatic else set[str]()
+        unique = {name: index for name, index in layout.schema.indexes.items() if index.is_unique}
+        unchecked = frozenset(declared.intersection(unique) - ready)
+        kept = {name: index for name, index in layout.schema.indexes.items() if name in live or name in unchecked}
+        if len(kept) < len(layout.schema.indexes):
+            layout = type(layout)(dataclasses.replace(layout.schema, indexes=kept), decoder.records, decoder.codec)
         return Duty(
             layout=layout,
             live=frozenset(live),
             ready=ready,
             usable={own: row.since.get(name, 0) for own, name in self._index_names.items() if name in ready},
-            unsettled=frozenset(name for name, index in live.items() if index.is_unique) - ready,
+            unsettled=frozenset(unique.keys() & kept.keys()) - ready,
             blocked={},
             moved="",
             renamed={},
             leaves_notes=False,
             new_groups=frozenset(),
             other_groups=frozenset((*self.stored_schema.groups, *row.rows.get("groups", ()))).difference(self.groups),
-            unchecked=frozenset(),
+            unchecked=unchecked,
             links=tuple(filter(None, map(self._own_link, row.links_of(self.schema.place)))),
             children=self.children_in(row),
             is_copy=bool(row.original),
@@ -273,6 +296,31 @@ class _BoundRules(Rules):
         await self.refuse_misfit(backend, view)
         return view
 
+    def known_duty(self, backend: TxnBackend, leases: Leases, view: View, duty: Duty) -> Duty | None:
+        return None if view.row.new_fields and self._writes_new_fields(view.row) else duty
+
+    def _writes_new_fields(self, row: CatalogRow) -> bool:
+        return not self._declaration.all_names.isdisjoint(row.new_fields)
+
+    async def prepare_writes(
+        self, backend: TxnBackend, view: View, duty: Duty, *, is_upkeep: bool
+    ) -> tuple[View, Duty]:
+        """Wait until no program can commit under a schema that lacks a field of this class."""
+        own = self._declaration
+        if view.row.schema != own.digest or not self._writes_new_fields(view.row):
+            return view, duty
+        leases = Leases.of(backend, own.layout.catalog_key)
+
+        async def end_wait(txn: AsyncTransaction, row: CatalogRow) -> None:
+            row.new_fields = []
+
+        await leases.outwait(backend, ("new fields", own.digest))
+        # The caller notices a later schema in the duty.
+        with contextlib.suppress(SchemaChanged, Followed):
+            await share(backend, (leases, own.digest), lambda: Transitions(own, backend).change(end_wait))
+        view = await leases.read(backend)
+        return view, own.duty(view.row)
+
     def digest(self, index: str | None = None) -> str:
         # An index keeps its definition for as long as it has its name.
         return self._declaration.digest if index is None else ""
@@ -286,6 +334,8 @@ class BoundCatalog(Catalog):
         self.identity += declaration.digest
 
     def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:
+        if row.is_automatic:
+            return super()._not_ready(row, index, status)
         state = self.declaration.state(row, index)
         error = SchemaError(
             f"index {index!r} of table {self._schema.name!r} is {state}, because {status.reason}. "
@@ -294,7 +344,8 @@ class BoundCatalog(Catalog):
         return free_of_values(error)
 
     async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
-        return False
+        is_provisional = view.row.is_automatic and view.row.schema != self.declaration.digest
+        return is_provisional and await super()._is_new(backend, view, moment)
 
     def _wrong_entry(self, index: str) -> SchemaError:
         if not self.declaration.records.runs_code:

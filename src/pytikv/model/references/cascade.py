@@ -72,6 +72,7 @@ class ParentTable(NamedTuple):
 class _Search(NamedTuple):
     """The children of some deleted rows by one reference. `rows` is None if this program does not declare it."""
 
+    table: ParentTable
     referrer: Referrer
     rows: Rows[Any] | None
     parents: Sequence[tuple[Any, ...]]
@@ -128,12 +129,12 @@ class Cascade:
             present = referrer.link.among((await rows.catalog.duty(self._txn)).links) or referrer.link
             link = referrer.link._replace(fields=present.fields)
             link = await self._rules.allowed(self._txn, link, table.children)
-            return _Search(dataclasses.replace(referrer, link=link), rows, keys)
+            return _Search(table, dataclasses.replace(referrer, link=link), rows, keys)
         child = (table.children.get(place) or declared_at(place)) if referrer.is_declared else None
         if child is None:
-            return _Search(referrer, None, keys)
+            return _Search(table, referrer, None, keys)
         await self._require_index(child.rows, referrer.index)
-        return _Search(referrer, child.rows, keys)
+        return _Search(table, referrer, child.rows, keys)
 
     async def _require_index(self, rows: Rows[Any], index: str | None) -> None:
         """Raise SchemaError if an upgrade changes the index. Its entries then do not tell which parent a row has."""
@@ -160,6 +161,10 @@ class Cascade:
         while page := await pages.next_page():
             hits += page
             self._check_size(rows, len(hits))
+        if hits and rows.awaits_schema:
+            # This is the first write of the child table.
+            await rows.bindings.for_writing(self._txn)
+            rows = await search.table.managed_rows(self._txn, search.referrer.link.child)
         for at in range(0, len(hits), _PAGE):
             await self._change(search, rows, hits[at : at + _PAGE])
         if hits and search.referrer.is_managed:
@@ -380,7 +385,10 @@ async def children_at(pending: Pending, rows: Rows[Any], referrer: Referrer, hit
 
     The call itself may have changed a row since the search, and in a pessimistic transaction so may others.
     """
-    layout = (await rows.catalog.duty(pending.txn)).layout
+    if rows.awaits_schema:
+        layout = rows.catalog.duty_of(await rows.catalog.load(backend_of(pending.txn))).layout
+    else:
+        layout = (await rows.catalog.duty(pending.txn)).layout
     if referrer.index is not None and referrer.index not in layout.schema.indexes:
         if referrer.is_managed:
             raise TransactionAborted(

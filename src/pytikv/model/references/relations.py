@@ -109,6 +109,8 @@ class Relations:
         self._resolved[reference.fields] = reference
         parent.children[self.rows.schema.place] = self
         self.rows.catalog.add_link(reference.link, parent.rows.catalog)
+        for bound in parent.rows.bindings.all():
+            bound.catalog.forget_duty()
 
 
 def declared_at(place: Place) -> Relations | None:

@@ -1,8 +1,9 @@
 """Choose the `Rows` that serve a declaration in a store. Every read and write asks this first.
 
-The rows that a `Table` declares serve the stores in which it has no migrations. In a managed table, the class is
-*bound* to the stored schema, which gives it other rows (`managed.binding`). None of these objects depends on a store,
-so one table can serve several stores at once. The leased catalog row makes the choice, so it takes no request.
+The class is *bound* to the stored schema of its table, which gives it other rows (`managed.binding`). The rows that a
+`Table` declares only read, in the stores in which no write has stored a schema yet (`automatic`). None of these objects
+depends on a store, so one table can serve several stores at once. The leased catalog row makes the choice, so it takes
+no request.
 
 When the lease is due, the rows of the last view say what the call will probably read first. That is fetched beside
 the catalog row. The call then goes on as always, and finds the answers at hand unless the schema has changed its reads.
@@ -12,29 +13,55 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of, can_read_ahead, read_ts, reads_before
+from pytikv.errors import TransactionAborted
 from pytikv.model.catalog.closed_tables import refuse_closed
-from pytikv.model.catalog.leases import Leases, View, renewing
+from pytikv.model.catalog.leases import Leases, View, renewing, share
+from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 
 if TYPE_CHECKING:
     from pytikv.model.schemas.schema import StoredSchema
 
-T = TypeVar("T")
 
-_MAX_SCHEMAS: Final = 8
-"""The most schemas for which a declaration keeps its rows."""
+class _Rows(Protocol):
+    awaits_schema: bool
+
+
+T = TypeVar("T", bound=_Rows)
+T_co = TypeVar("T_co", covariant=True)
+
+_MAX_SCHEMAS: Final = 16
+"""The most entries for which a declaration keeps its rows. An automatic schema takes two."""
+_STORE_ATTEMPTS: Final = 8
+"""How often a write tries to store its schema while other classes store theirs."""
+
+
+class AutomaticSchemas(Protocol[T_co]):
+    """What a declared table does where no migration owns it; see `automatic.first_use`."""
+
+    def bind(self, stored: StoredSchema, row: CatalogRow) -> T_co:
+        """Return the rows of the class under an automatic schema, which the class may extend."""
+        ...
+
+    async def store(self, backend: TxnBackend, builds: str | None) -> None:
+        """Store the schema of the class, or its additions."""
+
+
+def _cache_key(row: CatalogRow) -> str:
+    # A migration may take a schema over without changing it, after which classes can no longer extend it.
+    return f"{row.schema} automatic" if row.is_automatic else row.schema
 
 
 class Bindings(Generic[T]):
     """The rows of one declaration for each schema. Threads and tasks may share it.
 
-    `bind` makes them, and raises SchemaError if the class does not fit. It gets None for a table without migrations.
+    `bind` makes them, and raises SchemaError if the class does not fit. It gets None for a table without a schema.
     """
 
     def __init__(self, place: Place, bind: Callable[[StoredSchema | None], T]) -> None:
@@ -45,6 +72,8 @@ class Bindings(Generic[T]):
         leases = Leases(b"")
         self._last: tuple[Callable[[], object], Leases, View, int, Any] = (lambda: None, leases, leases.latest, 0, None)
         """The backend of the last call, its leases, their view, when that is due, and the rows for it."""
+        self.automatic: Callable[[], AutomaticSchemas[T]] | None = None
+        """Only a declared table sets this. Other rows follow an automatic schema like any other."""
         self.has_schemas = False
         """Whether the table was managed in any store."""
 
@@ -77,6 +106,38 @@ class Bindings(Generic[T]):
         self._last = (weakref.ref(backend), leases, view, view.due, rows)
         return rows
 
+    async def for_writing(self, txn: Reader, builds: str | None = None) -> T:
+        """Like `on`, but first store the schema of the class or its additions. Raises SchemaError.
+
+        `builds` names the index that the caller is about to build.
+        """
+        rows = self.known(txn) or await self.on(txn)
+        attempts = 0
+        while rows.awaits_schema:
+            attempts += 1
+            if attempts > _STORE_ATTEMPTS:
+                raise TransactionAborted(
+                    f"other programs kept changing the schema of table {self._place.name!r}, so nothing was written: "
+                    "retry the transaction"
+                )
+            await self._store(backend_of(txn), builds)
+            rows = await self.on(txn)
+        return rows
+
+    async def _store(self, backend: TxnBackend, builds: str | None) -> None:
+        automatic = await self._automatic(backend)
+        await share(backend, (self, builds), lambda: automatic.store(backend, builds))
+        await Leases.of(backend, self._key).read(backend)
+
+    async def _automatic(self, backend: TxnBackend) -> AutomaticSchemas[T]:
+        assert self.automatic is not None
+        await import_for_call(backend.rt, "pytikv.model.automatic.first_use")
+        return self.automatic()
+
+    def all(self) -> list[T]:
+        """Return the rows for the schemas that the declaration has met."""
+        return list(self._by_digest.values())
+
     def leases(self, txn: Reader) -> Leases:
         """Return the leases on the table's catalog row in the store of a transaction or snapshot."""
         return Leases.of(backend_of(txn), self._key)
@@ -84,7 +145,7 @@ class Bindings(Generic[T]):
     def probable(self, txn: Reader) -> T | None:
         """Return the rows for the latest view, even if that has run out. None if there are none yet."""
         view = self.leases(txn).latest
-        return self._by_digest.get(view.row.schema) if view.until else None
+        return self._by_digest.get(_cache_key(view.row)) if view.until else None
 
     async def outdated(self, txn: Reader) -> T | None:
         """Return the `probable` rows if the lease is due for renewal, so that they can guess the first read."""
@@ -104,7 +165,7 @@ class Bindings(Generic[T]):
 
     async def _bound(self, backend: TxnBackend, view: View) -> T:
         refuse_closed(self._place.name, view.value, view.row)
-        if (rows := self._by_digest.get(view.row.schema)) is not None:
+        if (rows := self._by_digest.get(_cache_key(view.row))) is not None:
             return rows
         schema = None
         if view.row.schema:
@@ -112,14 +173,21 @@ class Bindings(Generic[T]):
             from pytikv.model.catalog.stored_schema import schema_in
 
             schema = await schema_in(backend, self._place, view)
-        return self.to(view.row.schema, schema)
+        if schema is None or not view.row.is_automatic:
+            return self.to(view.row.schema, schema)
+        if self.automatic is None:
+            return self._kept(_cache_key(view.row), self.to(view.row.schema, schema))
+        self.has_schemas = True
+        return self._kept(_cache_key(view.row), (await self._automatic(backend)).bind(schema, view.row))
 
     def to(self, digest: str, schema: StoredSchema | None) -> T:
         """Return the rows for a schema with this digest. Raises SchemaError."""
         if (rows := self._by_digest.get(digest)) is not None:
             return rows
         self.has_schemas |= schema is not None
-        rows = self._bind(schema)
+        return self._kept(digest, self._bind(schema))
+
+    def _kept(self, key: str, rows: T) -> T:
         # Another thread may be reading the dict, so it is replaced.
-        self._by_digest = dict([*self._by_digest.items(), (digest, rows)][-_MAX_SCHEMAS:])
+        self._by_digest = dict([*self._by_digest.items(), (key, rows)][-_MAX_SCHEMAS:])
         return rows

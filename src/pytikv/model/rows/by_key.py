@@ -51,6 +51,8 @@ R = TypeVar("R")
 class Rows(Generic[R]):
     """The rows of one table. Reads skip the expired ones. `ids`, `revision` and `updated` are as in `Table`."""
 
+    awaits_schema = False
+    """Whether these rows can only read, because a write must first store the schema of their class."""
     omits_expiry = False
     """Whether the rows expire by a field that the class lacks."""
     never_none: Collection[str] = ()

@@ -22,7 +22,6 @@ from typing import Any, Final
 
 from pytikv.client.txn.for_tables.access import backend_of, guard_read, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.model.catalog.advice import migrations_or
 from pytikv.model.catalog.duties import Borrowed, Duty
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
 from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, RowChange, Write
@@ -178,16 +177,14 @@ class UncheckedValues(Participant):
         claimed = {entry.index_name for row in write.rows for entry in row.claims}
         for name in sorted(write.duty.unchecked):
             # The entries of an index with another stored declaration do not tell which values are new.
-            if name in claimed or maintained[name] != schema.indexes[name]:
+            if name in claimed or (not write.duty.schema and maintained[name] != schema.indexes[name]):
                 raise _not_built(schema.name, name)
 
 
 def _not_built(table: str, index: str) -> SchemaError:
-    advice = migrations_or("run pytikv table apply", is_admitted=True)
     return SchemaError(
         f"the unique index {index!r} of table {table!r} is not built, so it cannot check this write, and nothing was "
-        f"written: {advice}. Over a new field or a property, or with a condition, the index stays built "
-        "only when the old release has stopped. If apply finds duplicates, delete them, or correct them with a "
+        f"written: run table.build_index(db, {index!r}). If that finds duplicates, delete them, or correct them with a "
         "declaration of the table that lacks this index"
     )
 

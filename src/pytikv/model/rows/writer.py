@@ -423,7 +423,7 @@ class Writer(Generic[R]):
     ) -> tuple[dict[bytes, bytes], list[bytes]]:
         """Return the pairs that store some new rows, and those of their keys that must not exist yet."""
         write = self._of_rows(PUT, LOAD if rows[0].is_loaded else PROGRAM, rows)
-        writer: Writer[R] = (await self._bindings.on(txn)).writer
+        writer: Writer[R] = (await self._bindings.for_writing(txn)).writer
         if writer is not self:
             writer.take_over(write)
         pairs = cast("dict[bytes, bytes]", await writer.way.unread(txn, write))

@@ -94,16 +94,8 @@ class Way:
         if self._bindings.known(txn) is None:
             await self.renew(write, pending)
 
-        way: Way = self
-        duty, replaces = None, write.kind in (PUT, INSERT)
-        # What a table without migrations must ask anyway also tells that it still has none.
-        if self._bindings.has_schemas:
-            way = await self._way_for(txn, write)
-        elif replaces:
-            if (duty := self._catalog.known_duty(txn)) is None:
-                way = await self._way_for(txn, write)
-        elif not self._catalog.may_read(txn):
-            way = await self._way_for(txn, write)
+        way = await self._way_for(txn, write)
+        replaces = write.kind in (PUT, INSERT)
         catalog, steps = way._catalog, way.steps
 
         if write.records:
@@ -117,7 +109,7 @@ class Way:
         if not write.rows:
             return []
 
-        write.duty = duty or catalog.known_duty(txn) or await catalog.duty(txn)
+        write.duty = catalog.known_duty(txn) or await catalog.duty(txn)
         steps = way._steps_for(write.duty)
         write.foresights = steps.keys_ahead
         if replaces:
@@ -147,7 +139,9 @@ class Way:
 
     async def _way_for(self, txn: AsyncTransaction, write: Write[R]) -> Way:
         """Return the way that serves the store of a transaction, and adapt a write to it; see `bindings`."""
-        rows = self._bindings.known(txn) or await self._bindings.on(txn)
+        rows = self._bindings.known(txn)
+        if rows is None or rows.awaits_schema:
+            rows = await self._bindings.for_writing(txn)
         if rows.writer.encoder is not write.encoder:
             rows.writer.take_over(write)
         if write.kind not in (PUT, INSERT):
@@ -161,7 +155,7 @@ class Way:
         # The encoded rows of a batch can be adapted to another schema only once.
         if write.kind in (PUT, INSERT) and not write.records:
             return
-        if (last := await self._bindings.outdated(txn)) is None:
+        if (last := await self._bindings.outdated(txn)) is None or last.awaits_schema:
             return
         way: Way = last.writer.way
         try:

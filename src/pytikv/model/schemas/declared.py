@@ -57,9 +57,14 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
     )
 
 
+def inexpressible(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> str:
+    """Return why no schema can express a declaration and what to do about it, or an empty string."""
+    return next(_refusals(table, records, options), "")
+
+
 def _refusals(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
     if options["upgrade"]:
-        yield "it has upgrade functions: run its migrate, then remove upgrade=. Later conversions are Backfill steps"
+        yield "it has upgrade functions: remove upgrade=. If rows still need them, pass them to CreateTable(upgrade=)"
     serialized = model_form(records.cls, False).encoded if records.kind == "pydantic" else frozenset()
     for field in sorted(serialized & _fields_of_rules(table)):
         yield (

@@ -218,7 +218,7 @@ class Check(TableJob):
     async def _prepare(self, finds_orphans: bool) -> dict[str, int]:
         """Return the indexes to check, each with the timestamp from which on it is complete."""
         declared = self._rows
-        await self._follow_schema(needs_all_fields=True)
+        await self._follow_schema(needs_all_fields=True, writes=self._repairs)
         if declared is not self._rows:
             self._of_class = await declared.on(self._db.snapshot())
         report, indexes = self._report, self._schema.indexes

@@ -10,9 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import InvalidArgument
 from pytikv.jobs.stored import forget_job
-from pytikv.model.catalog.transitions import refuse_managed, sharers
+from pytikv.model.catalog.transitions import sharers
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.builds import build_label
@@ -24,17 +23,6 @@ __all__ = ["CheckReport", "Maintenance", "Problem"]
 
 class Maintenance(TableJob):
     """Maintenance of one table."""
-
-    async def drop_index(self, name: str) -> Progress:
-        """Delete the entries of an index that is no longer declared. Raises InvalidArgument if it still is."""
-        table = self._schema.name
-        await refuse_managed(await self._db.snapshot(), self._schema.place, "drop_index")
-        if name in self._schema.indexes:
-            raise InvalidArgument(
-                f"table {table!r} still declares index {name!r}: remove it from the declaration in every program, "
-                "then drop it"
-            )
-        return await self.remove_index(name)
 
     async def remove_index(self, name: str) -> Progress:
         """Take an index out of use, and delete its entries. Raises SchemaError."""

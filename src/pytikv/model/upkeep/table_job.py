@@ -55,18 +55,18 @@ class TableJob:
         self._catalog = rows.catalog
         self._declaration = rows.catalog.declaration
 
-    async def _follow_schema(self, *, needs_all_fields: bool = False) -> None:
-        """In a managed table, work with all indexes of the stored schema, whatever the class declares."""
+    async def _follow_schema(self, *, needs_all_fields: bool = False, writes: bool = True) -> None:
+        """Work with all indexes of the stored schema, whatever the class declares. A job that `writes` stores it."""
         if self._declaration.digest:
             return
         snapshot = self._db.snapshot()
-        bound: Any = await self._rows.on(snapshot)
+        bound: Any = await (self._rows.bindings.for_writing(snapshot) if writes else self._rows.on(snapshot))
         if bound is self._rows:
             return
         from pytikv.model.managed.binding import indexed_rows, rows_of
 
         self._rows = (
-            rows_of(bound.stored_schema) if needs_all_fields else await indexed_rows(snapshot, self._schema.place)
+            rows_of(bound.schema_in_store) if needs_all_fields else await indexed_rows(snapshot, self._schema.place)
         )
         self._follows_schema = True
         self._derive()

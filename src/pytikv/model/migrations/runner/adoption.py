@@ -9,26 +9,27 @@ from __future__ import annotations
 
 import datetime
 import functools
-import json
 import logging
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.automatic.earlier import Past, described_fields, fields_for, omitted_options, type_conflicts
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
+from pytikv.model.catalog.stored_schema import read_schema
 from pytikv.model.description.matching import TOP
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
-from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults, described_fields
-from pytikv.model.migrations.runner.earlier_messages import check_numbers, message_differences
+from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
+from pytikv.model.automatic.earlier_messages import check_numbers
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import Scan, shared_rows
 from pytikv.model.migrations.runner.tasks import Kind, Task
@@ -38,8 +39,8 @@ from pytikv.model.migrations.steps.fields import AlterField, DropField, SetMissi
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.fields import Field, Record, definitions_in
+from pytikv.model.schemas.fit import fit, in_names_of
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
-from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.upgrades import plain_fields
@@ -55,17 +56,11 @@ Demand = Literal["nothing", "readable", "types", "rules"]
 _REPAIRS: Final = (Backfill, Run, AlterField, SetMissing, DropField)
 
 
-class Past(NamedTuple):
-    """What the store has recorded about a table without migrations."""
-
-    row: CatalogRow
-    description: Description | None
-
-
 async def read_past(reader: Reader, schema: StoredSchema) -> Past:
-    """Read the catalog row and the description of a table. Raises SchemaError."""
-    stored = await read_stored(reader, schema.place)
-    return Past(CatalogRow.decode(await reader.get(schema.place.catalog_key)), stored.description if stored else None)
+    """Read the catalog row, the description and any automatic schema of a table. Raises SchemaError."""
+    row, stored = CatalogRow.decode(await reader.get(schema.place.catalog_key)), await read_stored(reader, schema.place)
+    automatic = await read_schema(reader, schema.place) if row.is_automatic else None
+    return Past(row, stored.description if stored else None, automatic)
 
 
 def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
@@ -97,6 +92,8 @@ async def check_adoption(
         "The file must describe the table as it is, for all its services. Leave changes to a later file, and make "
         "this one with the deployed classes. If it has those, and only some older rows differ, rewrite these rows first"
     )
+    if past.schema is not None:
+        advice = "Write the file again with pytikv schema make initial --from-store, and leave changes to a later one"
     if not is_last:
         advice += ". If this is a test store that a later release has written before any `apply`, use a new store"
     raise SchemaError(f"{refusal}: {reason}. {advice}")
@@ -114,7 +111,7 @@ def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> 
     """Warn of required fields that no writer has had. A table without rows gives no other sign of them."""
     if described is None:
         return
-    known = {field.name for field in _fields_for(schema, described).values()}
+    known = {field.name for field in fields_for(schema, described).values()}
     new = [name for name, field in schema.fields.items() if field.is_required and name not in known]
     if new:
         logger.warning(
@@ -183,7 +180,9 @@ def _knows_required_fields(described: Description, schema: StoredSchema) -> bool
 
 
 def _differences(schema: StoredSchema, past: Past) -> Iterator[str]:
-    row, described = past
+    row, described, automatic = past
+    if automatic is not None:
+        yield from _of_automatic_schema(schema, automatic)
     yield from _of_keys(schema, row)
     yield from _of_links(schema, row)
     written = set(row.stored_memory.get("undescribed", {}).get(TOP, ()))
@@ -221,37 +220,42 @@ def _of_links(schema: StoredSchema, row: CatalogRow) -> Iterator[str]:
     for link in row.links_of(schema.place):
         own = link.among(declared)
         # A failed adoption may have added the link itself.
-        if own is None and (row.trusts(link) or not row.schema):
+        if own is None and (row.trusts(link) or not row.schema or row.is_automatic):
             yield f"it leaves out the reference of {link.name!r} to table {link.target.place.name!r}"
         elif own is not None and own.on_delete != link.on_delete:
             yield f"the reference of {link.name!r} has on_delete={link.on_delete!r} in the store"
 
 
 def _of_description(schema: StoredSchema, described: Description) -> Iterator[str]:
-    fields = _fields_for(schema, described)
     if described.codec != schema.codec:
         yield f"the rows have the codec {described.codec!r}"
     if described.version > schema.version:
         yield f"it leaves out version={described.version}"
-    if described.ids not in (None, schema.ids):
-        yield f"it leaves out ids={described.ids!r}"
-    for option in FIELD_OPTIONS:
-        if (field := fields.get(getattr(described, option))) and getattr(schema, option) != field.name:
-            yield f"it leaves out {option}={field.name!r}"
-    if described.codec == "protobuf":
-        yield from message_differences(schema, described)
+    yield from (f"it leaves out {option}" for option in omitted_options(schema, described))
+    yield from type_conflicts(schema, described)
+
+
+def _of_automatic_schema(schema: StoredSchema, stored: StoredSchema) -> Iterator[str]:
+    """Every class that fits the stored schema must also fit the one that takes it over."""
+    try:
+        view = fit(
+            stored.replace(indexes={}, checks={}, refs=(), revision=None, updated=None, expires=None, ids=None), schema
+        )
+    except SchemaError:
+        yield "its fields or its key are not those of the stored schema"
         return
-    for name, field in fields.items():
-        stored = described.fields[name].schema
-        # A description defines its records elsewhere, and earlier ones describe some types differently.
-        if described.has_meanings and "$ref" not in json.dumps(stored) and (reason := conflict(stored, field.type)):
-            yield f"the field {name!r} has the type {described.type_text(stored)} in the store, and {reason}"
-
-
-def _fields_for(schema: StoredSchema, described: Description) -> dict[str, Field]:
-    """Return the fields of a schema by their names in a description."""
-    own = {name: field for field in schema.fields.values() for name in field.stored_names}
-    return {name: own[field.identity] for name, field in described.fields.items() if field.identity in own}
+    for own, field, _ in view.record.fields:
+        if not set(own.stored_names) <= set(field.stored_names):
+            yield f"it stores the field {own.name!r} under another name"
+    renamed = in_names_of(stored, schema)
+    for option in (*FIELD_OPTIONS, "ids"):
+        if getattr(renamed, option) not in (None, getattr(schema, option)):
+            yield f"it leaves out {option}={getattr(stored, option)!r}"
+    for name, check in renamed.checks.items():
+        if check not in schema.checks.values():
+            yield f"it leaves out the check {name!r}"
+    if stored.version > schema.version:
+        yield f"it leaves out version={stored.version}"
 
 
 # --- the rows ---------------------------------------------------------------------------------------------------------
@@ -264,7 +268,7 @@ class EarlierRows:
     """
 
     def __init__(self, schema: StoredSchema, past: Past, demand: Demand, now: datetime.datetime | None = None) -> None:
-        row, described = past
+        row, described, _ = past
         self._schema = schema
         self._rows = shared_rows(schema)
         self._constraints = Constraints(schema if demand == "rules" else schema.replace(checks={}))
@@ -273,7 +277,7 @@ class EarlierRows:
         self._knows_key = bool(row.rows)
         self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
         self._check_converted = PendingConversions(schema, row, described)
-        self._defaults = EarlierDefaults(schema, row, described)
+        self._defaults = EarlierDefaults(schema, past)
         self._nested: list[Field] = []
         # Only a description tells whether nested records may have members that are no fields.
         if described and not any(one.get("additionalProperties") for one in described.definitions.values()):
@@ -287,8 +291,8 @@ class EarlierRows:
         members = plain_fields(self._rows.codec, self._rows.records, row.values)
         for name in self._unknown(members):
             raise RowError(
-                f"it stores the field {name!r}, which the file leaves out. Declare it, or first delete its values with "
-                f"table.migrate(db, drop=[{name!r}])"
+                f"it stores the field {name!r}, which the file leaves out. Declare it there, and drop it in a later "
+                "migration"
             )
         self._defaults.check(members)
         if not self._knows_key:

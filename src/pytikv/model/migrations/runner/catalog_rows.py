@@ -74,6 +74,7 @@ class CatalogEdit:
         if has_same_state and schema == old.schemas[place]:
             return
         row = self._rows[place] = await self._row(place)
+        row.is_automatic = False
         declaration = shared_rows(schema).catalog.declaration
         if place not in old.existing:
             row = await self._create(schema, declaration, is_closed=record.is_closed)

@@ -7,16 +7,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from pytikv.model.catalog.row import BUILDING, READY, CatalogRow, marked_version
+from pytikv.model.automatic.earlier import MIGRATE_POSITION, migrated_version, upgraded_version
+from pytikv.model.catalog.row import READY, CatalogRow, marked_version
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
 from pytikv.model.migrations.runner.scans import shared_rows
 from pytikv.model.records.framing import Framing
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.stored_rows import StoredRow
-
-_POSITION: Final = "migrate "
-"""The start of the name under which the catalog row has the position of a `migrate`. The version follows."""
 
 _APPLY_UPGRADE: Final = "First run pytikv table apply with the release that has this function"
 _CONTINUE_MIGRATE: Final = (
@@ -37,8 +35,8 @@ class PendingConversions:
         self._codec = shared_rows(schema).codec
         self._is_adopted = bool(row.schema)
         self._complete = max((marked_version(name) for name, state in row.indexes.items() if state == READY), default=0)
-        self._upgraded = _upgraded_version(row, described)
-        self._migrated = 0 if schema.place.is_text else _migrated_version(row)
+        self._upgraded = upgraded_version(row, described)
+        self._migrated = 0 if schema.place.is_text else migrated_version(row)
         self._position: bytes | None = None
         if self._is_adopted:
             # Only `put` is left to correct a row. It stores the version of the schema, and it moves no position.
@@ -46,7 +44,7 @@ class PendingConversions:
             self._migrated = min(self._migrated, schema.version)
         elif schema.place.is_text and schema.version:
             # Rows with text keys store no version. Only the position tells which of them were converted.
-            self._position = row.work.get(f"{_POSITION}{schema.version}")
+            self._position = row.work.get(f"{MIGRATE_POSITION}{schema.version}")
 
     @property
     def are_expected(self) -> bool:
@@ -66,21 +64,3 @@ class PendingConversions:
 
     def _error(self, reason: str, advice: str) -> RowError:
         return RowError(f"{reason}. {_PUT_CONVERTED if self._is_adopted else advice}")
-
-
-def _upgraded_version(row: CatalogRow, described: Description | None) -> int:
-    """Return the highest version to which a release has upgraded the rows that it read, or 0."""
-    sources = [*row.stored_memory.get("upgrades", ()), *(described.upgrades if described else ())]
-    # A release that only reads leaves no other trace than these two.
-    targets = [*map(int, row.noted), *row.upgraded.values()]
-    return max([source + 1 for source in sources] + targets, default=0)
-
-
-def _migrated_version(row: CatalogRow) -> int:
-    """Return the highest version to which a `migrate` has begun, and may not have brought all rows, or 0."""
-    # A write of an older release withdraws a mark, whether its `migrate` had finished or was interrupted. Once the
-    # table is adopted, such a mark is harmless: the adoption has found no conversion behind it.
-    marks = [name for name, state in row.indexes.items() if state == BUILDING or (state != READY and not row.schema)]
-    # pytikv 0.1.0 has no marks.
-    positions = [int(name.removeprefix(_POSITION)) for name in row.work if name.startswith(_POSITION)]
-    return max([*map(marked_version, marks), *positions], default=0)

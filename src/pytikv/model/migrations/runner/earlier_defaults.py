@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.automatic.earlier import Past, earlier_fields
 from pytikv.model.description.matching import TOP
-from pytikv.model.description.stored_form import decode, fields_in
-from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError
 from pytikv.model.schemas.fields import Field, Record, by_name, records_in
 from pytikv.model.schemas.schema import StoredSchema
@@ -23,11 +20,8 @@ _EARLIER_DEFAULT: Final = "that field needs its earlier default as missing="
 class EarlierDefaults:
     """Compares the missing values of a schema with the defaults of the classes that have written the table."""
 
-    def __init__(self, schema: StoredSchema, row: CatalogRow, described: Description | None) -> None:
-        # A class that was never applied may have added a field.
-        forms = filter(None, (one.get("description") for one in row.stored_facts.get("classes", ())))
-        unapplied = [decode(json.dumps(form).encode(), schema.place).description for form in forms]
-        self._earlier = dict(pair for one in filter(None, [*unapplied, described]) for pair in described_fields(one))
+    def __init__(self, schema: StoredSchema, past: Past) -> None:
+        self._earlier = earlier_fields(past, schema.place)
         self._nested_remedies: dict[str, str] = {}
         fields = schema.fields.values()
         self._remedies = [(field, remedy) for field in fields if (remedy := self._remedy(TOP, field))]
@@ -42,7 +36,7 @@ class EarlierDefaults:
         if old.default:
             return "" if field.missing == old.default else f"that field needs missing={old.default[0]!r}"
         if not old.may_be_absent and field.missing in ((), (None,)):
-            return "a function has given it a value: set missing= to that, or first store it by a migrate"
+            return "a function has given it a value: set missing= to that"
         return ""
 
     def _strict(self, arm: Type) -> Type:
@@ -73,11 +67,3 @@ class EarlierDefaults:
             if (fault.reason == REQUIRED and path[-1] in self._nested_remedies) or not fault_of(field.type, value):
                 remedy = self._nested_remedies.get(path[-1], _EARLIER_DEFAULT)
                 raise RowError(f"it lacks the field {'.'.join(path)!r}, so {remedy}")
-
-
-def described_fields(description: Description) -> Iterator[tuple[tuple[str, str], FieldDescription]]:
-    """Yield the fields at any depth, each after the name of its record and its stored name."""
-    yield from (((TOP, field.stored_name), field) for field in description.fields.values())
-    for name, definition in description.definitions.items():
-        if is_record(definition):
-            yield from (((name, field.stored_name), field) for field in fields_in(definition))

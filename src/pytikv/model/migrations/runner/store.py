@@ -111,6 +111,8 @@ async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:
 def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) -> TableRecord | None:
     value = values.get(place.migrations_key)
     record = None if value is None else records.decode(value, TableRecord.from_json, place.name)
+    if row.is_automatic:
+        return None
     # pytikv 0.1.0 drops the digest when it writes the catalog row. The adoption then begins again.
     if not row.schema and (record is None or record.adoption):
         return None

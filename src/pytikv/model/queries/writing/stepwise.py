@@ -233,7 +233,7 @@ class StepwiseChange(Generic[R]):
         """Change some rows and return their number, or return None if the table or its rows allow no plain updates."""
         rows, updates = self._rows, PlainUpdates(self._rows, txn)
         await rows.catalog.require_table(txn)
-        if not updates.are_possible(await rows.catalog.duty(txn)):
+        if rows.awaits_schema or not updates.are_possible(await rows.catalog.duty(txn)):
             return None
         done = await updates.change(await txn.batch_get(rows.layout.row_keys(keys)), compute)
         if done is None:

@@ -1,0 +1,61 @@
+"""Build and drop the indexes of a table that no migration owns. Both can be repeated after an interruption."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.stored_schema import read_schema, write_schema
+from pytikv.model.catalog.transitions import SchemaChanged, Transitions, refuse_managed
+from pytikv.model.managed.binding import rows_of
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.schemas.evolution import check_schema
+from pytikv.model.storage.walk import OnProgress, Pace, Progress
+from pytikv.model.upkeep.builds import Build
+from pytikv.model.upkeep.maintenance import Maintenance
+
+
+async def build_index(
+    db: AsyncTransactionClient, declared: Rows[Any], name: str, pace: Pace, on_progress: OnProgress | None
+) -> Progress:
+    """Add a declared index to the stored schema, and build it."""
+    bound: Any = await declared.bindings.for_writing(db.snapshot(), builds=name)
+    # The schema may have an equal index under another name.
+    stored_name = bound.catalog.declaration.stored_index(name)
+    built = await Build(db, rows_of(bound.stored_schema), pace, on_progress, stored_name).run()
+    return built or Progress(0, 0, None)
+
+
+async def drop_index(
+    db: AsyncTransactionClient, declared: Rows[Any], name: str, pace: Pace, on_progress: OnProgress | None
+) -> Progress:
+    """Delete the entries of an index that the class does not declare, and remove it from the stored schema."""
+    place, snapshot = declared.schema.place, await db.snapshot()
+    await refuse_managed(snapshot, place, "drop_index")
+    if name in declared.schema.indexes:
+        raise InvalidArgument(
+            f"table {place.name!r} still declares index {name!r}: remove it from the declaration in every program, "
+            "then drop it"
+        )
+    has_schema = bool(CatalogRow.decode(await snapshot.get(place.catalog_key)).schema)
+    stored = await read_schema(snapshot, place) if has_schema else None
+    if stored is None:
+        # This stores no schema, because the index may be what keeps the table from getting one.
+        return await Maintenance(db, declared, pace, on_progress).remove_index(name)
+
+    schema = stored.replace(indexes={other: index for other, index in stored.indexes.items() if other != name})
+    check_schema(schema)
+    rows = rows_of(stored)
+    progress = await Maintenance(db, rows, pace, on_progress).remove_index(name)
+
+    async def write(txn: AsyncTransaction, row: CatalogRow) -> None:
+        if not row.is_automatic or name in row.live():
+            raise SchemaChanged(f"another program has changed table {place.name!r} meanwhile: drop the index again")
+        await write_schema(txn, row, schema)
+
+    await Transitions(rows.catalog.declaration, backend_of(db)).change(write)
+    return progress
