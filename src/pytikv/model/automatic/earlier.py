@@ -136,7 +136,8 @@ def unfinished_conversions(past: Past, place: Place) -> Iterator[str]:
 
 
 def _awaits_upgrade(version: int) -> str:
-    return f"rows may await the upgrade to version {version}: remove any upgrade= from the table, {convert_advice(version)}"
+    advice = f"remove any upgrade= from the table, {convert_advice(version)}"
+    return f"rows may await the upgrade to version {version}: {advice}"
 
 
 def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> Iterator[str]:

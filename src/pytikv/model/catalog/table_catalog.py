@@ -373,6 +373,10 @@ class _Guard(LeasedCondition):
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
+        if view.value is None and self._view.row.is_automatic:
+            # A test suite has deleted all keys. The next write stores the schema again.
+            self._view = view._replace(row=self._view.row)
+            return
         duty = self._catalog.duty_of(view)
         self.check(await self._catalog.rules.duty_at_commit(self._backend, self._view.row, view.row, duty))
         self._view = view
