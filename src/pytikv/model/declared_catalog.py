@@ -38,10 +38,7 @@ class DeclaredCatalog(Catalog):
     _ends_with_adoption = True
 
     def __init__(self, declaration: Declaration, stored: StoredRows[Any], options: Mapping[str, Any]) -> None:
-        def make_rules(catalog: Catalog) -> Rules:
-            return self.inferred if declaration.records.kind == "protobuf" else _UnstoredRules(catalog, stored, options)
-
-        super().__init__(declaration, make_rules)
+        super().__init__(declaration, lambda catalog: _UnstoredRules(catalog, stored, options))
         self._stored, self._options = stored, options
         self.ignored = IgnoredRules(declaration, declaration.records, options)
 

@@ -219,9 +219,8 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
         arguments = {"cls": self.cls, "version": self.version, **self._options}
         self.rows.origin = functools.partial(_reduced, self.references, arguments)
         self.rows.bind = functools.partial(_bound, self.references, arguments)
-        if self.rows.records.kind != "protobuf":
-            self.rows.awaits_schema = True
-            self.rows.bindings.automatic = functools.partial(_first_use, self.references, arguments)
+        self.rows.awaits_schema = True
+        self.rows.bindings.automatic = functools.partial(_first_use, self.references, arguments)
 
     def __getstate__(self) -> dict[str, Any]:
         forget_decoders(self.cls)

@@ -77,18 +77,17 @@ class TableUpkeep(Generic[R]):
         """Build an index of a table in use, in transactions of `batch` rows. After an interruption, call it again.
 
         On a cluster it first waits about 2 s, until all programs have noticed the index. Queries can use the index as
-        soon as this returns. If it was declared otherwise before, its old entries are deleted first. A row that lacks a
-        field of the index is stored with the default. If an upgrade changes the index, the table is migrated too.
+        soon as this returns. It adds the index to the table's stored schema, unless a migration owns the table: then it
+        raises SchemaError.
 
         `jobs` transactions run at once, up to 64. With an `executor`, such as a `ProcessPoolExecutor` or that of Dask,
         each of its workers runs one instead. Together they take at most `rate` rows per second.
 
         Raises UniqueViolation if two rows have the same value, and RowError if the index cannot hold a row. The index
-        is then missing again, and the next build starts over. Raises SchemaError if a program that cannot maintain the
-        index writes meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
+        is then missing again, and the next build starts over. Raises SchemaError if another program changes the
+        schema meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
         """
         from pytikv.model.automatic.indexes import build_index
-        from pytikv.model.upkeep.builds import Build
 
         pace, schema = Pace(batch, jobs, rate, executor), self.rows.schema
 
@@ -96,24 +95,9 @@ class TableUpkeep(Generic[R]):
             await refuse_managed(await core.snapshot(), schema.place, "build_index")
             if name not in schema.indexes:
                 raise InvalidArgument(f"table {schema.name!r} has no index {name!r}: declare it first")
-            if self.rows.awaits_schema:
-                return await build_index(core, self.rows, name, pace, on_progress)
-            built = await Build(core, self.rows, pace, on_progress, name).run()
-            # A build has reported its end already.
-            migrated = await self._migrate_for_index(core, name, pace, None if built else on_progress)
-            return built or migrated or Progress(0, 0, None)
+            return await build_index(core, self.rows, name, pace, on_progress)
 
         return self._run_job("build_index", db, build)
-
-    async def _migrate_for_index(
-        self, db: AsyncTransactionClient, name: str, pace: Pace, on_progress: OnProgress | None
-    ) -> Progress | None:
-        catalog = self.rows.catalog
-        if not catalog.declaration.upgrades_to or (await catalog.report(backend_of(db)))[name].state != "unmigrated":
-            return None
-        from pytikv.model.inferred.changes.migrating import RowMigration
-
-        return await RowMigration(db, self.rows, pace, on_progress).migrate(keeps_unknown=True)
 
     @overload  # generated
     def check(

@@ -77,6 +77,11 @@ def misreads(declaration: Declaration, own: StoredSchema | None, past: Past) -> 
 
 def type_conflicts(schema: StoredSchema, described: Description) -> Iterator[str]:
     """Name the described fields whose stored values a schema would read as something else."""
+    if described.codec == "protobuf":
+        from pytikv.model.automatic.earlier_messages import message_differences
+
+        yield from message_differences(schema, described)
+        return
     for name, field in fields_for(schema, described).items():
         stored = described.fields[name].schema
         # A description defines its records elsewhere, and earlier ones describe some types differently.
@@ -98,6 +103,8 @@ def _of_names(own: StoredSchema, past: Past, described: Description) -> Iterator
 
 
 def _of_defaults(own: StoredSchema, past: Past, described: Description) -> Iterator[str]:
+    if own.codec == "protobuf":
+        return  # a message has protobuf's own defaults
     earlier = earlier_fields(past, own.place)
     for record, field in schema_fields(own):
         name = next((one for one in ((record, name) for name in field.stored_names) if one in earlier), None)
@@ -223,10 +230,10 @@ def added_names(own: StoredSchema, past: Past) -> list[str]:
 
 def described_fields(description: Description) -> Iterator[tuple[FieldName, FieldDescription]]:
     """Yield the fields at any depth."""
-    yield from (((TOP, field.stored_name), field) for field in description.fields.values())
+    yield from (((TOP, field.identity), field) for field in description.fields.values())
     for name, definition in description.definitions.items():
         if is_record(definition):
-            yield from (((name, field.stored_name), field) for field in fields_in(definition))
+            yield from (((name, field.identity), field) for field in fields_in(definition))
 
 
 def schema_fields(schema: StoredSchema) -> Iterator[tuple[str, Field]]:
@@ -258,7 +265,7 @@ def earlier_fields(past: Past, place: Place) -> dict[FieldName, FieldDescription
 def fields_for(schema: StoredSchema, described: Description) -> dict[str, Field]:
     """Return the fields of a schema by their names in a description."""
     own = {name: field for field in schema.fields.values() for name in field.stored_names}
-    return {name: own[field.stored_name] for name, field in described.fields.items() if field.stored_name in own}
+    return {name: own[field.identity] for name, field in described.fields.items() if field.identity in own}
 
 
 def retired_names(row: CatalogRow) -> dict[str, list[str]]:

@@ -154,8 +154,10 @@ class FirstUse:
         ):
             raise self._refusal(reason)
         # The schema keeps the indexes of other programs. Nobody has read the rows, so they may have unknown members.
+        # The put of a message keeps unknown numbers anyway.
         indexes = dict(declaration.duty(row).indexes)
-        schema = own.replace(indexes=indexes, has_extras=own.has_extras or bool(first_rows))
+        may_have_extras = bool(first_rows) and own.codec != "protobuf"
+        schema = own.replace(indexes=indexes, has_extras=own.has_extras or may_have_extras)
         check_schema(schema)
         return schema, past
 

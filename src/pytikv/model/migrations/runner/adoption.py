@@ -17,6 +17,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.automatic.earlier import Past, described_fields, fields_for, omitted_options, type_conflicts
+from pytikv.model.automatic.earlier_messages import check_numbers
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow
@@ -29,7 +30,6 @@ from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
 from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
-from pytikv.model.automatic.earlier_messages import check_numbers
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import Scan, shared_rows
 from pytikv.model.migrations.runner.tasks import Kind, Task

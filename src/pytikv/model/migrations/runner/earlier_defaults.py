@@ -21,7 +21,8 @@ class EarlierDefaults:
     """Compares the missing values of a schema with the defaults of the classes that have written the table."""
 
     def __init__(self, schema: StoredSchema, past: Past) -> None:
-        self._earlier = earlier_fields(past, schema.place)
+        # A message has protobuf's own defaults.
+        self._earlier = {} if schema.codec == "protobuf" else earlier_fields(past, schema.place)
         self._nested_remedies: dict[str, str] = {}
         fields = schema.fields.values()
         self._remedies = [(field, remedy) for field in fields if (remedy := self._remedy(TOP, field))]
