@@ -41,9 +41,9 @@ def test_a_put_does_not_bring_back_the_omitted_values_that_its_record_was_read_w
 def test_a_batch_keeps_omitted_fields(db, releases):
     whole, view = releases.deploy(releases.table("int32 a = 2; int32 b = 3")), releases.table("int32 a = 2")
     whole.put(db, whole.cls(id=1, b=1))
-    with view.batch(db) as batch:
-        batch.put(view.cls(id=1, a=5))
-        batch.put(view.cls(id=2, a=6))
+    with db.batch() as batch:
+        batch.put(view, view.cls(id=1, a=5))
+        batch.put(view, view.cls(id=2, a=6))
     assert whole.select().all(db) == [whole.cls(id=1, a=5, b=1), whole.cls(id=2, a=6)]
 
 
@@ -129,15 +129,14 @@ def test_fields_stay_in_their_groups(db, tuples, compress):
     groups = {"large": ["photo", "note"], "other": ["cv"]}
     fields = "string name = 2; bytes photo = 3; string note = 4; string cv = 5"
     whole = tuples.deploy(tuples.table(fields, groups=groups, compress=compress))
-    view = tuples.table("string name = 2; string note = 4")
+    view = tuples.table("string name = 2; string note = 4", groups={"large": ["note"]}, compress=compress)
     whole.put(db, whole.cls(id=1, name="a", photo=b"p" * 500, note="n", cv="c"))
     view.put(db, view.cls(id=1, name="b", note="m"))
     view.update(db, 1, note="o")
     assert whole.get(db, 1) == whole.cls(id=1, name="b", photo=b"p" * 500, note="o", cv="c")
     assert tuples.stored(whole, 1) == whole.cls(id=1, name="b").SerializeToString()
-    rest = tuples.table("string name = 2; string note = 4", groups={"large": ["note"]}, compress=compress)
-    tuples.deploy(rest, drops=["user.photo", "user.cv"])
-    assert rest.get(db, 1) == rest.cls(id=1, name="b", note="o")
+    tuples.deploy(view, drops=["user.photo", "user.cv"])
+    assert view.get(db, 1) == view.cls(id=1, name="b", note="o")
 
 
 # --- generated messages -----------------------------------------------------------------------------------------------
