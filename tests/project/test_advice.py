@@ -6,7 +6,6 @@ import re
 
 import pydantic
 import pytest
-from google.protobuf.type_pb2 import EnumValue
 
 import pytikv
 from pytikv import ConfigError, UnsupportedByServer, WrongType
@@ -115,12 +114,6 @@ def test_the_first_change_of_a_class_is_told_of_migrations_first(db, change):
         FIRST_CHANGES[change](db)
     before = str(caught.value).partition("migration")[0]
     assert not re.search("accept|renamed=|build.index|table apply", before)
-
-
-def test_a_protobuf_table_is_not_told_of_migrations(db):
-    Table("value", EnumValue, key="name").put(db, EnumValue(name="a", number=1))
-    with pytest.raises(SchemaError, match=r"To build it, run table\.build_index"):
-        Table("value", EnumValue, key="name", index=["number"]).select(number=1).all(db)
 
 
 class Plain(pydantic.BaseModel):

@@ -15,6 +15,7 @@ PAGE = ROOT / "docs" / "howto" / "protobuf.md"
 @pytest.mark.skipif(not shutil.which("protoc"), reason="protoc is not installed; `make tools` installs it")
 def test_the_commands_print_what_the_guide_shows(tmp_path):
     for block in blocks(PAGE, "proto") + blocks(PAGE, "py"):
-        (tmp_path / block.title).write_text(block.text)
+        if block.title:
+            (tmp_path / block.title).write_text(block.text)
     [script], [output] = blocks(PAGE, "sh"), blocks(PAGE, "text")
     assert run_command(script.text, tmp_path, "embedded://:memory:") == output.text
