@@ -21,11 +21,12 @@ import pydantic_core
 
 from pytikv import model
 from pytikv.model import bulk
-from tests.application import nested
+from tests.application import messages, nested
 from tests.application.interruptions import Stop, continued, or_failure, restarted_with_once
 from tests.application.truth.answers import Record
 from tests.application.workload.draw import FIELDS
 from tests.application.workload.releases import with_names
+from tests.support.messages import message
 
 _running: contextvars.ContextVar[Program | None] = contextvars.ContextVar("program", default=None)
 
@@ -204,6 +205,8 @@ class Program:
         self.names = globals() | {name: getattr(model, name) for name in model.__all__}
         self.names |= {"prefix": prefix, "nan": math.nan, "inf": math.inf, "UNSET": msgspec.UNSET}
         self.names |= {"or_failure": or_failure, "restarted_with_once": restarted_with_once}
+        self.names["message"] = message
+        self._has_messages = "Row = message(" in declarations
         self._is_nested = "make_meta" in declarations or any(f"Row = {name}" in declarations for name in NESTED_CLASSES)
         # Without the future import of this module, the hints of a declared class are evaluated here.
         exec(compile(self._own(declarations), "<string>", "exec", dont_inherit=True), self.names)
@@ -220,14 +223,17 @@ class Program:
 
     def _own(self, source: str) -> str:
         """Adapt drawn source to this program's class."""
-        source = nested.with_columns(source)
+        source = nested.with_columns(messages.with_presence(source) if self._has_messages else source)
         return with_names(nested.with_records(source) if self._is_nested else source, self._field_names)
 
     def _plain(self, value: Any) -> Any:
         if self._is_nested:
             value = nested.without_record(value)
+        if self._has_messages:
+            value = messages.without_message(value)
         if isinstance(value, self.names["Row"]):
-            return Record({id_: self._plain(attrgetter(name)(value)) for name, id_ in self._ids.items()})
+            get = messages.field_of if self._has_messages else lambda row, name: attrgetter(name)(row)
+            return Record({id_: self._plain(get(value, name)) for name, id_ in self._ids.items()})
         if isinstance(value, dict):
             # Reflection adds the version of an older row, which the truth does not know.
             return {self._plain_key(key): self._plain(item) for key, item in value.items() if key != "@version"}

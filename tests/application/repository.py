@@ -11,7 +11,7 @@ from typing import Any
 from pytikv.model import Migrations
 from tests.application.program import Program, Properties
 from tests.application.workload.draw import NESTED, Draw
-from tests.application.workload.releases import NOTHING, SERVICES, Release, Releases, View, with_names
+from tests.application.workload.releases import MESSAGE, NOTHING, SERVICES, Release, Releases, View, with_names
 
 # These use fields, so each program needs them with its own names.
 _SHARED_SOURCE = "\n".join(
@@ -58,7 +58,7 @@ class Repository:
 
     def program(self, view: View) -> Program:
         source = _SHARED_SOURCE + view.declarations(self._common_fields)
-        if self._common_fields["meta"] == "nested.Position":
+        if self._common_fields["meta"] == "nested.Position" and view.class_head != MESSAGE:
             source += "\nRow.make_meta = nested.Position"
         key = f"{view} {source}"
         if key not in self._programs:

@@ -14,6 +14,8 @@ from tests.application.workload.draw import NESTED, SCALARS, TERMS, Draw
 from tests.application.workload.releases import (
     CHOICES,
     DETAIL_HEADS,
+    MESSAGE,
+    MESSAGE_FAMILIES,
     NOTHING,
     NUMBERS,
     PARENT_IDS,
@@ -47,8 +49,19 @@ _CLASS_HEADS = (
 )
 
 
+def _class_head(draw: Draw) -> str:
+    return MESSAGE if draw.has_messages else draw.choice(_CLASS_HEADS)
+
+
+def _message_field(draw: Draw, group: str | None = None) -> Field:
+    """The missing value of a protobuf field follows from its type."""
+    family = draw.choice(MESSAGE_FAMILIES)
+    missing = next(value for value in (None, 0, "") if value in family[0].values)
+    return Field(family, draw.choice([*family, family[-1]]), missing, missing, group=group)
+
+
 def draw_releases(draw: Draw, count: int) -> Releases:
-    classes = {program: draw.choice(_CLASS_HEADS) for program in (*PROGRAMS, "operator")}
+    classes = {program: _class_head(draw) for program in (*PROGRAMS, "operator")}
     first = Release(0, dict(draw.schema.tables), {}, {id_: id_ for id_ in _RENAMABLE}, {}, classes)
     releases, serials = Releases([first]), itertools.count(1)
     _Changes(draw, first, serials).begin()
@@ -78,7 +91,10 @@ class _Changes:
 
     def begin(self) -> None:
         """Give the first release some further fields, and leave some of its rules to single programs."""
-        if self._draw.has("nested fields", 0.4):
+        if self._draw.has("nested fields", 0.4) and self._draw.has_messages:
+            self._release.detail_type = "Detail"
+            self._release.users[self._add(f"{NESTED}number", _message_field(self._draw))] = PROGRAMS
+        elif self._draw.has("nested fields", 0.4):
             self._release.detail_type = self._draw.choice(list(DETAIL_HEADS))
             self._add(f"{NESTED}number", Field(NUMBERS, NUMBERS[0], NOTHING, 1, is_required=True))
         for _ in range(self._draw.randint(1, 3)):
@@ -109,7 +125,7 @@ class _Changes:
         for id_, field in self._old.fields.items():
             if self._release.fields.get(id_) == field and len(field.family) > 1 and self._draw.chance(0.4):
                 self._set(id_, default=self._draw.choice(field.type.values))
-        self._release.classes[self._draw.choice(PROGRAMS)] = self._draw.choice(_CLASS_HEADS)
+        self._release.classes[self._draw.choice(PROGRAMS)] = _class_head(self._draw)
         for changes in self._draw.some(_BACKFILLS, 0, 2):
             self._backfill([self._table().name], changes)
 
@@ -145,9 +161,12 @@ class _Changes:
         default = draw.choice([missing, missing, NOTHING])
         # For the first file, `make` asks for no missing values.
         is_required = default is NOTHING and self._release.number == 0
-        id_ = self._add(name, Field(family, type_, default, missing, is_required, _GROUPS.get(name)))
+        field = Field(family, type_, default, missing, is_required, _GROUPS.get(name))
+        if draw.has_messages:
+            field = _message_field(draw, field.group)
+        id_ = self._add(name, field)
         if self._release.number and draw.chance(0.5):
-            self._backfill([self._table().name], f"{{{id_!r}: {type_.values}[(row['size'] or 0) % 2]}}")
+            self._backfill([self._table().name], f"{{{id_!r}: {field.type.values}[(row['size'] or 0) % 2]}}")
         return True
 
     def rename_field(self) -> bool:
@@ -177,6 +196,8 @@ class _Changes:
     def change_type(self) -> bool:
         """Widen a type, narrow it, or both."""
         ids = [id_ for id_ in self._untouched() if self._release.fields[id_].family != PARENT_IDS]
+        if self._draw.has_messages:
+            ids = [id_ for id_ in ids if self._release.fields[id_].type != self._release.fields[id_].family[0]]
         if not ids:
             return False
         field = self._release.fields[id_ := self._draw.choice(ids)]

@@ -37,6 +37,8 @@ VALUES: dict[str, Sequence[Any]] = {
     "revision": [0, 1, 2],
 }
 """The first values of a field are the most common."""
+_OF_MESSAGES = VALUES | {"price": [5, 1, 20, -2, 0, 1000], "weight": [1.0, 2.5, None, 3.0, -0.5, 40.0]}
+_NOT_IN_MESSAGES = ("UNSET", "expiry")
 
 SCALARS = ("tenant", "id", "parent", "owner", "status", "size", "price", "score", "code")
 FIELDS = (*SCALARS, "weight", "tags", "note", "meta", "until", "modified", "revision", "hint")
@@ -84,9 +86,16 @@ class Draw(random.Random):
 
         Without some features, the others meet more often (Groce et al., "Swarm Testing", 2012).
         """
+        if feature in _NOT_IN_MESSAGES and self.has_messages:
+            return False
         if feature not in self._features:
             self._features[feature] = random.Random(f"{self._seed} has {feature}").random()
         return self._features[feature] < self.focus.shares.get(feature, share)
+
+    @property
+    def has_messages(self) -> bool:
+        """Whether the classes are protobuf messages. Only those of releases can be."""
+        return self.has("protobuf", 0) and self.has("migrations", 0.5) and self.has("releases", 0.4)
 
     def kind(self, weights: Mapping[T, float]) -> T:
         """Choose one of some functions. Each but the first is a feature."""
@@ -136,7 +145,7 @@ class Draw(random.Random):
                 # A key cannot contain NaN. If classes omit fields, they also omit indexes.
                 is_indexed = table.omitted_values or any(field in index.fields for index in table.indexes)
                 return self.choice([math.inf, -math.inf, -0.0 if is_indexed else math.nan])
-        return self.skewed(VALUES[field])
+        return self.skewed((_OF_MESSAGES if self.has_messages else VALUES)[field])
 
     def present(self, table: Table, field: str) -> Any:
         """Draw a value that is neither None nor NaN."""

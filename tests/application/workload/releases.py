@@ -47,6 +47,26 @@ CHOICES = (
 PARENT_IDS = (Type("int | None", (None, 0, 1, 2, 3, 4)),)
 """A field can change between the types of one family. The first type is the widest, and all have its first value."""
 
+MESSAGE = "message"
+"""Stands for the head of a protobuf class."""
+MESSAGE_FAMILIES = (
+    (Type("optional int64", (1, None, -1, 0, 2**40)), Type("optional int32", (1, None, -1, 0))),
+    (Type("sint64", (1, 0, -1, -(2**40))), Type("sint32", (1, 0, -1))),
+    (Type("optional string", ("a", None, "", "b")),),
+    (Type("string", ("a", "", "b")),),
+)
+"""The types of protobuf fields. These can only get wider."""
+_MESSAGE_FIELDS = {
+    **dict.fromkeys(("tenant", "id", "price", "revision"), "int64"),
+    **dict.fromkeys(("parent", "owner", "size", "hint"), "optional int32"),
+    **dict.fromkeys(("status", "note"), "string"),
+    **dict.fromkeys(("score", "weight"), "optional double"),
+    **dict.fromkeys(("until", "modified"), "google.protobuf.Timestamp"),
+    "code": "optional string",
+    "tags": "repeated string",
+    "meta": "map<string, int32>",
+}
+
 
 @dataclasses.dataclass(frozen=True)
 class Field:
@@ -110,6 +130,27 @@ class View:
         return f"{self.program} of release {self.release}"
 
     def declarations(self, common_fields: dict[str, str]) -> str:
+        lines = self._message() if self.class_head == MESSAGE else self._class(common_fields)
+        tables = [declaration(table, with_new_indexes=True) for table in self.schema.tables.values()]
+        return "\n".join([*lines, "c = columns(Row)", *tables])
+
+    def _message(self) -> list[str]:
+        fields = [f"{type_} {name} = {number}" for number, (name, type_) in enumerate(_MESSAGE_FIELDS.items(), 1)]
+        members = []
+        for id_, field in self.fields.items():
+            type_ = "optional int32" if field.family == PARENT_IDS else field.type.source
+            number = 100 + int(id_.rpartition("x")[2])
+            line = f"{type_} {self.names[id_].removeprefix(NESTED)} = {number}"
+            (members if id_.startswith(NESTED) else fields).append(line)
+        if members:
+            fields.append("Detail detail = 99")
+        return [
+            f"Row = message({'; '.join(fields)!r}, Detail={'; '.join(members)!r})",
+            "Row.is_open, Row.bucket, Row.share = Properties.is_open, Properties.bucket, Properties.share",
+            "Detail = type(Row().detail)" if members else "",
+        ]
+
+    def _class(self, common_fields: dict[str, str]) -> list[str]:
         lines = [self.class_head, *(f"    {name}: {hint}" for name, hint in common_fields.items())]
         members = []
         for id_, field in self.fields.items():
@@ -118,8 +159,7 @@ class View:
             (members if id_.startswith(NESTED) else lines).append(line)
         if members:
             lines = [DETAIL_HEADS[self.detail_type], *members, *lines, f"    detail: {self.detail_type}"]
-        tables = [declaration(table, with_new_indexes=True) for table in self.schema.tables.values()]
-        return "\n".join([*lines, "c = columns(Row)", *tables])
+        return lines
 
     def with_other_defaults(self) -> View:
         """Return a view whose defaults differ from the missing values. It must read the same rows."""

@@ -84,7 +84,7 @@ def _table_with_text_keys(draw: Draw) -> Table:
     indexable = _indexable(draw, ["status", "size", "owner", "code", "bucket", "tags", *TERMS])
     wanted = [draw.some(indexable, 1, 2) for _ in range(4)]
     indexes = [Index(f"i{number}", fields) for number, fields in enumerate(dict.fromkeys(wanted))]
-    options = {"keys": "text", "expires": "until"} if draw.chance(0.3) else {"keys": "text"}
+    options = {"keys": "text", "expires": "until"} if draw.chance(0.3) and not draw.has_messages else {"keys": "text"}
     key = draw.choice([("id",), ("tenant", "id")])
     indexes = _with_conditions(draw, [Index("u0", ("code",), is_unique=True), *indexes])
     return Table(_NAMES[0], key, 10, tuple(indexes), (), options, _checks(draw))
@@ -188,7 +188,7 @@ def _options(draw: Draw, is_parent: bool) -> dict[str, Any]:
         options["groups"] = draw.choice([{"text": ["note"]}, {"text": ["note"], "more": ["meta"]}])
         if _has_nested_index(draw):
             options["groups"].pop("more", None)
-    if draw.chance(0.35):
+    if draw.chance(0.35) and not draw.has_messages:
         options["codec"] = "msgpack"
     if draw.chance(0.1):
         options["compress"] = True
