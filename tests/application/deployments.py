@@ -413,8 +413,13 @@ def _may_refuse(pending: list[Release]) -> bool:
     return bool(pending[-1].backfills) and any("drop_field" in one.changes for one in pending)
 
 
+def _outermost(words: set[str]) -> set[str]:
+    return {word.partition(".")[0] for word in words}
+
+
 def _may_skip_a_reader(done: list[Release], pending: list[Release]) -> bool:
     """Tell whether a drop comes with a release that may be the first to read the result of a finished backfill."""
     filled = [earlier.touched | one.touched for earlier, one in itertools.pairwise(done) if one.backfills]
     readers = [one for one, later in itertools.combinations(pending, 2) if "drop_field" in later.changes]
-    return any(reader.touched & fields for reader in readers for fields in filled)
+    # `apply` counts a step on a nested field as one on its whole record.
+    return any(_outermost(reader.touched) & _outermost(fields) for reader in readers for fields in filled)

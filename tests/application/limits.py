@@ -130,7 +130,7 @@ FIXED: dict[str, dict[str, str]] = {
         "jobs": "FORMAT",
         "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
         "model.migrations.runner": "FORMAT",
-        "model.schemas": "FORMAT MAX_NUMBER MAX_RECORDS",
+        "model.schemas": "FORMAT MAX_NUMBER MAX_RECORDS _DEPTHS",
         "model.expressions": "FORMAT",
         "model.records.wire": "_VARINT _DELIMITED _START_GROUP _END_GROUP",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",

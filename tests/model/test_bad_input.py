@@ -400,7 +400,7 @@ def test_two_tables_with_one_name() -> None:
 
 @pytest.mark.parametrize(
     ("module", "options", "says"),
-    [("msgspec", {}, r"codec json need msgspec: run pip install \"pytikv\[model\]\""),
+    [("msgspec", {}, r"tables need msgspec: run pip install \"pytikv\[model\]\""),
      ("zstandard", {"compress": True}, r"need zstandard: run pip install \"pytikv\[zstd\]\"")],
 )  # fmt: skip
 def test_missing_libraries(monkeypatch: pytest.MonkeyPatch, module: str, options: dict[str, Any], says: str) -> None:
@@ -413,11 +413,10 @@ def test_missing_libraries(monkeypatch: pytest.MonkeyPatch, module: str, options
     framing._zstd.cache_clear()
 
 
-def test_messages_need_no_msgspec(monkeypatch: pytest.MonkeyPatch, txn: Any) -> None:
+def test_the_schema_of_messages_needs_msgspec_too(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "msgspec", None)
-    table = Table("message", MessageUser, key="id", unique=["email"])
-    table.put(txn, MessageUser(id=1, email="a"))
-    assert table.by(txn, email="a") == MessageUser(id=1, email="a")
+    with pytest.raises(pytikv.ConfigError, match=r"pytikv\[model\]"):
+        Table("message", MessageUser, key="id")
 
 
 # --- stored bytes -----------------------------------------------------------------------------------------------------

@@ -1,6 +1,6 @@
 """Tables of typed records on top of transactions, with unique and secondary indexes.
 
-`Table` declares a table. All codecs except protobuf need the extra `model` (msgspec).
+`Table` declares a table. Tables need the extra `model` (msgspec).
 
 More tools are in modules of their own: `batch` (write records of several tables), `bulk` (load files), `export`,
 `regions` (read a table in parallel parts) and `patterns` (retry strategies, counters, sequences, leases).

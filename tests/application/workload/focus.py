@@ -26,7 +26,9 @@ NO_FOCUS = Focus()
 IN_REAL_TIME = {"cut commits": 0}
 
 # These features need the history or the classes of an application.
-APPLICATION = Focus({"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3, "plain tables": 0.3, "protobuf": 0.3})
+APPLICATION = Focus(
+    {"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3, "plain tables": 0.3, "protobuf": 0.3}
+)
 
 _MANY_RULES = {**APPLICATION.shares, "checks": 0.6, "few codes": 0.7, "releases": 0}
 _FEW_READS = dict.fromkeys(["snapshot", "single_read", "reflected_read", "draw_read"], 0.3)

@@ -115,7 +115,9 @@ class _File:
             proto.type_name = self._type_name(arm, scope)
             return
         wire_type = wire_type_of(arm)
-        if self._is_wide:
+        if wire_type == "message":
+            wire_type = "bytes"
+        elif self._is_wide:
             wire_type = WIDER.get(wire_type, (wire_type,))[0]
         elif wire_type == "enum" and "enum" not in arm and 0 in arm.get(MEMBERS, {}).values():
             proto.type_name = self._add_enum(arm)

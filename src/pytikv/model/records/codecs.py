@@ -195,7 +195,7 @@ class RowCodec(Framing[R]):
         """Tell whether a value contains NaN or an infinite number, and the codec would write null for it."""
         if self.name != "json":
             return False
-        # The import is here because tables of protobuf messages work without msgspec.
+        # The import is here so that importing this package does not load msgspec.
         from pytikv.model.records.plain import has_nan
 
         return has_nan(value)

@@ -337,8 +337,7 @@ def records_of(cls: type[R], table: str, codec: str = "json") -> Records[R]:
     kind = kind_of(cls)
     if kind not in (*_VIEWS, "pydantic"):
         raise SchemaError(f"{_caller(table)}: {cls.__name__} is not {_KINDS}")
-    if kind != "protobuf":
-        require_msgspec(f"tables with the codec {codec}")
+    require_msgspec("tables")
     if kind in ("dataclass", "struct"):
         _check_class(cls, table)
 

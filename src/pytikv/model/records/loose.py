@@ -32,7 +32,7 @@ class Loose:
 
 def loosely(stored: Any, hint: Any) -> Any:
     """Return a stored value with its type, and `Loose` for each record in it that does not fit. Raises ValueError."""
-    # Tables of protobuf messages work without msgspec.
+    # Importing this package must not load msgspec.
     import msgspec
 
     from pytikv.model.records.decoders import convert

@@ -20,7 +20,7 @@ from pytikv.model.schemas.subtypes import conflict
 from pytikv.model.schemas.text import key_source, type_text
 from pytikv.model.schemas.types import ANY, Type, arms_of, arms_within, inner_types, kind_of, record_name
 from pytikv.model.schemas.values import Scope
-from pytikv.model.schemas.wire_types import PROTOBUF, wire_conflict
+from pytikv.model.schemas.wire_types import PROTOBUF, has_cut_message, wire_conflict
 
 MIGRATE: Final = "run pytikv schema make and pytikv schema apply"
 _DROPPED: Final = "was dropped: remove it from the class"
@@ -196,6 +196,8 @@ class _Matcher:
 
 def type_conflict(stored: Field, declared: Type) -> str:
     """Return why a type would misread the values of a field, or an empty string."""
+    if stored.number and has_cut_message(stored.type, declared):
+        return ""
     reason = wire_conflict(stored.type, declared) if stored.number else ""
     return reason or conflict(stored.type, declared)
 

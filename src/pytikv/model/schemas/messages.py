@@ -7,6 +7,7 @@ proto2 are left to the class, as validators are.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import importlib
 import itertools
@@ -45,6 +46,7 @@ from pytikv.model.schemas.wire_types import (
 
 MAX_NUMBER: Final = 2**29 - 1
 _NUMBERS_OF_PROTOBUF: Final = range(19000, 20000)
+_DEPTHS: Final = (16, 8, 6, 4, 3, 2, 1)
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _WIRE_TYPES: Final = (
     *("", "double", "float", "int64", "uint64", "int32", "fixed64", "fixed32", "bool", "string", "group", "message"),
@@ -80,7 +82,7 @@ def well_known_descriptor(name: str) -> Any:
 
 @functools.cache
 def _well_known_record(name: str) -> Type:
-    return _Translator().record(well_known_descriptor(name), ())
+    return _Translator(_DEPTHS[0]).record(well_known_descriptor(name), ())
 
 
 def with_well_known(type_: Type) -> Type:
@@ -91,14 +93,25 @@ def with_well_known(type_: Type) -> Type:
 
 
 def message_fields(descriptor: Any) -> dict[str, Field]:
-    """Return the fields of a table's message. Raises SchemaError."""
-    return _Translator().fields(descriptor, ())
+    """Return the fields of a table's message.
+
+    Messages that contain each other would need too many records. The deepest ones are then described as bytes.
+    """
+    for depth in _DEPTHS:
+        with contextlib.suppress(_TooManyRecordsError):
+            return _Translator(depth).fields(descriptor, ())
+    return _Translator(0).fields(descriptor, ())
+
+
+class _TooManyRecordsError(Exception):
+    pass
 
 
 class _Translator:
     """Translates the types within one message. `around` has the full names of the enclosing messages."""
 
-    def __init__(self) -> None:
+    def __init__(self, depth: int) -> None:
+        self._depth = depth
         self._full_names: dict[str, str] = {}
         self._records = 0
 
@@ -126,9 +139,12 @@ class _Translator:
         if wire_type == "message":
             name = field.message_type.full_name
             is_outermost = is_well_known(name) and not any(map(is_well_known, around))
-            return _well_known_record(name) if is_outermost else self.record(field.message_type, around)
+            if is_outermost:
+                return _well_known_record(name)
+            if len(around) < self._depth:
+                return self.record(field.message_type, around)
         # The schema does not look into a group of proto2.
-        scalar = BY_CLASS[bytes if wire_type == "group" else protobuf_class(field)].schema
+        scalar = BY_CLASS[bytes if wire_type in ("group", "message") else protobuf_class(field)].schema
         return scalar if wire_type in PLAIN.values() else {**scalar, LIMITS: {PROTOBUF: wire_type}}
 
     def record(self, message: Any, around: tuple[str, ...]) -> Type:
@@ -139,10 +155,7 @@ class _Translator:
             return {"$ref": name}
         self._records += 1
         if self._records > MAX_RECORDS:
-            raise SchemaError(
-                f"messages such as {name} occur in over {MAX_RECORDS} places: declare some fields as bytes, which are "
-                "stored alike"
-            )
+            raise _TooManyRecordsError
         return Record(name, self.fields(message, (*around, message.full_name))).type
 
 

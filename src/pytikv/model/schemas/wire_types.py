@@ -31,7 +31,7 @@ BY_KIND: Final[Mapping[str, tuple[str, ...]]] = {
     "int": tuple(RANGES),
     "float": ("double", "float"),
     "str": ("string",),
-    "bytes": ("bytes", "group"),
+    "bytes": ("bytes", "group", "message"),
     "bool": ("bool",),
 }
 WIDER: Final[Mapping[str, tuple[str, ...]]] = {
@@ -63,6 +63,19 @@ def is_read_by(stored: str, declared: str) -> bool:
 def value_arm(type_: Type) -> Type:
     """Return the type of a protobuf field without None."""
     return next((arm for arm in arms_of(type_) if arm != NULL), NULL)
+
+
+def has_cut_message(one: Type, other: Type) -> bool:
+    """Return True if two types differ only in that one has the bytes of a message, and the other its record.
+
+    A schema describes a message with very many nested ones only down to some depth; see `messages.message_fields`.
+    """
+    old, new = value_arm(one), value_arm(other)
+    if kind_of(old) == kind_of(new) and inner_types(old):
+        return inner_types(old)[:-1] == inner_types(new)[:-1] and has_cut_message(
+            inner_types(old)[-1], inner_types(new)[-1]
+        )
+    return {wire_type_of(arm) or kind_of(arm) for arm in (old, new)} == {"message", "record"}
 
 
 def zero_value(type_: Type) -> Any:

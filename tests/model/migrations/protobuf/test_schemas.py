@@ -1,6 +1,7 @@
 """The schema of a protobuf message, its migration files, and the changes that are refused. No store is needed."""
 
 import dataclasses
+from pathlib import Path
 
 import pytest
 from google.protobuf import descriptor_pb2, type_pb2
@@ -8,9 +9,10 @@ from google.protobuf import descriptor_pb2, type_pb2
 from pytikv.model import SchemaError, Table
 from pytikv.model.managed.message_classes import class_of
 from pytikv.model.migrations.files import load, replay
+from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
-from pytikv.model.schemas.stored_form import decode, encode
+from pytikv.model.schemas.stored_form import decode, digest_of, encode
 from tests.model.migrations.protobuf.releases import Releases
 
 SCALARS = "double float int32 int64 uint32 uint64 sint32 sint64 fixed32 fixed64 sfixed32 sfixed64 bool string bytes"
@@ -193,3 +195,11 @@ def test_a_step_that_protobuf_cannot_follow_is_refused(folder, step, reason):
     folder.write(f"before = [{step}]")
     with pytest.raises(SchemaError, match=reason):
         replay(load(folder.path))
+
+
+def test_the_stored_sample_fits_its_message_and_keeps_its_digests(folder):
+    """The sample is never renewed. Catalog rows and the records of migrations have these digests."""
+    declared = schema_of(folder.table(EVERYTHING, **OTHERS))
+    stored = decode((Path(__file__).parent / "stored_schema.json").read_bytes(), declared.place)
+    assert stored == declared
+    assert (digest_of(stored), CreateTable.of(stored).digest) == ("9cfeff694cc7ab31", "c9709f163ace542a")

@@ -36,6 +36,7 @@ from pytikv.model.schemas.types import (
     union,
 )
 from pytikv.model.schemas.values import fault_of
+from pytikv.model.schemas.wire_types import has_cut_message
 
 _EMPTY_VALUES: Final[tuple[Any, ...]] = (None, "", 0, False, [], {})
 _NEVER: Final = "9999-01-01T00:00:00Z"
@@ -237,6 +238,8 @@ class FieldChanges:
         name = ".".join(path)
         if own.group != field.group:
             raise self.schema.error(f"the field {name!r} cannot move into or out of a group. {NEW_FIELD}")
+        if has_cut_message(field.type, own.type):
+            return
         type_ = self._aligned(field, own, path)
         if reason := conversion_reason(self.schema, path, field.type, type_):
             raise self.schema.error(reason)

@@ -17,6 +17,7 @@ from pytikv.model.schemas.subtypes import conflict, joined
 from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import ANY, Type, map_records
 from pytikv.model.schemas.values import Scope
+from pytikv.model.schemas.wire_types import has_cut_message
 from pytikv.model.storage.table_schema import IndexSchema
 
 
@@ -91,6 +92,8 @@ def _types(table: StoredSchema, first: Field, second: Field, scope: Scope) -> Ty
     # A class that does not say what a field holds leaves that to the others.
     if ANY in (first.type, second.type):
         return first.type or second.type
+    if has_cut_message(first.type, second.type):
+        return first.type
     other = aligned(second.type, first.type, scope)
     if other is None or conflict(first.type, other):
         types = f"{type_text(first.type)} and {type_text(second.type)}"
