@@ -339,6 +339,8 @@ def test_a_job_that_workers_cannot_get_leaves_the_catalog_alone(served, filled):
         for db, says in ((served, "top level of a module"), (filled, "embedded store")):
             if db is filled and not db.url.startswith("embedded"):
                 continue
+            # The first use of a declaration is recorded in the catalog, whatever the call.
+            table.get(db, 0)
             before = list(db.snapshot().scan(None, None))
             for job in (
                 functools.partial(table.build_index, db, "customer"),

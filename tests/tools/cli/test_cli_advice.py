@@ -81,7 +81,7 @@ def test_a_load_names_arguments_in_python_and_options_in_the_command(
         try:
             report = load(db, sys.modules["visit_tables"].visits, name)
             message = " ".join([*report.notes, *(error.reason for error in report.errors)])
-        except InvalidArgument as error:
+        except (InvalidArgument, pytikv.IncompleteWrite) as error:
             message = str(error)
     assert in_python in message
     assert "--" not in message

@@ -66,13 +66,15 @@ def test_a_cell_like_its_column_is_no_header(run, folder):
     ("name", "text"), [("in.csv", "card,name\n1,Ann\n"), ("in.jsonl", '{"card": "1", "name": "Ann"}\n')]
 )
 def test_fields_without_a_column_are_reported(db, folder, name, text):
-    [note] = load(db, members, saved(folder, text, name)).notes
+    with pytest.raises(pytikv.IncompleteWrite, match="the source lacks 'email'"):
+        load(db, members, saved(folder, text, name))
+    [note] = load(db, members, saved(folder, text.replace("1", "2"), name)).notes
     assert note.startswith("the source lacks 'email', 'blocked'")
 
 
 def test_fields_that_a_frame_or_parquet_lacks_are_reported(db, folder):
     parquet = pytest.importorskip("pyarrow.parquet")
-    frame = pytest.importorskip("pyarrow").table({"card": ["1"], "name": ["Ann"], "blocked": [True]})
+    frame = pytest.importorskip("pyarrow").table({"card": ["2"], "name": ["Ann"], "blocked": [True]})
     parquet.write_table(frame, folder / "in.parquet")
     for source in (frame, folder / "in.parquet"):
         [note] = load(db, members, source).notes
@@ -93,7 +95,7 @@ def test_an_empty_key_is_reported(run, folder):
 @pytest.mark.parametrize("max_bytes", [1, 1 << 20])
 def test_the_last_good_row_of_a_key_is_kept_in_waves_of_any_size(db, max_bytes):
     rows = [Member("2", "Bo", email) for email in ("old", "good", "taken", "taken")]
-    report = load(db, members, rows, max_errors=2, max_bytes=max_bytes)
+    report = load(db, members, rows, max_errors=2, max_bytes=max_bytes, keep_last=True)
     assert (report.is_complete, [line for line, _ in report.errors]) == (True, [3, 4])
     assert members.get(db, "2") == rows[1]
 

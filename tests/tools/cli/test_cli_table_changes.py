@@ -125,7 +125,8 @@ def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
 @pytest.mark.parametrize("wait", [1, 2], ids=["before the rows", "after the catalog"])
 def test_a_program_that_writes_during_a_drop_never_gets_a_wrong_index(new_place, monkeypatch, wait):
     monkeypatch.setattr(leases, "LEASE_S", 0.2)
-    people, place = Table("person", Person, key="id", unique=["email"]), new_place("served v2")
+    # A unique index that is out of use would refuse the write.
+    people, place = Table("person", Person, key="id", index=["email"]), new_place("served v2")
     outwait, waits = leases.Leases.outwait, []
 
     async def write_meanwhile(self, backend, step=None):

@@ -48,7 +48,7 @@ def test_commands_for_all_tables_take_each(run, store):
     assert len(run("table", "ls", *options).out.splitlines()) == 2
     assert "old/user" in run("table", "check", *options).out
     assert run("table", "apply", *options).code == 0
-    done = run("shell", *options, stdin="user.count(db), tables['old/user'].count(db)")
+    done = run("shell", *options, stdin="user.select().count(db), tables['old/user'].select().count(db)")
     assert done.out == "(1, 2)\n"
 
 
@@ -62,3 +62,21 @@ def test_counters_leases_and_sequences_are_no_tables(run, store):
     assert [line.split()[0] for line in run("table", "ls", "--url", store.url).out.splitlines()] == ["user", "user"]
     done = run("shell", "--url", store.url, stdin="sorted(tables)")
     assert (done.out, done.err) == ("['old/user', 'user']\n", "")
+
+
+@pytest.mark.filterwarnings("always:table 'user' declares upgrade=")
+@pytest.mark.parametrize("source", ["URL", "environment"])
+def test_a_command_takes_strict_from_the_url_or_the_environment(run, new_place, module, source):
+    place = new_place("served v2")
+    with place.connect() as db:
+        module.live.put(db, User(1, 30))
+    module.next = Table("user", User, key="id", index=["age"], version=1, upgrade={0: dict})
+    words = "table", "get", "user", "1", "--tables", "namesakes:next", "--url"
+    refused = run(*words, place.url)
+    assert (refused.code, "?strict=false in the URL" in refused.err) == (2, True)
+    if source == "URL":
+        done = run(*words, f"{place.url}?strict=false")
+    else:
+        done = run(*words, place.url, env={"PYTIKV_STRICT": "false"})
+    assert (done.code, "30" in done.out) == (0, True)
+    assert done.err.startswith("warning: table 'user' declares upgrade=")

@@ -87,7 +87,7 @@ def test_a_table_without_a_description_shows_what_is_stored_and_says_so(run, wri
 def test_a_row_that_waits_for_an_upgrade_has_its_version(run, write, url):
     write()
     later = Table("order", Order, key="id", index=["total"], expires="until", version=1, upgrade={0: dict})
-    with pytikv.TransactionClient.connect(url) as db:
+    with pytikv.connect(url, strict=False) as db, pytest.warns(UserWarning, match="upgrade="):
         later.put(db, Order(TWO, Decimal(21)))
 
     # The description is still that of version 0, so it fits neither the waiting row nor the new one.

@@ -59,7 +59,9 @@ def test_all_or_nothing(run: Run) -> None:
     assert run("txn", "scan", "").out == "a\t1\n"
 
 
-@pytest.mark.parametrize(("flags", "checks"), [([], 0), (["--isolation", "serializable"], 1)])
+@pytest.mark.parametrize(
+    ("flags", "checks"), [([], 1), (["--isolation", "SI"], 0), (["--isolation", "serializable"], 1)]
+)
 def test_isolation(run: Run, flags: list[str], checks: int) -> None:
     run("txn", "put", "a", "1")
     with pytikv.profile() as report:
