@@ -307,16 +307,16 @@ class Catalog:
             raise self._not_ready(row, index, _UNMIGRATED)
         doubted = Leases.of(backend, self.key).doubted
         if backend.config.strict or index not in doubted:
-            self._report_wrong_entry(index, strict=backend.config.strict)
+            text = self._wrong_entry(index)
+            error = SchemaError(f"{text}. To read past such entries, use db.with_options(strict=False)")
+            report(Hazard.WRONG_ENTRY, free_of_values(error), strict=backend.config.strict, text=text)
             doubted.add(index)
 
-    def _report_wrong_entry(self, index: str, *, strict: bool) -> None:
-        text = (
+    def _wrong_entry(self, index: str) -> str:
+        return (
             f"index {index!r} of table {self._schema.name!r} has an entry that does not match its row, so queries "
             "may also miss rows: call table.check(db, repair=True)"
         )
-        error = SchemaError(f"{text}. To read past such entries until then, use db.with_options(strict=False)")
-        report(Hazard.WRONG_ENTRY, free_of_values(error), strict=strict, text=text)
 
     # --- reports ------------------------------------------------------------------------------------------------------
 

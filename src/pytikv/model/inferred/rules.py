@@ -222,7 +222,7 @@ class InferredRules:
     def _warn_of_unchecked(self, leases: Leases, duty: Duty) -> None:
         for name in sorted(duty.unchecked - leases.unchecked):
             logger.warning(
-                "the unique index %r of table %r is not built, so a write can repeat the value of an older row: run "
+                "the unique index %r of table %r is not built, so writes that give it a value are refused: run "
                 "pytikv table apply",
                 name,
                 self._schema.name,

@@ -282,10 +282,10 @@ class BoundCatalog(Catalog):
     async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
         return False
 
-    def _wrong_entry(self, index: str) -> SchemaError:
+    def _wrong_entry(self, index: str) -> str:
         if not self.declaration.records.runs_code:
             return super()._wrong_entry(index)
-        return SchemaError(
+        return (
             f"index {index!r} of table {self._schema.name!r} has an entry that does not match its record, so queries "
             "may miss rows. If a validator changes the stored value, store its result with a Backfill. "
             "table.check(db) lists the rows"
