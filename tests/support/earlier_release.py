@@ -1,19 +1,13 @@
 """Tables that are declared alike for this version of pytikv and for 87a67ec4, whose descriptions had no meanings.
 
-As a program, it does one thing to the store at a URL, with whichever pytikv it imports:
-
-    PYTHONPATH=OLD/src python tests/support/earlier_release.py URL write|read|apply|sample
-
-`sample` prints the contents of tests/model/description/earlier_descriptions.json.
+tests/model/description/earlier_descriptions.json has what that commit stored for them.
 """
 
 import dataclasses
 import datetime
 import enum
 import ipaddress
-import json
 import pathlib
-import sys
 import uuid
 from typing import Annotated, Generic, NamedTuple, NotRequired, TypeVar
 
@@ -21,9 +15,9 @@ import msgspec
 import pydantic
 from typing_extensions import TypedDict
 
-import pytikv
-from pytikv.model import Index, Table, Upgrade, apply, plan
+from pytikv.model import Index, Table, Upgrade, apply
 from pytikv.proto import metapb_pb2
+from tests.support.waivers import plan
 
 T = TypeVar("T")
 Status = enum.Enum("Status", "NEW PAID")
@@ -104,7 +98,7 @@ def tables():
 def act(db, action):
     """Do one thing to all tables, and check that they have their records."""
     for table, record in tables():
-        if action in ("write", "sample"):
+        if action == "write":
             table.put(db, record)
         if action == "apply":
             apply(db, [table])
@@ -116,10 +110,3 @@ def act(db, action):
 def listed(db):
     """Return the actions that `plan` lists for each table."""
     return {table.name: [step.action for step in plan(db, [table])] for table, _ in tables()}
-
-
-if __name__ == "__main__":
-    with pytikv.TransactionClient.connect(sys.argv[1]) as client:
-        act(client, sys.argv[2])
-        pairs = {key.hex(): value.hex() for key, value in client.snapshot().scan()}
-        sys.stdout.write(json.dumps(pairs if sys.argv[2] == "sample" else pytikv.__file__, indent=0) + "\n")

@@ -105,7 +105,8 @@ EXAMPLES = [
     Example(Change.INDEX_CHANGED, index("email", unique=True), index("email")),
     Example(Change.INDEX_REMOVED, {"index": {"number": None}}, index("number")),
     Example(Change.INDEX_ABANDONED, {"index": {"some": None}}, index("some", "price", where=bool)),
-    Example(Change.INDEX_ABANDONED, without("tag") | {"index": {"tag": None}}, index("tag")),
+    # Writers compute the entries of a field that their class lacks from its stored value.
+    Example(Change.INDEX_REMOVED, without("tag") | {"index": {"tag": None}}, index("tag")),
     Example(Change.INDEX_CHANGED, {"index": {"city": None, "town": Index("city", name="town")}}),
     Example(Change.GROUP_CHANGED, PHOTO),
     Example(Change.GROUP_CHANGED, without("photo") | {"groups": {"photo": None}}, PHOTO),

@@ -12,7 +12,7 @@ PROTOCOLS = {
     "async commit": {"one_pc": False},
     "2PC": {"one_pc": False, "async_commit": False},
     "pessimistic": {"pessimistic": True},
-    "pipelined": {"pipelined": True},
+    "pipelined": {"pipelined": True, "isolation": "SI"},
 }
 
 

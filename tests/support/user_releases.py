@@ -3,9 +3,10 @@
 import dataclasses
 import json
 
-from pytikv.model import Table, plan
+from pytikv.model import Table
 from pytikv.model.storage import registry
 from tests.support.table_parts import catalog_key_of
+from tests.support.waivers import plan
 
 NAME, CREDIT, CENTS = ("name", str, ""), ("credit", float, 0), ("cents", int, 0)
 
@@ -24,6 +25,12 @@ def filled(db, table, count=40, **values):
 def warnings(db, table, **options):
     steps = plan(db, [table], **options)
     return [(step.action, step.name, step.when) for step in steps if step.action in ("unsafe", "note")]
+
+
+def data_of(db, table):
+    """Return all pairs of a store, except the two in which a table notes the classes that have used it."""
+    place = table.schema.place
+    return [pair for pair in db.snapshot().scan() if pair[0] not in (place.catalog_key, place.description_key)]
 
 
 def edit_catalog(db, table, edit):

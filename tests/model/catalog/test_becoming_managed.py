@@ -12,9 +12,8 @@ from tests.model.inferred.changed_tables import db, table
 __all__ = ["db"]
 
 
-@pytest.mark.parametrize("strict", [True, False])
 @pytest.mark.parametrize("index", [[], ["name"]], ids=["fewer indexes", "another index"])
-def test_a_write_within_the_lease(db, tmp_path, strict, index):
+def test_a_write_within_the_lease(db, tmp_path, index):
     service = table(name=str, age=(int, 0), options={"index": ["age"]})
     script, place = table(name=str, options={"index": index}), service.schema.place
     assert script.get(db, 1) is None
@@ -30,6 +29,6 @@ def test_a_write_within_the_lease(db, tmp_path, strict, index):
     # Only an embedded store can revoke a view. Another process would still trust it.
     leases.latest = stale._replace(generation=leases.generation, until=2**63)
     with pytest.raises(SchemaError, match="index 'name'") if index else contextlib.nullcontext():
-        script.put(db.with_options(strict=strict, isolation="SI"), script.cls(1, "ann"))
+        script.put(db.with_options(isolation="SI"), script.cls(1, "ann"))
     assert db.snapshot().batch_get(keys) == before
     assert service.select(age=0).count(db) == (0 if index else 1)

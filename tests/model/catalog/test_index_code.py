@@ -13,7 +13,7 @@ import pytest
 from pytikv.model import Index, Table, apply, plan
 from tests.support.cases import each_value
 from tests.support.user_releases import NAME, filled, release, warnings
-from tests.support.waivers import waived
+from tests.support.waivers import accept_all, waived
 
 ROWS, SAMPLE = 12, 2
 """The sample has only the first and the last row."""
@@ -78,7 +78,9 @@ def test_apply_repairs_the_entries_of_other_code_outside_the_sample(db, declare)
             if event == "write":
                 write(db, table, key)
             else:
+                accept_all(db, table)
                 apply(db, [table], sample=SAMPLE)
+        accept_all(db, last)
         apply(db, [last], sample=SAMPLE)
         assert (last.check(db).problems, plan(db, [last])) == ([], [])
 
@@ -127,6 +129,7 @@ def test_an_index_still_needs_its_repair_after_a_release_that_did_not_declare_it
     old, new = with_post_init(str.strip), with_post_init(str.lower)
     write(db, filled(db, old, ROWS), 5)
     apply(db, [release(NAME, members={"__post_init__": new.cls.__post_init__})], sample=SAMPLE)
+    accept_all(db, new)
     apply(db, [new], sample=SAMPLE)
     assert (new.select(name="ann").count(db), plan(db, [new])) == (1, [])
 

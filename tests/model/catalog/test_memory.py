@@ -8,11 +8,11 @@ import uuid
 import pydantic
 import pytest
 
-from pytikv.model import Index, RowError, Table, Upgrade, apply, plan
+from pytikv.model import Index, RowError, Table, Upgrade, apply
 from pytikv.model.inferred.description.differences import differences
 from tests.support.cases import each_value
 from tests.support.user_releases import CENTS, CREDIT, NAME, edit_catalog, filled, named, release, warnings
-from tests.support.waivers import waived
+from tests.support.waivers import plan, waived
 
 TO_CENTS = {1: Upgrade(lambda row: row | {"cents": round(row["credit"] * 100)}, changes=["cents"])}
 
@@ -29,7 +29,7 @@ def test_a_name_stays_retired_through_later_releases(db, renamed):
     filled(db, release(NAME), name="Ann")
     legal = ("legal", str, "")
     apply(db, [release(legal, renamed=renamed)])
-    assert warnings(db, release(legal, NAME)) in (UNSAFE_NAME, [("unsafe", "legal", "before"), *UNSAFE_NAME])
+    assert [one for one in warnings(db, release(legal, NAME)) if one[1] != "legal"] == UNSAFE_NAME
     release(legal, renamed=renamed, version=2).migrate(db)
     for later in (release(legal, version=2), release(legal, CREDIT, version=2)):
         apply(db, [later])
@@ -186,7 +186,7 @@ def test_an_upgrade_hides_a_forgotten_rename_only_for_its_own_fields(db, upgrade
     new = release(
         CREDIT, CENTS, ("legal", str | None, None), ("tags", list[str] | None, None), version=2, upgrade=upgrade
     )
-    (note,) = [step for step in plan(db, [new]) if step.action in ("note", "unsafe")]
+    (note,) = [step for step in plan(db, [new]) if step.name == "legal"]
     assert "renamed={'name': 'legal'}" in note.reason
 
 
@@ -219,6 +219,7 @@ def test_a_row_is_refused_if_its_upgrade_is_gone(db, is_applied):
     skipped = [] if is_applied else [("note", "", "before")]
     assert warnings(db, third, sample=4) == skipped
 
+    first.delete(db, 20)  # a put would keep the version of the row
     first.put(db, first.cls(20, 12.5))
     assert warnings(db, third, sample=4) == [("unsafe", "", "later"), *skipped]
     for read in READS.values():
@@ -333,19 +334,21 @@ def test_a_new_version_does_not_cover_the_records_that_the_old_release_adds(arou
     assert verdicts(filling) == ["note"] * may_be_added
 
 
+@waived
 def test_a_computed_default_gets_a_note_until_apply_has_stored_it(db):
     filled(db, release(), 1)
     new = release(COMPUTED, version=2)
-    (note,) = [step for step in plan(db, [new]) if step.action == "note"]
+    (note,) = [step for step in plan(db, [new]) if step.is_refused]
     assert "use it only from the next release on" in note.reason
     apply(db, [new])
     assert (new.get(db, 0), plan(db, [new])) == (new.get(db, 0), [])
 
 
+@waived
 def test_with_text_keys_a_computed_default_needs_migrate(db):
     filled(db, release(keys="text"), 1)
     new = release(COMPUTED, keys="text", version=2)
-    (note,) = [step for step in plan(db, [new]) if step.action == "note"]
+    (note,) = [step for step in plan(db, [new]) if step.is_refused]
     assert note.reason.endswith("raise the version and call migrate")
     new.migrate(db)
     assert new.get(db, 0) == new.get(db, 0)
@@ -357,6 +360,7 @@ def test_one_table_follows_the_past_of_each_store(db, new_place):
         for store in (db, other):
             filled(store, release(CREDIT), 1)
         apply(db, [release(CREDIT, CENTS, version=2, upgrade=TO_CENTS)])
+        release(CREDIT).delete(db, 0)
         filled(db, release(CREDIT), 1)
         later = release(CREDIT, CENTS, version=2)
         for _ in range(2):

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pytikv.errors import TransactionAborted
-from pytikv.model import Index, Table
+from pytikv.model import Index, Table, accept
 from tests.model.managed.stores import dataclass
 
 Booking = dataclass("Booking", id=int, room=int, guest=int)
@@ -35,7 +35,9 @@ def elsewhere(function, *args):
 
 
 def book_without_the_index(db):
-    Table("booking", Booking, key="id", index=["guest"]).put(db, Booking(id=2, room=7, guest=2))
+    table = Table("booking", Booking, key="id", index=["guest"])
+    accept(db, [table], ["booking.taken"])
+    table.put(db, Booking(id=2, room=7, guest=2))
 
 
 @pytest.mark.long(after=1, on_tikv=True)

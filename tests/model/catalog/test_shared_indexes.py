@@ -7,6 +7,7 @@ import pytest
 from pytikv.model import Index, SchemaError, Table
 from pytikv.model.storage import registry
 from tests.support.cases import each_value
+from tests.support.user_releases import data_of
 
 
 @dataclasses.dataclass
@@ -38,13 +39,13 @@ def test_a_table_cannot_take_the_keys_of_another_tables_index(db, declare, name,
     course.put(db, Row(1, "open"))
     if has_rows:
         declare("wallet").put(db, Row(2, "open"))
-    before = stored(db)
 
     wallet = declare("wallet", index=[Index("status", name=name)])
+    before = data_of(db, wallet)
     for change in (lambda: wallet.put(db, Row(3, "open")), lambda: wallet.build_index(db, name)):
         with pytest.raises(SchemaError, match=f"index '{name}' of table 'wallet' overlap .* table 'course'"):
             change()
-    assert stored(db) == before
+    assert data_of(db, wallet) == before
 
     declare("wallet", index=[Index("status", name="wallet_status")]).put(db, Row(3, "open"))
     declare("wallet", index=["status"], prefix=b"w/").put(db, Row(3, "open"))
@@ -54,7 +55,7 @@ def test_a_table_cannot_take_the_keys_of_another_tables_index(db, declare, name,
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("has_catalog", [False, True])
 @pytest.mark.parametrize("kind", ["index", "unique"])
-def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, declare, caplog, kind, has_catalog):
+def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, declare, kind, has_catalog):
     course = declare("course", **{kind: ["status"]})
     course.put_many(db, [Row(1, "a"), Row(2, "b"), Row(5, "e")])
     rows = [Row(3, "b"), Row(4, "c")]
@@ -68,9 +69,9 @@ def test_tables_that_already_share_an_index_are_read_and_keep_their_entries(db, 
 
     entries = stored(db, b"idx_")
     db.run(lambda txn: txn.delete(max(entries)))
-    report = course.check(db, repair=True)
+    with pytest.warns(UserWarning, match="shares its text keys with table 'wallet'"):
+        report = course.check(db.with_options(strict=False), repair=True)
     assert (report.repaired, report.is_sound) == (1, False)
     assert stored(db, b"idx_") == entries
-    assert "shares its text keys with table 'wallet'" in caplog.text
     with pytest.raises(SchemaError, match="shares its text keys"):
         course.check(db)

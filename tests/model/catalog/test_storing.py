@@ -20,7 +20,7 @@ from pytikv.model.storage.place import Place
 from tests.model.catalog.descriptions import CALLS, KEY, NAME, release, stored, write
 from tests.support.direct_writes import write_pairs
 from tests.support.table_parts import catalog_key_of, catalog_of
-from tests.support.user_releases import edit_catalog
+from tests.support.user_releases import data_of, edit_catalog
 from tests.support.waivers import waived
 
 
@@ -127,11 +127,11 @@ def test_every_call_of_a_program_that_would_misread_is_refused(db, cause, expire
             comparisons, "misreads", lambda old, new, _: [] if old == new else [Misread("a reason", "")]
         )
     other = release(*fields, **options, **({"shards": 2} if cause == "shards" else {"compress": True}))
-    before = list(db.snapshot().scan())
+    before = data_of(db, other), stored(db)
     for call in CALLS.values():
         with pytest.raises(SchemaError, match=r"shards: none, now 2|would misread .*a reason"):
             call(db, other)
-    assert list(db.snapshot().scan()) == before
+    assert (data_of(db, other), stored(db)) == before
 
 
 def test_a_running_program_notices_that_the_table_was_taken_over(db):
@@ -190,7 +190,8 @@ def test_a_repair_is_noted_only_for_the_description_that_it_was_made_for(db):
 def test_a_writer_is_noted_once_and_needs_no_transaction_after_that(db):
     async def settle(core, table):
         catalog = catalog_of(table)
-        return await rules_of(catalog).comparisons.settle(backend_of(core), await catalog.load(backend_of(core)))
+        view = await catalog.load(backend_of(core))
+        return await rules_of(catalog).comparisons.settle(backend_of(core), view, is_admitted=True)
 
     for fields in [(), (NAME,)]:
         first = release(*fields)

@@ -336,11 +336,11 @@ def test_rows_without_a_catalog_have_their_indexes_only_with_text_keys(db, keys,
 
 def test_a_writer_names_each_undeclared_index_once_and_no_version_mark(db, caplog):
     filled(db, release(NAME, CENTS, index=["name", "cents"], version=2), 1)
-    older = filled(db, release(NAME), 1)
+    filled(db, older := release(NAME), 1)
     filled(db, older, 1)
     assert re.findall(r"index '(.*)' that this program does not declare", caplog.text) == ["name"]
-    assert re.findall(r"index '(.*)' that this program cannot maintain", caplog.text) == ["cents"]
-    assert list(catalog(db, older)["outdated"]) == ["cents"]
+    # The writer computes the entries of the other index from the stored values.
+    assert not catalog(db, older).get("outdated")
 
 
 def test_a_reader_looks_again_before_it_refuses_an_index(db):

@@ -4,12 +4,12 @@ import dataclasses
 
 import pytest
 
-from pytikv.model import Index, SchemaError, Upgrade, apply, plan
+from pytikv.model import Index, SchemaError, Upgrade, apply
 from pytikv.model.inferred.changes.trial import Trial
 from tests.support.cases import each_value
 from tests.support.table_parts import layout_of
 from tests.support.user_releases import CENTS, CREDIT, NAME, filled, named, release, warnings
-from tests.support.waivers import waived
+from tests.support.waivers import plan, waived
 
 # --- proofs for the rows outside the sample ---------------------------------------------------------------------------
 
@@ -25,6 +25,7 @@ def test_a_default_may_change_once_all_rows_store_the_field(db):
     assert warnings(db, with_size(50, 1), sample=4) == warnings(db, with_size(50, 1)) == unsafe
     apply(db, [with_size(20, 2)])
     assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == []
+    first.delete(db, 20)  # a put would keep the field
     first.put(db, first.cls(20))
     assert warnings(db, with_size(50, 2), sample=4) == warnings(db, with_size(50, 2)) == unsafe
 
@@ -42,7 +43,8 @@ def test_a_row_lacks_the_fields_of_a_record_that_a_computed_default_builds(db, c
     empty = dataclasses.make_dataclass("Outer", [])
     filled(db, release(("outer", empty, dataclasses.field(default_factory=empty))) if computed else release(), 2)
     apply(db, [with_days(30)])
-    unsafe = [("unsafe", "outer.inner.days", "later")] if computed < 2 else []
+    unsafe = [("unsafe", "outer.inner.days", "later" if computed < 2 else "before")]
+    # If no row is affected, the change only waits for a review.
     assert warnings(db, with_days(7)) == unsafe
     apply(db, [with_days(30, 2)])
     assert warnings(db, with_days(7, 2)) == []
@@ -100,7 +102,9 @@ def test_a_change_is_safe_once_the_advice_of_plan_was_followed(db, fields, optio
     if "call migrate" in advice:
         raised.migrate(db)
     apply(db, [raised])
-    assert warnings(db, last, sample=None if "call migrate" in advice else 2) == []
+    # Rows with text keys store no version, so only a review can confirm that all have the new name.
+    waiting = [("unsafe", "legal", "before")] if keys == "text" and "renamed" in options else []
+    assert warnings(db, last, sample=None if "call migrate" in advice else 2) == waiting
 
 
 def test_plan_does_not_advise_reading_all_rows_if_it_has_seen_one_without_the_field(db):
@@ -185,7 +189,8 @@ def test_writers_warn_of_a_unique_index_until_it_is_built(db, caplog, index):
     new.migrate(db)
     assert caplog.messages == []
     for key in (1, 2):
-        new.insert(db, new.cls(key, f"user {key}"))
+        with pytest.raises(SchemaError, match="is not built"):
+            new.insert(db, new.cls(key, f"user {key}"))
     (warning,) = caplog.messages
     assert warning.startswith("the unique index 'name' of table 'user' is not built")
     new.build_index(db, "name")
@@ -201,24 +206,10 @@ def test_migrate_deletes_a_removed_group_and_apply_does_not(db):
     assert list(db.snapshot().scan(*layout_of(old).group_range())) == []
 
 
-@waived
-@pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("is_applied", [False, True])
-def test_migrate_deletes_a_removed_group_in_all_rows_but_those_of_a_newer_release(db, is_applied):
-    old = filled(db, release(NAME, groups={"cold": ["name"]}), 3, name="Ann")
-    new = filled(db, release(version=2), 1)
-    if is_applied:
-        apply(db, [new])
-    newer = release(NAME, groups={"cold": ["name"]}, version=3)
-    newer.put(db, newer.cls(2, "Bo"))
-    new.migrate(db)
-    assert [old.get(db, key).name for key in range(3)] == ["", "", "Bo"]
-
-
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("is_nested", [False, True])
 @pytest.mark.parametrize("version", [1, 2])
-def test_migrate_with_a_raised_version_deletes_a_removed_field_whoever_wrote_the_row(db, version, is_nested):
+def test_migrate_keeps_a_field_that_no_apply_has_retired(db, version, is_nested):
     def declared(*fields, version):
         line = dataclasses.make_dataclass("Line", [CREDIT, *fields])
         return release(("lines", list[line], dataclasses.field(default_factory=list)), *fields, version=version), line
@@ -231,7 +222,7 @@ def test_migrate_with_a_raised_version_deletes_a_removed_field_whoever_wrote_the
     later, _ = declared(CENTS, version=version)
     later.update(db, 0, cents=5)
     new.migrate(db)
-    assert ["Ann" in repr(row) for row in old.get_many(db, [1, 2])] == [version == 1] * 2
+    assert ["Ann" in repr(row) for row in old.get_many(db, [1, 2])] == [True, True]
     assert later.get(db, 0).cents == 5
 
 
@@ -245,3 +236,13 @@ def test_an_upgrade_takes_a_text_as_the_name_of_one_field():
     assert Upgrade(dict, changes="cents").changes == {"cents"}
     with pytest.raises(SchemaError, match="names of fields"):
         Upgrade(dict, changes=None)
+
+
+@waived
+def test_migrate_drops_a_group_in_all_rows_but_those_of_a_newer_release(db):
+    old = filled(db, release(NAME, groups={"cold": ["name"]}), 3, name="Ann")
+    apply(db, [new := filled(db, release(version=2), 1)])
+    newer = release(NAME, groups={"cold": ["name"]}, version=3)
+    newer.put(db, newer.cls(2, "Bo"))
+    new.migrate(db, drop=["name"])
+    assert [old.get(db, key).name for key in range(3)] == ["", "", "Bo"]

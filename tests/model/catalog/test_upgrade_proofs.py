@@ -96,14 +96,15 @@ def test_a_noted_change_concerns_only_the_upgrades_that_rows_still_need(db, old,
 
 
 @waived
-def test_a_wrong_entry_stops_queries_until_a_migration_rules_the_upgrade_out(db, old, new, query, caplog):
+def test_a_wrong_entry_stops_queries_until_a_migration_rules_the_upgrade_out(db, old, new, query):
     write_row_only(db, old, 0, "moved")
     for call in (lambda: new.select(name="").all(db.snapshot()), lambda: query(db)):
         with pytest.raises(SchemaError, match="an upgrade changes its values"):
             call()
     new.migrate(db)
-    assert [len(new.select(name="").all(db.snapshot())) for _ in range(2)] == [4, 4]
-    assert caplog.text.count("has an entry that does not match its row") == 1
+    with pytest.warns(UserWarning, match="has an entry that does not match its row") as warned:
+        assert [len(new.select(name="").all(db.snapshot())) for _ in range(2)] == [4, 4]
+    assert len(warned) == 1
 
 
 @waived

@@ -67,7 +67,7 @@ def test_descriptions_are_the_same_with_every_python_and_pydantic():
     described = [table.description for table, _ in tables() if not table.description.message]
     digests = list(map(first_digest, described))
     assert digests == ["b0707f4995307361", "a9a70fae48526541", "79686198b49da1d7", "1b6d5b5ec0869e2e"]
-    # If these change, strict clients refuse unchanged classes unless REVISION is raised.
+    # If these change, clients refuse unchanged classes unless REVISION is raised.
     assert (REVISION, [digest_of(by_source(one)) for one in described]) == (2, digests)
 
 

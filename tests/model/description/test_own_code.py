@@ -297,15 +297,13 @@ def test_what_version_0_2_has_stored_still_matches(release, tmp_path, history):
     with TransactionClient.connect(url) as client:
         assert plan(client, [one]) == []
     if history == "changed":
-        # This release has written without `apply`, so it needs no review when it becomes strict.
+        # This release has written without `apply`, so it needs no review.
         one = release(modules | {"app.models": MIXED.replace('default=""', 'default="?"')})
         write_with_0_2()
     with TransactionClient.connect(url) as client:
         assert alarming(plan(client, [one])) == []
         running(client, one)
         apply(client, [one])
-    if history == "module":
-        write_with_0_2()
     with TransactionClient.connect(url) as client:
         assert plan(client, [one]) == []
         if history == "module":

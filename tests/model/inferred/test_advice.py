@@ -51,26 +51,25 @@ def test_an_indexed_field_becomes_required_after_a_backfill_and_a_review(db):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("strict", [True, False])
 @pytest.mark.parametrize(
     ("options", "groups"),
     [({}, {}), ({"version": 2, "codec": "msgpack"}, {}), ({"keys": "text"}, {}), ({}, {"groups": {"g": ["passport"]}})],
     ids=["plain", "version", "text", "group"],
 )
-def test_drop_deletes_a_field_that_migrate_keeps(db, caplog, strict, options, groups):
+def test_drop_deletes_a_field_that_migrate_keeps(db, caplog, options, groups):
     running(db, applied(db, options=options))
     wide = applied(db, passport=(str, ""), city=(str, ""), options=options | groups)
     wide.update(db, 1, passport="C01X", city="Oslo")
-    last, client = applied(db, options=options), db.with_options(strict=strict, isolation="serializable")
-    last.migrate(client)
+    last = applied(db, options=options)
+    last.migrate(db)
     assert "migrate(db, drop=['city', 'passport'])" in caplog.text
     assert is_stored(db, "C01X")
 
-    assert last.migrate(client, drop=["passport"]).changed == 1
+    assert last.migrate(db, drop=["passport"]).changed == 1
     assert (is_stored(db, "C01X"), is_stored(db, "Oslo")) == (False, True)
-    last.migrate(client, drop=["city"])
+    last.migrate(db, drop=["city"])
     caplog.clear()
-    assert last.migrate(client).changed == 0
+    assert last.migrate(db).changed == 0
     assert caplog.text == ""
 
 

@@ -1,4 +1,4 @@
-"""`plan` announces what a strict release cannot do, and its advice works for a strict client."""
+"""`plan` announces what a release cannot do, and its advice works."""
 
 import dataclasses
 import datetime
@@ -90,8 +90,6 @@ def test_plan_announces_a_unique_index_that_cannot_check_writes_during_the_deplo
     accept(db, [new], ["t.handle"])
     assert unsafe(db, new) == []
     new.put(db, new.cls(2))
-    apply(db, [new])
-    running(db.with_options(strict=False), old)
     with pytest.raises(SchemaError, match="when the old release has stopped"):
         new.put(db, new.cls(3, "ann"))
     apply(db, [new])
@@ -100,12 +98,10 @@ def test_plan_announces_a_unique_index_that_cannot_check_writes_during_the_deplo
     assert plan(db, [new]) == []
 
 
-def test_a_partial_unique_index_is_announced_only_where_strict_clients_write(db):
-    plain = db.with_options(strict=False)
-    running(plain, table(name=str), name="ann")
+def test_a_partial_unique_index_is_announced(db):
+    running(db, table(name=str), name="ann")
     new = table(name=str, options={"unique": [Index("name", where=lambda row: row.id > 0)]})
     assert [step.name for step in unsafe(db, new)] == ["name"]
-    assert unsafe(plain, new) == []
 
 
 def test_an_index_that_can_be_built_early_or_checks_nothing_is_not_announced(db):

@@ -1,4 +1,4 @@
-"""Version 0.3.0, which keeps no facts about fields, runs beside this one. It comes from the repository's history."""
+"""What version 0.3.0 has stored, without facts about fields, is understood. It comes from the repository's history."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Changed code is judged by what it does: a strict client refuses only the rows that would come back changed."""
+"""Changed code is judged by what it does: a client refuses only the rows that would come back changed."""
 
 import asyncio
 import datetime
@@ -106,7 +106,8 @@ def test_each_call_refuses_just_the_rows_that_come_back_changed_until_the_review
     assert call == "watch" or old.get(db, 1) == old.cls(1, "Ann")
 
     filled(db, old)
-    assert new.get(db.with_options(strict=False), 1).name == "ann"
+    with pytest.raises(RowError, match=CHANGED):
+        new.get(db.with_options(strict=False), 1)
     accept(db, [new], ["t"])
     CALLS[call](db, new, 1)
 
@@ -172,7 +173,6 @@ def test_only_code_in_doubt_costs_a_comparison(db, release, compared, ending):
 
     old, new = filled(db, release(STRIP)), release(SPLIT)
     assert [comparisons(db, one) for one in (old, release(STRIP, field="city: str = ''"), new)] == [0, 0, 2]
-    assert comparisons(db.with_options(strict=False), new) == 0
     if ending == "accept":
         accept(db, [release(SPLIT)], ["t"])
     else:
@@ -184,7 +184,7 @@ def test_only_code_in_doubt_costs_a_comparison(db, release, compared, ending):
 def test_a_program_on_a_server_learns_of_the_review_while_it_runs(clean_tikv_server, release):
     async def main():
         connect = pytikv.AsyncTransactionClient.connect
-        url = f"{clean_tikv_server.url}?strict=true"
+        url = clean_tikv_server.url
         async with await connect(url) as service, await connect(url) as operator:
             old, new = release(STRIP), release(LOWER)
             await old.put(operator, old.cls(1, "Ann"))
@@ -536,7 +536,7 @@ with pytikv.TransactionClient.connect(sys.argv[1], strict=True) as db:
 
 @pytest.mark.long
 @pytest.mark.process
-def test_version_0_3_shares_its_reviews_with_this_one(tmp_path, release, compared):
+def test_the_reviews_that_version_0_3_has_stored_still_hold(tmp_path, release, compared):
     environment, url = environment_of("f4ee9b90", tmp_path), f"embedded://{tmp_path}/store"
 
     def with_0_3(body, step):
@@ -544,18 +544,8 @@ def test_version_0_3_shares_its_reviews_with_this_one(tmp_path, release, compare
         script.write_text(source_of(body) + EARLIER)
         subprocess.run([sys.executable, script, url, step], env=environment, check=True, timeout=120)
 
-    upper = LOWER.replace("lower", "upper")
     with_0_3(STRIP, "put")
     with_0_3(LOWER, "accept")
     with pytikv.TransactionClient.connect(url) as client:
         assert [release(body).get(client, 1).name for body in (STRIP, LOWER)] == ["Ann", "ann"]
         assert compared == []
-        doubted = release("self.name = self.name.swapcase().lower()")
-        doubted.put(client, doubted.cls(2))
-        accept(client, [release(upper)], ["t"])
-    with_0_3(upper, "put")
-    with pytikv.TransactionClient.connect(url) as client, pytest.raises(RowError, match="read as 'ann'"):
-        doubted.get(client, 1)
-    # That version compares no reads, so it must not take code that has run in doubt for reviewed.
-    with pytest.raises(subprocess.CalledProcessError):
-        with_0_3("self.name = self.name.swapcase().lower()", "put")

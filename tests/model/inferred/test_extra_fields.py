@@ -1,4 +1,4 @@
-"""A strict put tells the fields of other releases from the extra fields of its own class."""
+"""A put tells the fields of other releases from the extra fields of its own class."""
 
 import dataclasses
 
@@ -39,7 +39,7 @@ def test_a_put_keeps_the_field_of_another_release_and_replaces_extra_fields(new_
         old.put(db, Old(id=1, lang="de"))
         assert new.get(db, 1).lang == "de"
         old.put(db.with_options(strict=False), Old(id=1))
-        assert new.get(db, 1).lang == "en"
+        assert new.get(db, 1).lang == "de"
 
 
 def test_a_put_keeps_the_field_of_another_release_in_a_nested_record(new_place):

@@ -78,7 +78,7 @@ def test_a_new_default_that_does_not_fit_is_refused_with_the_line_to_write(db, m
     running(db, table(make(id=int)))
     new = table(make(id=int, x=(hint, default)))
     assert_refused(db, new, "t.x", line)
-    assert to_decide(db.with_options(strict=False), new) == [("unsafe", "x")]
+    assert to_decide(db, new) == [("unsafe", "x")]
 
 
 @pytest.mark.long(after=1)

@@ -1,4 +1,4 @@
-"""A strict put keeps the fields of other releases, and a field can be converted while two releases run."""
+"""A put keeps the fields of other releases, and a field can be converted while two releases run."""
 
 import datetime
 import random
@@ -47,7 +47,7 @@ def test_each_put_keeps_the_fields_of_another_release(db, put, options):
     assert new.check(db).is_sound
 
     PUTS[put](db.with_options(strict=False), old, old.cls(1, city="Bern"))
-    assert new.get(db, 1) == new.cls(1, "", "Bern", 0)
+    assert new.get(db, 1) == new.cls(1, "", "Bern", 30)
 
 
 def test_nested_records_keep_their_unknown_fields(db):

@@ -1,8 +1,9 @@
-"""A strict client refuses a class that can misread rows, until the change is accepted. It never locks out a release."""
+"""A client refuses a class that can misread rows, until the change is accepted. It never locks out a release."""
 
 import asyncio
 import datetime
 import json
+import re
 import sys
 from dataclasses import dataclass
 from typing import Literal
@@ -16,6 +17,7 @@ from pytikv.model.inferred.rules import rules_of
 from tests.model.inferred.changed_tables import again, aged, assert_refused, db, restart, running, table
 from tests.support.command_line import run, url
 from tests.support.table_parts import catalog_of
+from tests.support.waivers import ignores_waivers
 
 __all__ = ["db", "run", "url"]
 
@@ -87,9 +89,10 @@ def test_every_call_is_refused_until_the_change_is_accepted(db, call):
     options = {"index": ["age"]}
     old = aged(db, table(age=(int, 0), plan=(str, "free"), options=options))
     new = table(age=(int, 0), plan=(str, "trial"), options=options)
-    # What another view of the connection has learned with the same table must not let the strict one in.
+    # What another view of the connection has learned with the same table must not let this one in.
     plain = db.with_options(strict=False)
-    assert new.select(age=0).one(plain) == new.update(plain, 1, age=0)
+    with pytest.warns(UserWarning, match=r"can give wrong values \(t\.plan"):
+        assert new.select(age=0).one(plain) == new.update(plain, 1, age=0)
 
     for _ in range(2):
         with pytest.raises(pytikv.TikvError, match=r"its default was 'free'.*pytikv table accept t\.plan"):
@@ -174,14 +177,14 @@ def test_a_field_that_was_only_read_keeps_its_default(db):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("applies", ["never", "strictly", "plainly"])
+@pytest.mark.parametrize("applies", [False, True])
 def test_the_running_release_and_a_rollback_need_no_review(db, applies):
     old, new = aged(db, first()), second()
     accept(db, [new], ["t.plan"])
     running(db, again(db, old))
     running(db, new)
-    if applies != "never":
-        apply(db.with_options(strict=applies == "strictly", isolation="serializable"), [new])
+    if applies:
+        apply(db, [new])
     for one in (old, new, old):
         running(db, again(db, one))
     # The rollback has not become the release to compare with.
@@ -236,9 +239,8 @@ def test_a_write_of_the_new_release_changes_no_step_of_its_plan(db, fields, is_d
     assert plan(db, [new]) == []
 
 
-def test_a_running_release_can_become_strict(db):
-    plain = db.with_options(strict=False)
-    old, new = running(plain, first()), running(plain, second())
+def test_a_default_may_change_if_all_rows_have_the_field(db):
+    old, new = running(db, first()), second()
     running(db, new)
     apply(db, [new])
     running(db, again(db, old))
@@ -257,7 +259,8 @@ def test_a_program_that_only_reads_stays_in_and_changes_no_comparison(db):
 
 
 def test_a_reader_with_the_class_of_the_writers_writes_nothing_and_asks_once(db, monkeypatch):
-    one = running(db.with_options(strict=False), first())
+    one = running(db, first())
+    restart(db)
     before = list(db.snapshot().scan(b"", b"\xff"))
     assert one.get(db, 1) == one.cls(1)
     assert list(db.snapshot().scan(b"", b"\xff")) == before
@@ -311,19 +314,18 @@ def test_a_setting_that_a_validator_reads_may_change(db, monkeypatch):
     running(db, release())
 
 
-def test_a_plan_that_is_not_strict_has_its_old_steps_and_tells_of_the_refusal(db):
+def test_plan_tells_of_a_refusal_also_with_strict_false(db):
     plain = db.with_options(strict=False)
     running(plain, table(mail=(str, "")))
     new = table(email=(str, ""))
-    assert [(step.action, step.is_refused) for step in plan(plain, [new])] == [("note", True), ("describe", False)]
+    assert [(step.action, step.is_refused) for step in plan(plain, [new])] == [("unsafe", True), ("describe", False)]
     assert [(step.action, step.is_refused) for step in plan(db, [new])] == [("unsafe", True), ("describe", False)]
 
 
-def test_a_strict_plan_lists_a_declaration_that_no_review_can_help(db):
+def test_plan_lists_a_declaration_that_no_review_can_help(db):
     index = Index("day", name="due", where=lambda row: row.day < datetime.date.today())
     one = table(day=datetime.date, options={"index": [index]})
     assert [(step.action, "reads the clock" in step.reason) for step in plan(db, [one])] == [("unsafe", True)]
-    assert plan(db.with_options(strict=False), [one]) == []
     with pytest.raises(SchemaError, match="reads the clock"):
         accept(db, [one], ["t"])
 
@@ -346,6 +348,7 @@ def test_accept_stores_nothing_if_a_name_is_wrong(db):
     assert_refused(db, second(), "t.plan")
 
 
+@ignores_waivers
 @pytest.mark.long
 def test_the_advice_for_an_upgrade_works(db):
     plain = db.with_options(strict=False)
@@ -354,7 +357,7 @@ def test_the_advice_for_an_upgrade_works(db):
     upgrade = {1: Upgrade(lambda row: row | {"watts": row["kw"] * 1000}, changes=["watts"])}
     lazy = table(kw=(int, 0), watts=(int, 0), options={"version": 2, "upgrade": upgrade})
     for call in (lambda: lazy.get(db, 1), lambda: apply(db, [lazy]), lambda: accept(db, [lazy], ["t"])):
-        with pytest.raises(SchemaError, match=r"not strict\. Then remove upgrade=, and keep version=2"):
+        with pytest.raises(SchemaError, match=r"strict=False\. Then remove upgrade=, and keep version=2"):
             call()
     assert [step.action for step in plan(db, [lazy]) if step.is_refused] == ["unsafe"]
 
@@ -368,6 +371,7 @@ def test_the_advice_for_an_upgrade_works(db):
     running(db, done)
 
 
+@ignores_waivers
 def test_the_advice_for_a_converting_migration_works(db):
     old = table(kw=(int, 0), options={"version": 1})
     old.put_many(db, [old.cls(n, 1) for n in range(4)])
@@ -381,7 +385,7 @@ def test_the_advice_for_a_converting_migration_works(db):
 
     with pytest.raises(ZeroDivisionError):
         new.migrate(plain, convert=convert, batch=2, on_progress=interrupt)
-    with pytest.raises(pytikv.InvalidArgument, match=r"was not migrated.*with_options\(strict=False, isolation="):
+    with pytest.raises(pytikv.InvalidArgument, match=r"was not migrated.*with_options\(strict=False\)"):
         new.migrate(db, convert=convert)
     new.migrate(plain, convert=convert)
     assert [row.kw for row in new.select().all(db)] == [1000] * 4
@@ -401,7 +405,7 @@ users = Table("user", User, key="id")
 
 
 @pytest.mark.long
-def test_the_commands_fail_for_a_refusal_once_strict_clients_use_the_table(run, tmp_path, monkeypatch):
+def test_the_commands_fail_for_a_refusal(run, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", list(sys.path))
     for name in ("mail", "email"):
@@ -410,17 +414,15 @@ def test_the_commands_fail_for_a_refusal_once_strict_clients_use_the_table(run, 
         monkeypatch.delitem(sys.modules, f"with_{name}")
 
     def command(*words, strict=True):
-        url = f"embedded://{tmp_path}/store" + ("?strict=true" if strict else "")
+        url = f"embedded://{tmp_path}/store" + ("" if strict else "?strict=false")
         return run("table", *words, "--url", url)
 
     new = ("--tables", "with_email.py")
     put = ("put", "user", json.dumps({"id": 1}), "--tables", "with_mail.py")
-    assert command(*put, strict=False).code == 0
-    assert command("plan", "--fail-on", "unsafe", *new, strict=False).code == 0
     assert command(*put).code == 0
     for strict in (False, True):
         done = command("plan", "--fail-on", "unsafe", "--accept", "user.email", *new, strict=strict)
-        assert (done.code, "a strict client refuses user.email" in done.err) == (1, True)
+        assert (done.code, bool(re.search("refuses? user.email", done.err))) == (1, True)
     assert command("plan", "--json", *new).json_lines()[0]["refused"]
     assert "pytikv table accept user.email" in command("get", "user", "1", *new).err
 

@@ -150,7 +150,7 @@ def test_a_script_without_the_default_hides_no_change_of_it(db):
 
 
 @ignores_waivers
-def test_a_client_that_is_not_strict_neither_stops_a_release_nor_lets_one_in(db):
+def test_a_waived_change_neither_stops_a_release_nor_lets_one_in(db):
     aged(db, table(tier=(str, "free")))
     running(db.with_options(strict=False), table(tier=(str, ""), score=(bytes, b"")))
     running(db, table(tier=(str, "free"), age=(int, 0)))
@@ -250,14 +250,12 @@ def test_apply_gives_no_right_to_stop_another_service(db):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("strict", [True, False])
-def test_programs_whose_default_differs_at_each_start_leave_the_catalog_alone_after_a_while(db, strict):
-    client = db if strict else db.with_options(strict=False)
+def test_programs_whose_default_differs_at_each_start_leave_the_catalog_alone_after_a_while(db):
     programs = [table(started=(int, n)) for n in range(15)]
     seen = []
     for _ in range(3):
         for one in programs:
-            running(client, one)
+            running(db, one)
             seen.append(db.snapshot().get(catalog_key_of(one)))
     assert len(set(seen[15:])) == 1
 

@@ -1,4 +1,4 @@
-"""A strict client refuses a class whose code gives a stored field the present time at each read."""
+"""A client refuses a class whose code gives a stored field the present time at each read."""
 
 import pytest
 
@@ -51,7 +51,8 @@ def test_a_field_that_each_read_stamps_is_refused(db, declared, form, body):
     with pytest.raises(SchemaError, match=r"sets (Row|Inner)\.(day|count) to the present time.*default_factory"):
         one.get(db, 1)
     assert [step.action for step in plan(db, [one])] == ["unsafe"]
-    assert one.get(db.with_options(strict=False), 1) is None
+    with pytest.raises(SchemaError, match="to the present time"):
+        one.get(db.with_options(strict=False), 1)
 
 
 @pytest.mark.long(after=3)

@@ -1,4 +1,4 @@
-"""The mistakes that a change of a table invites, and what a strict client makes of each."""
+"""The mistakes that a change of a table invites, and what a client makes of each."""
 
 import dataclasses
 import datetime
@@ -58,7 +58,7 @@ def test_a_put_of_the_new_release_keeps_a_removed_field(db):
 def test_migrate_after_apply_deletes_a_removed_field_and_refuses_to_convert(db):
     old, new = running(db, table(age=(int, 0), options={"version": 1}), age=30), table(options={"version": 2})
     apply(db, [new])
-    with pytest.raises(InvalidArgument, match="refuses convert"):
+    with pytest.raises(InvalidArgument, match="convert can miss rows"):
         new.migrate(db, convert=lambda row: row)
     new.migrate(db)
     assert old.get(db, 1).age == 0
@@ -159,7 +159,7 @@ def test_a_corrected_conversion_reaches_the_converted_rows(db):
 def test_a_converting_migration_is_refused(db):
     running(db, table(power=int, options={"version": 1}), power=1)
     new = table(power=int, options={"version": 2})
-    with pytest.raises(InvalidArgument, match="refuses convert"):
+    with pytest.raises(InvalidArgument, match="convert can miss rows"):
         new.migrate(db, convert=lambda row: new.cls(row.id, row.power * 1000))
     assert new.get(db, 1).power == 1
 
@@ -218,7 +218,7 @@ def test_a_new_release_without_expiry_is_refused_and_no_put_removes_the_time(db)
     assert expiring.get(db, 1).until == soon
 
 
-# --- what stays, as docs/howto/strict.md says -------------------------------------------------------------------------
+# --- what stays -------------------------------------------------------------------------------------------------------
 
 
 def test_the_release_before_expiry_still_sees_expired_rows(db):

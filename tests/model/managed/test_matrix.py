@@ -123,10 +123,7 @@ class World:
 
 @pytest.fixture
 def world(db, tmp_path, kind, storage, view):
-    # The narrow class is a script's, which need not be strict.
-    return World(
-        db.with_options(strict=view == "whole", isolation="SI"), tmp_path, kind, STORAGES[storage], view == "narrow"
-    )
+    return World(db, tmp_path, kind, STORAGES[storage], view == "narrow")
 
 
 # Each kind of class occurs, and each storage meets each view. The last three cases reach further branches.
@@ -246,7 +243,7 @@ UPDATES = {
     "upsert by an index": lambda w, changes: w.users.upsert(w.db, w.changed({}), by="email", update=changes),
     "update of a query": lambda w, changes: w.both_emails.update(w.db, **changes),
     "backfill": lambda w, changes: w.both_emails.backfill(w.db, lambda row: changes),
-    "update_where": lambda w, changes: w.users.select(email="a1").backfill(w.db, lambda _: changes),
+    "backfill of a value": lambda w, changes: w.users.select(email="a1").backfill(w.db, lambda _: changes),
     **{way: lambda w, changes, put=put: put(w, w.changed(changes)) for way, put in REPLACEMENTS.items()},
 }
 INSERTS = {
@@ -259,7 +256,7 @@ DELETES = {
     "delete_many": lambda w: w.users.delete_many(w.db, [1]),
     "delete of a query": lambda w: w.by_email.delete(w.db),
     "delete_in_steps": lambda w: w.by_email.delete_in_steps(w.db),
-    "delete_where": lambda w: w.users.select(email="a1").delete_in_steps(w.db),
+    "delete in steps of one": lambda w: w.users.select(email="a1").delete_in_steps(w.db),
     "truncate": lambda w: w.users.truncate(w.db),
     "cascade": lambda w: w.users.delete(w.db, 1) if w.is_text else w.teams.delete(w.db, 5),
 }

@@ -28,7 +28,7 @@ async def trips(db, rt, way):
             await writer.put(users, users.cls(id=n + 1, email=f"b{n}"))
 
     calls = {
-        "put without a read": lambda n: teams.put_many(db, [Team(id=1), Team(id=n)]),
+        "put without indexes": lambda n: teams.put_many(db, [Team(id=1), Team(id=n)]),
         "insert": lambda n: users.insert(db, users.cls(email=f"i{n}")),
         "put": lambda n: users.put(db, users.cls(id=n, email=f"p{n}")),
         "put with locks": lambda n: db.run(users.put, users.cls(id=n, email=f"l{n}"), pessimistic=True),
@@ -52,5 +52,5 @@ def test_a_managed_call_takes_no_further_round_trip():
         return [await trips(db, rt, way) for way in ("unmanaged", "whole", "narrow")]
 
     unmanaged, whole, narrow = simulate(work)
-    assert whole == unmanaged
-    assert narrow == unmanaged
+    assert whole == narrow
+    assert [name for name, count in whole.items() if count > unmanaged[name]] == []

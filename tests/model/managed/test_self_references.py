@@ -2,6 +2,7 @@
 
 import pytest
 
+from pytikv import IncompleteWrite
 from pytikv.model import Ref, Table
 from pytikv.model.bulk import load
 from pytikv.model.migrations import RenameField
@@ -40,7 +41,7 @@ def test_a_load_waits_for_parents_that_come_later(db, script, last_boss, has_dra
 def test_a_batch_writes_parents_first(db, script):
     table, record = script
     rows = [*(record(id, id + 1) for id in range(1, 12)), record(12, None)]
-    with db.batch() as writer:
+    with pytest.raises(IncompleteWrite, match="failed: 1"), db.batch() as writer:  # noqa: PT012
         for row in [*rows, record(13, 99)]:
             writer.put(table, row)
     assert table.select().all(db) == rows

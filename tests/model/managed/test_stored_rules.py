@@ -1,11 +1,13 @@
 """The indexes, references and options of a schema bind each class, whatever it declares."""
 
+import contextlib
 import datetime
 from typing import Annotated
 
 import pydantic
 import pytest
 
+from pytikv import IncompleteWrite
 from pytikv.model import (
     CheckViolation,
     Has,
@@ -174,7 +176,7 @@ def test_a_sweep_removes_the_entries_of_all_indexes(db):
 
 
 def put_in_batch(table, db, record):
-    with db.batch() as writer:
+    with contextlib.suppress(IncompleteWrite), db.batch() as writer:
         writer.put(table, record)
     for error in writer.result.errors.values():
         raise error

@@ -1,7 +1,10 @@
 """The deletes of a batch never cascade to a row whose put is still open, or has failed."""
 
+import contextlib
+
 import pytest
 
+from pytikv import IncompleteWrite
 from pytikv.model import Ref, ReferenceViolation, Table
 from tests.support.racing_references import Row
 
@@ -31,7 +34,7 @@ def failed(writer):
 @pytest.mark.parametrize("others", [[row(50, -1)], [row(id) for id in range(50, 70)]], ids=["refused", "many"])
 def test_a_move_that_needs_a_second_attempt_comes_before_the_delete(db, folders, monkeypatch, others):
     monkeypatch.setattr(type(db._core._backend), "prewrite_bytes", 600)
-    with db.batch(concurrency=1) as writer:
+    with contextlib.suppress(IncompleteWrite), db.batch(concurrency=1) as writer:
         for one in (row(NEW), row(MOVED, NEW), *others):
             writer.put(folders, one)
         writer.delete(folders, OLD)
@@ -43,7 +46,7 @@ def test_a_move_that_needs_a_second_attempt_comes_before_the_delete(db, folders,
 @pytest.mark.parametrize("max_items", [None, 1])
 @pytest.mark.parametrize("move", [row(MOVED, NEW), Row(MOVED, None, note=OLD)], ids=["no parent", "not unique"])
 def test_a_failed_move_fails_only_the_delete_that_would_reach_its_row(db, folders, move, max_items):
-    with db.batch(max_items=max_items) as writer:
+    with contextlib.suppress(IncompleteWrite), db.batch(max_items=max_items) as writer:
         writer.put(folders, move)
         writer.delete(folders, OLD)
         writer.delete(folders, SPARE)
@@ -55,7 +58,7 @@ def test_a_failed_move_fails_only_the_delete_that_would_reach_its_row(db, folder
 
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_a_later_call_for_the_row_replaces_its_failed_put(db, folders, is_deleted):
-    with db.batch(max_items=1) as writer:
+    with contextlib.suppress(IncompleteWrite), db.batch(max_items=1) as writer:
         writer.put(folders, row(MOVED, NEW))
         writer.delete(folders, MOVED) if is_deleted else writer.put(folders, row(MOVED, OLD))
         writer.delete(folders, OLD)

@@ -1,6 +1,7 @@
 """A load writes each row whose ancestors are stored or in its source, in any order of the rows."""
 
 import asyncio
+import contextlib
 import dataclasses
 import random
 from datetime import UTC, datetime
@@ -17,6 +18,7 @@ from pytikv.model.export import export
 from pytikv.model.rows.parents_first import parents_first
 from pytikv.model.storage import registry
 from tests.support.cases import each_pair
+from tests.support.load_reports import load_report, stopped_load
 
 TIME = datetime(2001, 1, 1, tzinfo=UTC)
 
@@ -100,11 +102,10 @@ def test_a_group_has_the_rows_that_reach_each_other_and_follows_its_parents(pare
 @each_pair(
     pytest.mark.parametrize("shape", SHAPES),
     pytest.mark.parametrize("name", ["rows.csv", "rows.jsonl.gz", "rows.parquet"]),
-    pytest.mark.parametrize("strict", [False, True]),
 )
-def test_an_export_loads_back_unchanged(new_place, tmp_path, shape, name, strict):
+def test_an_export_loads_back_unchanged(new_place, tmp_path, shape, name):
     people, rows = declare(revision="revision", updated="changed"), timed(SHAPES[shape](30))
-    with new_place().connect() as source, new_place().connect(strict=strict) as db:
+    with new_place().connect() as source, new_place().connect() as db:
         load(source, people, rows)
         export(source, people, tmp_path / name)
         report = load(db, people, tmp_path / name, max_bytes=1000)
@@ -176,7 +177,7 @@ def test_a_load_stops_at_the_bad_row_and_not_at_its_descendants(db, max_bytes, f
     people = declare()
     people.put(db, Person(50, badge=7))
     rows = [Person(1, 2), Person(2, 3, **fault), Person(3, last_boss), Person(4, 1)]
-    assert [line for line, _ in load(db, people, rows, max_bytes=max_bytes).errors] == [2]
+    assert [line for line, _ in stopped_load(db, people, rows, max_bytes=max_bytes).errors] == [2]
     report = load(db, people, rows, max_bytes=max_bytes, max_errors=4)
     assert report.errors[0].reason.startswith("its parent in line 2 was not written")
 
@@ -194,7 +195,7 @@ def test_a_load_stops_at_the_bad_row_and_not_at_its_descendants(db, max_bytes, f
 )
 def test_a_unique_value_that_a_row_of_a_cycle_shares_is_named(db, max_bytes, rows, written):
     people = declare()
-    ((line, reason),) = load(db, people, rows, max_bytes=max_bytes).errors
+    ((line, reason),) = stopped_load(db, people, rows, max_bytes=max_bytes).errors
     assert (line, "'badge'" in reason, "parent" in reason) == (2, True, False)
     people.delete_many(db, [1, 2, 3, 4])
     assert load(db, people, rows, max_bytes=max_bytes, max_errors=2).is_complete
@@ -205,7 +206,7 @@ def test_a_unique_value_that_a_row_of_a_cycle_shares_is_named(db, max_bytes, row
 def test_of_the_rows_with_one_key_the_last_good_one_is_kept(db, max_bytes):
     people = declare()
     rows = [Person(1, 9), Person(2, 9), Person(3, 9), Person(1), Person(2, 8), Person(3, 99), Person(8), Person(9)]
-    report = load(db, people, rows, max_bytes=max_bytes, max_errors=1)
+    report = load(db, people, rows, max_bytes=max_bytes, max_errors=1, keep_last=True)
     assert [line for line, _ in report.errors] == [6]
     assert [row.boss for row in people.get_many(db, [1, 2, 3])] == [None, 8, 9]
 
@@ -224,15 +225,15 @@ def test_a_waiting_row_keeps_its_new_id(db):
     assert people.select().all(db) == [Person(1, 2), Person(2)]
 
 
-def test_a_waiting_row_resets_no_field_of_a_strict_client(db):
-    people, db = declare(), db
+def test_a_waiting_row_resets_no_field(db):
+    people = declare()
     people.put(db, Person(1, badge=7))
     with pytest.raises(pytikv.IncompleteWrite, match="the source lacks 'badge'"):
         load(db, people, [{"id": 1, "boss": 2}, {"id": 2}], max_bytes=1)
 
 
 def test_a_load_that_stops_says_that_rows_were_waiting(db):
-    report = load(db, declare(), [Person(0), Person(1, 3), Person("two"), Person(3)], max_bytes=1)
+    report = stopped_load(db, declare(), [Person(0), Person(1, 3), Person("two"), Person(3)], max_bytes=1)
     assert ([line for line, _ in report.errors], report.acknowledged) == ([3], 1)
     assert report.notes == ["rows that were not written because their parents had not come: 1"]
 
@@ -240,7 +241,7 @@ def test_a_load_that_stops_says_that_rows_were_waiting(db):
 @pytest.mark.usefixtures("small_limits")
 def test_a_bad_row_in_a_large_cycle_stops_the_load_until_it_is_corrected(db):
     people, rows = declare(), SHAPES["ring"](20)
-    report = load(db, people, [*rows[:-1], dataclasses.replace(rows[-1], badge=0)], max_errors=100)
+    report = stopped_load(db, people, [*rows[:-1], dataclasses.replace(rows[-1], badge=0)], max_errors=100)
     assert ([line for line, _ in report.errors], report.is_complete) == ([20], False)
     assert "are stored without their parents" in report.notes[0]
     assert load(db, people, rows).is_complete
@@ -250,7 +251,7 @@ def test_a_bad_row_in_a_large_cycle_stops_the_load_until_it_is_corrected(db):
 @pytest.mark.usefixtures("small_limits")
 def test_a_large_cycle_below_an_orphan_stops_the_load_and_says_what_is_stored(db):
     people, rows = declare(), [Person(id, id + 1, id - 1 if id else None) for id in range(20)]
-    report = load(db, people, rows, max_errors=100)
+    report = stopped_load(db, people, rows, max_errors=100)
     assert not report.is_complete
     assert "are stored without their parents: correct any bad rows" in report.notes[0]
     rows[-1].boss = None
@@ -265,7 +266,7 @@ def test_a_cycle_whose_field_cannot_be_none(db, monkeypatch, kind):
     rows = [Link(id, (id + 1) % 20) for id in range(20)]
     with monkeypatch.context() as patch:
         patch.setattr("pytikv.client.txn.batches.step_size.STEP_BYTES", 10_000)
-        report = load(db, links, rows, max_bytes=200)
+        report = load_report(db, links, rows, max_bytes=200)
     # Without a unique index, the draft of a row can refer to itself.
     assert (report.is_complete, report.errors) == (kind == "index", [])
     assert report.is_complete or "too large for one transaction" in str(report.error)
@@ -284,7 +285,7 @@ def test_each_row_is_tried_only_a_few_times(db, transactions, shape):
 def test_a_taken_value_in_a_chain_is_found_without_trying_each_row(db, transactions):
     people, ids = declare(), random.Random(1).sample(range(200), 200)
     rows = [Person(id, boss, badge=min(at, 198)) for at, (id, boss) in enumerate(zip(ids, [None, *ids], strict=False))]
-    with db.batch() as batch:
+    with contextlib.suppress(pytikv.IncompleteWrite), db.batch() as batch:
         for row in rows:
             batch.put(people, row)
     assert (batch.result.written, list(batch.result.errors)) == (199, [("person", ids[-1])])
@@ -315,10 +316,9 @@ def declare_mutual(**options):
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("strict", [False, True])
-def test_tables_that_refer_to_each_other_load_unchanged_with_a_deferred_field(db, strict):
+def test_tables_that_refer_to_each_other_load_unchanged_with_a_deferred_field(db):
     people, links = declare_mutual(revision="revision", updated="changed")
-    db, rows = db.with_options(strict=strict), timed([Person(1, 2, 7), Person(2, None, 7, revision=5), Person(3)])
+    rows = timed([Person(1, 2, 7), Person(2, None, 7, revision=5), Person(3)])
     report = load(db, people, rows, defer_fields=["mentor"], max_bytes=1)
     assert report.notes == ["the rows have None in 'mentor' until you load them again without deferring"]
     assert [(row.boss, row.mentor) for row in people.select().all(db)] == [(2, None), (None, None), (None, None)]
@@ -329,11 +329,11 @@ def test_tables_that_refer_to_each_other_load_unchanged_with_a_deferred_field(db
 
 
 def test_a_missing_parent_in_another_table_gets_advice_on_the_order_of_loads(db):
-    (people, links), strict = declare_mutual(), db
+    people, links = declare_mutual()
     with pytest.raises(pytikv.IncompleteWrite, match=r"table 'link' first.*this one with defer_fields=\['mentor'\]"):
-        load(strict, people, [Person(1, mentor=7)])
+        load(db, people, [Person(1, mentor=7)])
     with pytest.raises(pytikv.IncompleteWrite, match="Correct the row"):
-        load(strict, people, [Person(1, mentor=7), Person("two")], max_errors=0)
+        load(db, people, [Person(1, mentor=7), Person("two")], max_errors=0)
     (note,) = load(db, links, [Link(7, 1), Link(8, 2)], max_errors=2).notes
     assert "load table 'person' first" in note
     assert "load that one with defer_fields" in note
@@ -346,7 +346,7 @@ def test_only_a_field_that_may_get_none_can_be_deferred(db, name):
 
 
 def test_a_row_without_an_id_cannot_be_deferred(db):
-    report = load(db, declare(ids=Sequence("person")), [Person(None, 2)], defer_fields=["boss"])
+    report = stopped_load(db, declare(ids=Sequence("person")), [Person(None, 2)], defer_fields=["boss"])
     assert (report.rows, "needs its own id" in report.errors[0].reason) == (0, True)
 
 

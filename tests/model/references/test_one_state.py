@@ -124,7 +124,8 @@ def test_a_write_alone_may_see_a_newer_state(db, name):
     fact = FACTS[name]
     forum = Forum(db, declares_reference=fact.declares_reference)
     with db.begin(**OPTIONS) as txn:
-        fact.change(forum, db)
+        with as_rival():
+            fact.change(forum, db)
         assert fact.write(forum, txn) != fact.read(forum, db.snapshot(txn.start_ts))
     assert txn.outcome is pytikv.Outcome.APPLIED
 
@@ -171,7 +172,8 @@ def test_the_parent_of_an_orphan_is_read_at_the_start(db):
     db.run(lambda txn: txn.delete(row_key_of(forum.users, 2)))
     with db.begin(**OPTIONS) as txn:
         assert not forum.users.exists(txn, 2)
-        forum.users.insert(db, Row(2))
+        with as_rival():
+            forum.users.insert(db, Row(2))
         assert forum.posts.select(id=2).with_related(forum.users).all(txn) == [(Row(2, 2), None)]
 
 

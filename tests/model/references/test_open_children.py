@@ -43,12 +43,6 @@ class Family:
         return [await self.lock(keys) for keys in ([self.mark], *others)]
 
 
-async def in_attempts(db, posts, row):
-    async for attempt in db.attempts():
-        async with attempt as txn:
-            await posts.insert(txn, row)
-
-
 async def in_a_backfill(db, posts, row):
     await posts.insert(db, Row(row.id))
     await posts.select(id=row.id).backfill(db, lambda _: {"parent": row.parent})
@@ -58,7 +52,6 @@ WAYS = {
     "insert": lambda db, posts, row: posts.insert(db, row),
     "pessimistic": lambda db, posts, row: db.run(posts.insert, row, pessimistic=True),
     "run": lambda db, posts, row: db.run(posts.insert, row),
-    "attempts": in_attempts,
     "put_many": lambda db, posts, row: posts.put_many(db, [row]),
     "load": lambda db, posts, row: load(db, posts, [row]),
     "backfill": in_a_backfill,

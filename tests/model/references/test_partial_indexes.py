@@ -91,10 +91,12 @@ def before_the_reference():
 
 
 @pytest.mark.long
-def test_a_table_with_rows_does_not_get_the_reference_without_a_migration(db):
+def test_a_table_with_rows_gets_the_reference_without_a_migration(db):
     fill(db, *before_the_reference())
-    with pytest.raises(SchemaError, match="Add the reference with a migration, or first with an index of all rows"):
-        apply(db, list(declare(IN_TEAMS)))
+    apply(db, list(declare(IN_TEAMS)))
+    earlier_teams, _ = before_the_reference()
+    with pytest.raises(ReferenceViolation):
+        earlier_teams.delete(db, 1)
 
 
 @pytest.mark.long

@@ -10,6 +10,7 @@ from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.references import guards
 from tests.support.places import place
 from tests.support.racing_references import MODES, PROTOCOLS, Row
+from tests.support.rivals import as_rival
 from tests.support.table_parts import row_key_of
 
 __all__ = ["place"]
@@ -147,8 +148,9 @@ def test_a_pessimistic_child_notices_that_a_new_parent_with_the_same_key_has_few
     for _ in range(guards.FEW + 1):
         parent = family.new_parent(is_spread=True)
         with db.begin(pessimistic=True) as child:
-            family.users.delete(db, parent)
-            family.users.put(db, Row(parent))
+            with as_rival():
+                family.users.delete(db, parent)
+                family.users.put(db, Row(parent))
             family.add_child(child, parent)
             with pytest.raises(KeyLocked), db.begin(pessimistic=True) as other:
                 other.lock_keys(guards.all_guards([family.mark(parent)], ()), wait=0)
@@ -168,12 +170,14 @@ def test_a_pessimistic_cascade_leaves_a_child_alone_that_has_left_since_its_star
     family = Family(db)
     old, new = family.new_parent(), family.new_parent()
     family.posts.put(db, Row(-1, old))
-    with db.begin(pessimistic=True) as txn:
+    # A serializable transaction would end in a conflict, because it has counted the child.
+    with db.begin(pessimistic=True, isolation="SI") as txn:
         assert family.posts.select(parent=old).count(txn) == 1
-        if change == "move":
-            family.posts.update(db, -1, parent=new)
-        else:
-            family.posts.delete(db, -1)
+        with as_rival():
+            if change == "move":
+                family.posts.update(db, -1, parent=new)
+            else:
+                family.posts.delete(db, -1)
         family.users.delete(txn, old)
     assert family.state(new) == (True, change == "move")
     assert family.posts.check(db).is_sound
@@ -184,7 +188,7 @@ def test_transactions_that_guards_cannot_protect_are_refused(db, option):
     family = Family(db)
     parent = family.new_parent()
     family.posts.put(db, Row(-1, parent))
-    with db.begin(**{option: True if option == "pipelined" else db.current_timestamp()}) as txn:
+    with db.begin(isolation="SI", **{option: True if option == "pipelined" else db.current_timestamp()}) as txn:
         for call in (family.add_child, family.users.delete):
             with pytest.raises(InvalidArgument, match=f"must keep a reference valid.*{option}"):
                 call(txn, parent)

@@ -9,11 +9,12 @@ import pickle
 
 import pytest
 
-from pytikv import TransactionTooLarge, WriteConflict
+from pytikv import IncompleteWrite, TransactionTooLarge, WriteConflict
 from pytikv.model import Index, Ref, ReferenceViolation, SchemaError, Table, bulk
 from pytikv.model.references import cascade
 from tests.support.expiry import at, stored_ids
 from tests.support.racing_references import Row
+from tests.support.rivals import as_rival
 from tests.support.waivers import waived
 
 __all__ = ["at"]
@@ -81,7 +82,7 @@ WAYS = {
     "insert": lambda db, posts: posts.insert(db, Row(2, 7)),
     "update": lambda db, posts: posts.update(db, 1, parent=7),
     "formula": lambda db, posts: posts.update(db, 1, parent=posts.c.parent + 6),
-    "update_where": lambda db, posts: posts.select(parent=1).backfill(db, lambda _: {"parent": 7}),
+    "backfill of a value": lambda db, posts: posts.select(parent=1).backfill(db, lambda _: {"parent": 7}),
     "select": lambda db, posts: posts.select(parent=1).update(db, parent=7),
     "backfill": lambda db, posts: posts.select(parent=1).backfill(db, lambda post: {"parent": 7}),
 }
@@ -344,7 +345,7 @@ def test_every_declaration_of_a_parent_cascades(db, twin):
     posts.put_many(db, [Row(1, 1), Row(2, 2)])
     users = twin(users)
     users.delete(db, 1)
-    with db.batch() as writer:
+    with pytest.raises(IncompleteWrite), db.batch() as writer:  # noqa: PT012
         writer.put(posts, Row(2, 7))
         writer.delete(users, 2)
     assert posts.select().all(db) == [Row(2, 2)]
@@ -366,9 +367,11 @@ def test_a_pessimistic_transaction_reads_the_newer_parent_of_a_child_that_it_wro
     users, posts = family()
     users.put(db, Row(1))
     posts.put(db, Row(1, 1))
-    with db.begin(pessimistic=True) as txn:
+    # `test_one_state` has the serializable case, which ends in a conflict.
+    with db.begin(pessimistic=True, isolation="SI") as txn:
         posts.get(txn, 1)
-        users.put(db, Row(2))
+        with as_rival():
+            users.put(db, Row(2))
         posts.update(txn, 1, parent=2)
         assert posts.select().with_related(users).all(txn) == [(Row(1, 2), Row(2))]
 

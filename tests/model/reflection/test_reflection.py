@@ -34,7 +34,7 @@ from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.released_rows import SAMPLES
 from tests.support.table_parts import catalog_key_of, encoded_row, record_access_of, row_pairs_of, row_value_of
 from tests.support.user_releases import NAME, edit_catalog, filled, release
-from tests.support.waivers import waived
+from tests.support.waivers import accept_all, waived
 
 PAST, FUTURE = NOON.replace(year=2000), NOON.replace(year=2200)
 
@@ -167,6 +167,7 @@ def test_a_row_that_waits_for_an_upgrade_is_shown_as_stored(db, tmp_path):
     Table("item", old, key="id", version=1).put(db, old(ID, 1.5, "big"))
     upgrade = {1: lambda row: {"id": row["id"], "size": 3, "cents": int(row["price"] * 100)}}
     items, other = Table("item", new, key="id", version=2, upgrade=upgrade), uuid.UUID(int=8)
+    accept_all(db, items)
     items.put(db, new(other, 1, 5))
     runtime_of(db).run(save_description(backend_of(core_of(db)), items.description))
     reflected = Table.reflect(db, "item")

@@ -52,8 +52,10 @@ def test_both_releases_go_on_and_the_rows_can_be_corrected(db, fault, jobs):
     old.insert(db, order(9, **{field: value}))
     old.update(db, 1, made=NOON + datetime.timedelta(1), code="moved")
 
-    new.update(db, 6, **{field: getattr(order(6), field)})
-    new.put(db, order(7))
+    # A unique index that is not built refuses new values to the release that declares it.
+    corrector = old if is_unique else new
+    corrector.update(db, 6, **{field: getattr(order(6), field)})
+    corrector.put(db, order(7))
     assert new.delete_many(db, [8, 9]) == 2
     new.build_index(db, field, batch=2, jobs=jobs)
     report = new.check(db)

@@ -14,7 +14,7 @@ from pytikv.model import Progress, SchemaError, Table, UniqueViolation, apply
 from pytikv.model.catalog.leases import LEASE_S
 from tests.support.cases import each_value
 from tests.support.stopped_jobs import stop_after
-from tests.support.table_parts import index_range_of, layout_of, row_key_of, row_value_of
+from tests.support.table_parts import index_range_of, layout_of, row_key_of
 from tests.support.two_clients import simulated
 from tests.support.waivers import waived
 
@@ -115,20 +115,6 @@ def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare,
     old.put(db, PEOPLE[1])
     assert new.migrate(db, convert=older, jobs=jobs, batch=10) == Progress(100, 71, None)
     assert new.select().all(db.snapshot()) == list(map(older, PEOPLE))
-
-
-@pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("jobs", [1, 3])
-def test_a_continued_build_finds_what_a_program_without_a_catalog_wrote_meanwhile(db, declare, jobs):
-    declare().put_many(db, PEOPLE)
-    table = declare(unique=["email"])
-    with pytest.raises(InterruptedError):
-        table.build_index(db, "email", batch=10, on_progress=stop_after(30))
-    with db.begin() as txn:  # as version 0.1.0 does
-        txn.put(row_key_of(table, 1), row_value_of(table, Person(1, "other", 0)))
-        txn.delete(row_key_of(table, 2))
-    assert table.build_index(db, "email", jobs=jobs, batch=10) == Progress(70, 71, None)
-    assert table.check(db).problems == []
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import pytest
 from pytikv import deadline
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
-from pytikv.model import Index, SchemaError, Table, UniqueViolation
+from pytikv.model import Index, SchemaError, Table, UniqueViolation, accept
 from pytikv.model.catalog.leases import LEASE_S, Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.types import Timestamp
@@ -40,7 +40,7 @@ PLAIN, BY_CITY, BY_TOWN = declared(), declared("city"), declared("town")
 
 
 async def ids(table, db, **query):
-    return [row.id async for row in table.query(db.snapshot(), **query)]
+    return [row.id async for row in table.select(**query).iter(db.snapshot())]
 
 
 def test_a_writer_learns_of_a_new_index_before_it_is_built():
@@ -129,6 +129,7 @@ def test_readers_notice_an_outdated_index_before_the_write_that_it_lacks(caplog)
     async def test(rt, old, new):
         await new.run(BY_TOWN.put, User(1, "Oslo"))
         assert await ids(BY_TOWN, new, town="oslo") == [1]
+        await accept(new, [PLAIN], ["leased.town"])
         await old.run(PLAIN.put, User(2, "Oslo"))
         with pytest.raises(SchemaError, match="is out of date, because a program wrote rows and could not maintain"):
             await ids(BY_TOWN, new, town="oslo")
@@ -162,6 +163,7 @@ def test_a_row_that_an_upgrade_changes_is_found_whenever_an_old_release_writes_i
 def test_a_writer_with_short_deadlines_gets_through():
     async def test(rt, old, new):
         await new.run(BY_TOWN.put, User(1, "Oslo"))
+        await accept(new, [PLAIN], ["leased.town"])
         for attempt in itertools.count():
             assert attempt < 10
             with contextlib.suppress(DeadlineExceeded), deadline(LEASE_S / 4):
@@ -274,7 +276,9 @@ class Changing(Work):
                 if sorted(row["id"] for row in found) != [row.id for row in rows]:
                     self.wrong.append(name)
                 for value in {getattr(row, name) for row in rows}:
-                    if await table.count(snapshot, **{name: value}) != sum(getattr(one, name) == value for one in rows):
+                    if await table.select(**{name: value}).count(snapshot) != sum(
+                        getattr(one, name) == value for one in rows
+                    ):
                         self.wrong.append(name)
 
 

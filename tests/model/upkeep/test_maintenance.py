@@ -87,7 +87,7 @@ def test_an_index_that_is_not_built_is_refused(db: pytikv.TransactionClient, pre
         for use in (
             lambda: table.select(age=1).all(txn),
             lambda: table.select().using("age").first(txn),
-            lambda: table.select(tags="x").count(txn),
+            lambda: table.select(table.c.tags.contains("x")).count(txn),
             lambda: table.select(age=1).limit(3).page(txn),
             lambda: table.by(txn, email="e1"),
         ):
@@ -110,7 +110,7 @@ def test_an_index_that_is_not_built_is_refused(db: pytikv.TransactionClient, pre
 def test_moments_before_the_build_do_not_use_the_index(db: pytikv.TransactionClient, prefix: bytes) -> None:
     table = filled(db, prefix)
     before = db.current_timestamp()
-    old = db.begin().__enter__()
+    old = db.begin()
     table.build_index(db, "age")
     for reader in (old, db.snapshot(before)):
         with pytest.raises(SchemaError, match="built after this transaction or snapshot began: begin a new one"):
@@ -127,9 +127,10 @@ def test_duplicates_stop_a_unique_build_until_they_are_corrected(db: pytikv.Tran
         with pytest.raises(UniqueViolation, match="already has a row with 'e3' in unique index 'email'"):
             table.build_index(db, "email", batch=4)
         assert table.index_states(db)["email"] == "missing"
-    with db.begin() as txn:
-        table.update(txn, 20, age=9)  # the unique value does not change, and the entry belongs to the other row
-        table.put(txn, Person(20, "e20x", 0, []))
+    table.update(db, 20, age=9)  # the unique value does not change, and the entry belongs to the other row
+    with pytest.raises(SchemaError, match="correct them with a declaration of the table that lacks this index"):
+        table.put(db, Person(20, "e20x", 0, []))
+    Table("person", Person, key="id", prefix=prefix).put(db, Person(20, "e20x", 0, []))
     table.build_index(db, "email", batch=4)
     assert table.index_states(db)["email"] == "ready"
     with db.begin() as txn:
@@ -212,8 +213,10 @@ def test_an_index_that_is_declared_otherwise_is_built_again(
     with db.begin() as txn:
         with pytest.raises(SchemaError, match=f"is missing, because its declaration changed .*{says}.*build_index"):
             table.select().using("email").first(txn)
-        table.put(txn, dataclasses.replace(table.get(txn, 1), id=30, email="new"))
-        table.delete(txn, 0)
+        # A unique index that is not built refuses new values to the release that declares it.
+        writer = Table("person", cls, key="id", prefix=prefix) if "unique" in after else table
+        writer.put(txn, dataclasses.replace(table.get(txn, 1), id=30, email="new"))
+        writer.delete(txn, 0)
 
     def stop(progress: Progress) -> None:
         raise KeyboardInterrupt
@@ -232,7 +235,8 @@ def test_an_index_that_is_declared_otherwise_is_built_again(
 @pytest.mark.long(on_tikv=True)
 def test_rows_that_both_releases_wrote_before_the_build(db: pytikv.TransactionClient, prefix: bytes) -> None:
     """The older program does not know the new index, so it leaves the entries of the newer one behind."""
-    newer = filled(db, prefix)
+    filled(db, prefix)
+    newer = Table("person", Person, key="id", prefix=prefix, index=["age", Index("tags", each="tags")])
     changed = [dataclasses.replace(row, email=f"n{row.id}", age=7, tags=["new"]) for row in PEOPLE]
     with db.begin() as txn:
         newer.put_many(txn, changed)
@@ -243,16 +247,16 @@ def test_rows_that_both_releases_wrote_before_the_build(db: pytikv.TransactionCl
         older.delete_many(txn, range(10, 20))
     del older
     newer = indexed(prefix)
+    for name in ("email", "age", "tags"):
+        newer.build_index(db, name, batch=7)
     with db.begin() as txn:
         newer.put(txn, Person(40, "n4", 0, []))  # row 4 gave it up, and row 15 does not exist any more
         newer.update(txn, 40, email="n15")
         with pytest.raises(UniqueViolation, match="'n25' in unique index 'email'"):
             newer.update(txn, 40, email="n25")
-    for name in ("email", "age", "tags"):
-        newer.build_index(db, name, batch=7)
     assert newer.check(db).problems == []
     with db.begin() as txn:
-        assert (newer.select(age=7).count(txn), newer.select(tags="new").count(txn)) == (10, 10)
+        assert (newer.select(age=7).count(txn), newer.select(newer.c.tags.contains("new")).count(txn)) == (10, 10)
         newer.insert(txn, Person(50, "n5", 1, []))
 
 
@@ -351,10 +355,9 @@ def test_rows_that_would_not_be_found(
         lambda txn: table.build_index(db, "age"),
         lambda txn: table.check(db),
     ]
-    with db.begin() as txn:
-        for use in uses:
-            with pytest.raises(SchemaError, match=rf"another key or other shards \({says}\): declare it as before"):
-                use(txn)
+    for use in uses:
+        with pytest.raises(SchemaError, match=rf"another key or other shards \({says}\): declare it as before"):
+            use(db)
 
 
 def test_text_indexes_are_dropped(db: pytikv.TransactionClient, prefix: bytes) -> None:
@@ -526,24 +529,19 @@ def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes, caplog: 
 @each_value(
     pytest.mark.parametrize("shards", [0, 3]),
     pytest.mark.parametrize(
-        ("query", "goes"),
+        ("query", "batch", "goes"),
         [
-            ({"age": (None, 2)}, lambda row: row.age < 2),
-            ({"tags": ["x", "y"], "batch": 3}, lambda row: row.tags),
-            ({"email": "e7"}, lambda row: row.id == 7),
-            ({"age": 1, "where": lambda row: row.id > 9, "batch": 2}, lambda row: row.age == 1 and row.id > 9),
-            (
-                {"id": (5, 20), "where": {"age": 2}, "reverse": True, "batch": 1},
-                lambda row: 5 <= row.id < 20 and row.age == 2,
-            ),
-            ({"index": "age", "age": (0, None), "batch": 7}, lambda row: True),
-            ({"age": 9}, lambda row: False),
+            (lambda t: t.select(t.c.age < 2), 100, lambda row: row.age < 2),
+            (lambda t: t.select(t.c.tags.contains("x") | t.c.tags.contains("y")), 3, lambda row: row.tags),
+            (lambda t: t.select(email="e7"), 100, lambda row: row.id == 7),
+            (lambda t: t.select(lambda row: row.id > 9, age=1), 2, lambda row: row.age == 1 and row.id > 9),
+            (lambda t: t.select(t.c.id >= 5, t.c.id < 20, age=2), 1, lambda row: 5 <= row.id < 20 and row.age == 2),
+            (lambda t: t.select(t.c.age >= 0).using("age"), 7, lambda row: True),
+            (lambda t: t.select(age=9), 100, lambda row: False),
         ],
     ),
 )
-def test_rows_of_a_query_are_deleted(
-    db: pytikv.TransactionClient, prefix: bytes, shards: int, query: dict[str, Any], goes: Callable[[Person], bool]
-) -> None:
+def test_rows_of_a_query_are_deleted(db, prefix, shards, query, batch, goes):
     table = Table(
         "person",
         Person,
@@ -557,12 +555,12 @@ def test_rows_of_a_query_are_deleted(
         table.put_many(txn, PEOPLE)
     seen: list[Progress] = []
     left = [row for row in PEOPLE if not goes(row)]
-    done = table.delete_where(db, on_progress=seen.append, **query)
+    done = query(table).delete_in_steps(db, batch=batch, on_progress=seen.append)
     assert (done.changed, done.position) == (30 - len(left), None)
     assert seen[-1] == done
     assert sorted(table.select().iter(db.snapshot()), key=lambda row: row.id) == left
     assert table.check(db).problems == []
-    with pytest.raises(RowError, match="needs conditions"):
+    with pytest.raises(RowError, match="needs a condition"):
         table.select().delete_in_steps(db)
 
 

@@ -11,8 +11,9 @@ import pytest
 
 from pytikv.errors import TransactionAborted
 from pytikv.model import Index, SchemaError, Table, apply
+from tests.support.rivals import as_rival
 from tests.support.table_parts import catalog_key_of
-from tests.support.waivers import waived
+from tests.support.waivers import accept_all, waived
 
 
 @pytest.fixture(autouse=True)
@@ -25,8 +26,9 @@ def release(*fields, **options):
     return Table("item", cls, **{"key": "id", **options})
 
 
-def rows(db, table, **conditions):
-    return [dataclasses.astuple(row) for row in table.query(db.snapshot(), **conditions)]
+def rows(db, table, tags=None):
+    query = table.select() if tags is None else table.select(table.c.tags.contains(tags))
+    return [dataclasses.astuple(row) for row in query.iter(db.snapshot())]
 
 
 def forget(db, table, *members):
@@ -65,7 +67,8 @@ def test_a_write_that_began_before_the_group_does_not_commit(db):
     old.put(db, old.cls(1, "ann", "first"))
     with pytest.raises(TransactionAborted, match="changed while the transaction ran"), db.begin() as txn:  # noqa: PT012
         old.put(txn, old.cls(2, "bob", "late"))
-        new.update(db, 1, name="anna")
+        with as_rival():
+            new.update(db, 1, name="anna")
 
 
 def test_a_release_without_the_fields_of_a_group_deletes_them_with_the_row(db):
@@ -147,6 +150,7 @@ def test_an_undeclared_index_over_elements_that_no_key_can_hold_is_taken_out_of_
     old = release(ID, ("tags", list[str]), index=[Index("tags", each="tags")])
     old.put(db, old.cls(1, ["a"]))
     new = release(ID, ("tags", hint))
+    accept_all(db, new)
     new.put(db, new.cls(2, tags))
     with pytest.raises(SchemaError, match="out of date"):
         rows(db, old, tags="a")

@@ -18,7 +18,7 @@ import pytest
 import pytikv
 from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolation
 from pytikv.model.storage import registry
-from tests.support.waivers import waived
+from tests.support.waivers import accept_all, waived
 
 Row = dict[str, Any]
 
@@ -80,6 +80,10 @@ class Release:
                 others = [one["email"] for one in self.rows.values() if one["id"] != key]
                 assert row["email"] in others
                 continue
+            except SchemaError as error:
+                if "is not built" not in str(error):
+                    raise
+                continue
             if way == 0:
                 self.rows.pop(key, None)
             elif way > 1:
@@ -88,17 +92,20 @@ class Release:
                 self.rows[key] = {**self.rows[key], "city": row["city"], "age": age}
 
     def check(self, *, is_built: bool) -> None:
-        questions: list[tuple[Row, Callable[[Row], Any]]] = [
-            ({}, lambda row: True),
-            ({"city": "b"}, lambda row: row["city"] == "b"),
-            ({"age": (self.age(1), self.age(3))}, lambda row: 1 <= row["age"] < 3),
-            ({"email": "a"}, lambda row: row["email"] == "a"),
-            ({"low": "b", "age": self.age(2)}, lambda row: row["city"].lower() == "b" and row["age"] == 2),
+        select, c = self.table.select, self.table.c
+        questions: list[tuple[Any, Callable[[Row], Any]]] = [
+            (select(), lambda row: True),
+            (select(city="b"), lambda row: row["city"] == "b"),
+            (select(c.age >= self.age(1), c.age < self.age(3)), lambda row: 1 <= row["age"] < 3),
+            (select(email="a"), lambda row: row["email"] == "a"),
         ]
-        questions += [({"index": one.name}, functools.partial(has_entry, one)) for one in self.indexes]
+        if any("low" in one.fields for one in self.table.schema.indexes.values()):
+            lowered = select(low="b", age=self.age(2))
+            questions.append((lowered, lambda row: row["city"].lower() == "b" and row["age"] == 2))
+        questions += [(select().using(one.name), functools.partial(has_entry, one)) for one in self.indexes]
         for query, meets in questions:
             try:
-                found = {row.id: row for row in self.table.query(self.db.snapshot(), **query)}
+                found = {row.id: row for row in query.iter(self.db.snapshot())}
             except RowError:
                 continue  # no index
             except SchemaError:
@@ -106,6 +113,9 @@ class Release:
                 continue
             expected = {key: row for key, row in self.rows.items() if meets(row)}
             assert {key: dataclasses.asdict(row) for key, row in found.items()} == expected, query
+
+    def without_unique(self) -> Table[Any]:
+        return Table("person", self.table.cls, key="id", index=[one for one in self.indexes if not one.unique])
 
     def build(self) -> None:
         for name in self.table.schema.indexes:
@@ -116,7 +126,7 @@ class Release:
                 except UniqueViolation as violation:
                     for row in [one for one in self.rows.values() if one["email"] == violation.value[0]][1:]:
                         with self.db.begin() as txn:
-                            self.table.update(txn, row["id"], email=None)
+                            self.without_unique().update(txn, row["id"], email=None)
                         row["email"] = None
 
 
@@ -135,6 +145,7 @@ def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None
             for name in before - indexes.keys():
                 release.table.drop_index(db, str(name))
             before = set(indexes)
+            accept_all(db, release.table)
             release.write()
             release.check(is_built=False)
             release.build()

@@ -76,10 +76,11 @@ class Building(Work):
         self.builds: dict[str, int] = {"email": 0, "age": 0, "tags": 0}
         self.violations = 0
         self.people: Table[Person]
+        self.writer = self.declared(is_unique=False)
 
     async def prepare(self, db: AsyncTransactionClient) -> None:
         await self.write_plainly(db, IDS[:12])
-        newer = self.declared()
+        newer = self.declared(is_unique=False)
         async with db.begin() as txn:
             for key in IDS[:8]:
                 await newer.put(txn, dataclasses.replace(drawn(random.Random(-key), key), email=EMAILS[key + 1]))
@@ -93,13 +94,14 @@ class Building(Work):
             for key in keys:
                 await plain.put(txn, drawn(random.Random(key + len(keys)), key))
 
-    def declared(self) -> Table[Person]:
+    def declared(self, *, is_unique: bool = True) -> Table[Person]:
+        """Until the unique index is built, only a release that does not declare it can write its values."""
         return Table(
             "person",
             Person,
             key="id",
             prefix=self.prefix,
-            unique=[Index("email", covering=("age",))],
+            unique=[Index("email", covering=("age",))] if is_unique else [],
             index=["age", Index("tags", each="tags")],
         )
 
@@ -115,16 +117,17 @@ class Building(Work):
     async def change(self, txn: AsyncTransaction, seed: float) -> None:
         rng = random.Random(seed)
         key, way = rng.choice(IDS), rng.randrange(5)
+        people = self.people if self.builds["email"] else self.writer
         if way == 0:
-            await self.people.delete(txn, key)
+            await people.delete(txn, key)
         elif way == 1:
-            await self.people.update(txn, key, email=rng.choice(EMAILS), age=rng.randrange(4))
+            await people.update(txn, key, email=rng.choice(EMAILS), age=rng.randrange(4))
         elif way == 2:
-            await self.people.update(txn, key, tags=["x", "new"])
+            await people.update(txn, key, tags=["x", "new"])
         elif way == 3:
-            await self.people.put_many(txn, [drawn(rng, key), drawn(rng, rng.choice(IDS))])
+            await people.put_many(txn, [drawn(rng, key), drawn(rng, rng.choice(IDS))])
         else:
-            await self.people.put(txn, drawn(rng, key))
+            await people.put(txn, drawn(rng, key))
 
     async def build_all(self, db: AsyncTransactionClient, rt: SimRuntime) -> None:
         for name in self.builds:
@@ -152,7 +155,7 @@ class Building(Work):
         for row in rows[1:]:
             locked = await self.people.get_for_update(txn, row.id)
             if locked is not None and locked.email == email:
-                await self.people.update(txn, row.id, email=None)
+                await self.writer.update(txn, row.id, email=None)
 
     async def finish(self, db: AsyncTransactionClient) -> None:
         assert await self.people.index_states(db) == dict.fromkeys(self.builds, "ready")

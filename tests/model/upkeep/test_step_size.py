@@ -60,8 +60,11 @@ def delete_in_batch(db, table):
 
 JOBS = {
     "truncate": (pictures, lambda db, table: table.truncate(db)),
-    "delete_where": (pictures, lambda db, table: table.select(table.c.id >= 0).delete_in_steps(db)),
-    "update_where": (pictures, lambda db, table: table.select(table.c.id >= 0).backfill(db, lambda _: {"album": 2})),
+    "delete of a range": (pictures, lambda db, table: table.select(table.c.id >= 0).delete_in_steps(db)),
+    "backfill of a value": (
+        pictures,
+        lambda db, table: table.select(table.c.id >= 0).backfill(db, lambda _: {"album": 2}),
+    ),
     "migrate": (pictures, lambda db, _: pictures(version=1).migrate(db)),
     "build_index": (plain, lambda db, _: covering().build_index(db, "album")),
     "migrate with jobs": (pictures, lambda db, _: pictures(version=1).migrate(db, jobs=2)),

@@ -25,6 +25,7 @@ from pytikv.types import Timestamp
 from tests.support.cases import each_value
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
+from tests.support.rivals import as_rival
 from tests.support.table_parts import encoded_row, inner_table, row_pairs_of
 from tests.support.two_clients import simulated
 from tests.support.waiting import until
@@ -135,7 +136,8 @@ def test_a_time_that_a_sweep_passes_before_the_commit_is_swept(db, at):
     with db.begin() as txn:
         table.put_many(txn, [Login(key, None, at(5)) for key in range(300)])
         at.now = 9
-        assert table.sweep(db).changed == 0
+        with as_rival():
+            assert table.sweep(db).changed == 0
     assert table.sweep(db).changed == 300
 
 
@@ -162,6 +164,7 @@ def test_a_sweep_from_the_beginning_finds_the_past_times_of_a_release_without_ex
     assert table.sweep(db, full=how == "full").changed == 1
 
 
+@waived
 def test_the_next_hour_finds_the_rows_of_a_slow_transaction_and_of_a_release_without_expiry(db, at):
     table = logins()
     table.sweep(db)
@@ -169,7 +172,8 @@ def test_the_next_hour_finds_the_rows_of_a_slow_transaction_and_of_a_release_wit
     with db.begin() as txn:
         table.put_many(txn, [Login(1, None, at(at.now + 20)), Login(2, None, at(-HOUR))])
         at.now += 60
-        assert table.sweep(db).changed == 0
+        with as_rival():
+            assert table.sweep(db).changed == 0
     db.run(logins(expires=None).put, Login(3, None, at(at.now - 100)))
     at.now += HOUR
     assert table.sweep(db).changed == 3
@@ -281,14 +285,12 @@ def test_expiry_is_added_to_a_table_in_use_and_removed_again(db, at, options):
 
 
 @waived
-def test_a_release_whose_class_lacks_the_field_stops_sweeps_until_a_build(db, at):
+def test_a_release_whose_class_lacks_the_field_keeps_the_time_and_its_entry(db, at):
     table, older = logins(), dataclasses.make_dataclass("Older", [("id", int), ("token", str)])
     db.run(table.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(-1))])
-    db.run(logins(cls=older, expires=None).put, older(2, "b"))
-    with pytest.raises(SchemaError, match="could not maintain"):
-        table.sweep(db)
-    apply(db, [table])
-    assert (table.sweep(db).changed, table.get(db.snapshot(), 2)) == (1, Login(2, "b"))
+    db.run(logins(cls=older, expires=None).put, older(2, "c"))
+    assert table.check(db).problems == []
+    assert (table.sweep(db).changed, stored_ids(db, table)) == (2, [])
 
 
 def test_wrong_arguments_are_refused(db, driver):
@@ -463,7 +465,8 @@ def test_the_next_sweep_finds_a_transaction_that_took_ten_seconds(db, at):
     with db.begin() as txn:
         table.put(txn, Login(1, None, at(-1)))
         at.now = 9.995
-        table.sweep(db)
+        with as_rival():
+            table.sweep(db)
     assert table.sweep(db).changed == 1
 
 

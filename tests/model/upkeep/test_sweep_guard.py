@@ -1,7 +1,6 @@
 """A guarded sweep writes only while the stored description has its expiry, and no restore writes to its table."""
 
 import dataclasses
-import logging
 
 import msgspec
 import pytest
@@ -90,21 +89,17 @@ def test_neither_a_restore_of_other_keys_nor_a_renamed_field_stops_a_sweep(db, a
 
 
 @pytest.mark.parametrize("strict", [True, False])
-def test_only_a_strict_client_refuses_the_sweep_of_an_earlier_release(strict, caplog):
+def test_the_sweep_of_an_earlier_release_is_refused(strict):
     with pytikv.TransactionClient.connect("embedded://:memory:", strict=strict) as db:
         table = logins()
         table.put(db, Login(1, None, Clock(db)(-1)))
         in_client(db, describe(logins(expires=None)))
-        if strict:
-            with pytest.raises(SchemaError, match="expires=None"):
-                table.sweep(db)
-        else:
-            with caplog.at_level(logging.WARNING, "pytikv"):
-                table.sweep(db)
-        assert (stored_ids(db, table), "should not be swept" in caplog.text) == ([1] * strict, not strict)
+        with pytest.raises(SchemaError, match="expires=None"):
+            table.sweep(db)
+        assert stored_ids(db, table) == [1]
 
 
-def test_a_strict_client_sweeps_with_a_new_expiry_that_is_not_applied_yet():
+def test_a_client_sweeps_with_a_new_expiry_that_is_not_applied_yet():
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         older = logins(expires=None, index=["until"])
         apply(db, [older])

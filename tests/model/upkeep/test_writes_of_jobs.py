@@ -5,14 +5,14 @@ import dataclasses
 import pytest
 
 from pytikv.errors import InvalidArgument
-from pytikv.model import Index, RowError, plan
+from pytikv.model import Index, RowError, apply, plan
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.inferred.changes.migrating import RowMigration
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from tests.jobs.counting import stored_jobs
 from tests.support.cases import each_value
-from tests.support.direct_writes import entry_of, write_pairs, write_row_only
+from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.table_parts import catalog_key_of, encoded_row, inner_table, layout_of
 from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
 from tests.support.waivers import waived
@@ -71,8 +71,8 @@ def test_a_continued_build_counts_only_the_entries_that_it_writes(db):
     old, new = filled(db, release(NAME), 6), release(NAME, index=["name"])
     with pytest.raises(InterruptedError):
         new.build_index(db, "name", batch=4, on_progress=interrupt)
-    write_row_only(db, old, 0, "Ann")
-    assert new.build_index(db, "name", batch=2).changed == 3
+    old.update(db, 0, name="Ann")
+    assert new.build_index(db, "name", batch=2).changed == 2
     assert new.check(db).problems == []
 
 
@@ -124,6 +124,7 @@ def test_a_migration_deletes_a_removed_nested_field_in_a_row_of_its_own_version(
     old = filled(db, release(("home", before)), 1, home=before())
     new = filled(db, release(("home", after), version=2), 1, home=after())
     old.update(db, 0, home=before("Ann", 7))
+    apply(db, [new])
     new.migrate(db)
     assert old.get(db, 0).home == before("Ann", 0)
 

@@ -148,6 +148,8 @@ def test_the_only_index_of_a_reference_cannot_be_dropped(db):
 def test_a_rollback_to_a_class_without_the_field_takes_the_reference_out_of_use(db):
     users, posts = release("restrict")
     posts.put(db, Post(1))
+    # A writer can keep a reference of a field that it lacks, unless the table has no description of that field.
+    db.run(lambda txn: txn.delete(posts.schema.place.description_key))
     Table("post", User, key="id", prefix=b"links/").put(db, User(2))
     assert states(db, posts) == {"author": False}
     earlier = release()

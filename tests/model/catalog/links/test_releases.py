@@ -1,4 +1,4 @@
-"""Released versions keep working on tables with references. They run from the repository's history."""
+"""What released versions have stored in tables with references is understood. They run from the git history."""
 
 import subprocess
 import sys

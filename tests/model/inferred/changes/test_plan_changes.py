@@ -11,7 +11,7 @@ import msgspec
 import pydantic
 import pytest
 
-from pytikv.model import Index, SchemaError, Sequence, Table, UniqueViolation, apply, plan
+from pytikv.model import Index, SchemaError, Sequence, Table, UniqueViolation, accept, apply
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.inferred.description.changes import Change
 from pytikv.model.inferred.description.differences import COMPARED, differences
@@ -33,7 +33,7 @@ from tests.support.table_changes import (
 )
 from tests.support.table_parts import catalog_key_of, index_range_of
 from tests.support.tested_changes import OF_REFERENCES, OF_THE_PAST, OF_UPGRADES
-from tests.support.waivers import waived
+from tests.support.waivers import accept_all, plan, waived
 
 NOT_DESCRIBED = (
     *(Change.VALIDATOR_CHANGED, Change.CONVERTED_IN_PLACE, Change.SECRET_CHANGED, Change.DEFAULT_UNUSED),
@@ -136,8 +136,11 @@ def test_plan_gives_the_verdict_of_the_list(db, example):
         assert [*misreads(old.description, new.description), *misreads(new.description, old.description)] == []
     deployed(db, old)
     assert plan(db, [old]) == []
-    actions = {step.action for step in plan(db, [new])}
-    assert next((one for one in ("unsafe", "note") if one in actions), "safe") == example.change.verdict
+    steps = plan(db, [new])
+    actions = {step.action for step in steps}
+    # A change that waits for a review is unsafe, even if the list has only a note for it.
+    verdict = "unsafe" if any(step.is_refused for step in steps) else example.change.verdict
+    assert next((one for one in ("unsafe", "note") if one in actions), "safe") == verdict
 
 
 def test_an_empty_table_has_no_ids_that_a_new_sequence_could_repeat(db):
@@ -187,12 +190,13 @@ def test_updated_is_described_and_compared(db):
     assert [step.action for step in plan(db, [plain])] == ["note", "describe"]
 
 
-def test_a_forgotten_rename_gets_a_note_until_it_is_applied(db):
+def test_a_forgotten_rename_is_refused_until_it_is_accepted(db):
     deployed(db, declared([BASE]))
     new = declared([BASE, {"fields": MOBILE["fields"]}])
     step, describe = plan(db, [new])
-    assert (step.action, step.name) == ("note", "mobile")
+    assert (step.action, step.name) == ("unsafe", "mobile")
     assert "renamed={'phone': 'mobile'}" in step.reason
+    accept(db, [new], [step.subject])
     assert (apply(db, [new]), plan(db, [new])) == ([describe], [])
 
 
@@ -272,7 +276,9 @@ def test_a_rename_or_an_upgrade_stays_while_rows_need_it(db, first, removal, rea
     old, new = deployed(db, declared([BASE])), declared([BASE, first, {"version": 2}])
     apply(db, [new])
     last = declared([BASE, first, {"version": 2}, removal])
-    assert listed(plan(db, [last])) == []
+    accept_all(db, last)
+    assert listed(step for step in plan(db, [last]) if not step.is_accepted) == []
+    old.delete(db, 0)  # a put would keep the version and the fields of the row
     old.put(db, first_rows(old)[0])
     with pytest.raises(SchemaError, match=f"1 of 2 rows read .*{reason}"):
         apply(db, [last])
@@ -321,7 +327,8 @@ class LoweredAccount(Account):
 def test_apply_repairs_the_entries_that_a_new_validator_changes(db):
     old, new = of_class(Account, unique=["email"]), of_class(LoweredAccount, unique=["email"])
     old.put_many(db, [Account(id=1, email="Ann@example.org"), Account(id=2, email="bob@example.org")])
-    assert listed(plan(db, [new])) == [("note", "email"), ("unsafe", "email"), ("repair", "email")]
+    assert listed(plan(db, [new])) == [("unsafe", "email"), ("unsafe", "email"), ("repair", "email")]
+    accept(db, [new], [f"{new.name}.email"])
     ends = []
     done = apply(db, [new], on_progress=lambda step, progress: ends.append(progress.position is None))
     assert (listed(done), ends.count(True)) == ([("repair", "email")], 1)

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from pytikv.model import Index, apply, plan
+from pytikv.model import Index, apply
 from pytikv.model.inferred.changes.planning import History, plan_of
 from pytikv.model.inferred.changes.trial import Sample, Trial
 from pytikv.model.inferred.description.memory import Memory
@@ -19,7 +19,7 @@ from tests.support.direct_writes import entry_of, write_pairs, write_row_only
 from tests.support.expiry import Login, logins
 from tests.support.table_parts import encoded_row
 from tests.support.user_releases import CENTS, CREDIT, NAME, edit_catalog, filled, release
-from tests.support.waivers import waived
+from tests.support.waivers import plan, waived
 
 
 def lower(row):
@@ -154,8 +154,9 @@ def test_an_upgrade_needs_no_dropped_group_for_a_random_value_or_if_it_refuses_t
 def test_a_new_validator_is_unsafe_for_its_index_and_only_a_note_without_a_description(db, kind):
     filled(db, release(NAME, CENTS, **{kind: ["name"]}), 1, name="Ann")
     new = release(NAME, CENTS, members=LOWER, **{kind: ["name"]})
-    (step,) = [step for step in plan(db, [new]) if step.action == "unsafe"]
-    assert (step.subject, step.reason.endswith("duplicates can get in")) == ("user.name", kind == "unique")
+    unsafe = [step for step in plan(db, [new]) if step.action == "unsafe"]
+    assert {step.subject for step in unsafe} == {"user", "user.name"}
+    assert any(step.reason.endswith("duplicates can get in") for step in unsafe) == (kind == "unique")
     forget_description(db)
     assert steps(db, new) == ["note name before", "repair name after"]
 

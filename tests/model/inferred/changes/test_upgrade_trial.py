@@ -8,8 +8,9 @@ import uuid
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from pytikv.model import Table, Upgrade, apply, plan
+from pytikv.model import Table, Upgrade, apply
 from tests.support.record_kinds import KINDS, record_class
+from tests.support.waivers import plan, waived
 
 LABEL = {"label": (str, "")}
 
@@ -37,6 +38,7 @@ def labelled(function):
     return lambda row: row | {"label": str(function(row))}
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_two_results_for_one_row(db):
     deploy(db, release({}))

@@ -120,13 +120,12 @@ def test_a_reference_waits_until_its_parent_no_longer_expires(library, db, child
         ('AddIndex("book", c.size["high"], name="high")', "size.high"),
     ],
 )
-def test_a_rule_of_a_deployed_release_is_finished_before_its_field_is_renamed(library, db, rule, field):
+def test_an_unfinished_rule_of_a_deployed_release_follows_the_rename_of_its_field(library, db, rule, field):
     library.write(2, "", rule, CODE).apply(db)
     library.write(3, 'RenameField("book", "size.wide", "broad")').apply(db)
-    with pytest.raises(SchemaError, match=r"0004_step cannot be applied.*0002_step runs everywhere.*schema finish"):
-        library.write(4, f'RenameField("book", "{field}", "other")').apply(db)
+    library.write(4, f'RenameField("book", "{field}", "other")').apply(db)
     library.finish(db)
-    library.deploy(db)
+    assert library.states(db) == ["finished"] * 4
     assert stored_schema(db, "book") == replay(load(library.folder))["book"]
 
 

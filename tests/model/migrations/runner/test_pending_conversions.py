@@ -12,6 +12,7 @@ from pytikv.model.catalog import leases
 from pytikv.model.catalog.row import CatalogRow
 from tests.model.migrations.runner.shop import User, column, fill, pairs, users
 from tests.support.releases import RELEASES, environment_of
+from tests.support.waivers import ignores_waivers
 
 CENTS = [0, 100, 200, 300, 400]
 
@@ -51,6 +52,7 @@ def assert_refused(folder, db, reason):
     assert pairs(db) == before
 
 
+@ignores_waivers
 @pytest.mark.parametrize("keys", ["tuple", "text"])
 def test_an_interrupted_conversion_must_be_finished_first(folder, db, keys):
     fill(db, keys=keys)
@@ -63,6 +65,7 @@ def test_an_interrupted_conversion_must_be_finished_first(folder, db, keys):
     assert [new.get(db, key).credit for key in range(5)] == CENTS
 
 
+@ignores_waivers
 def test_a_write_of_the_old_release_does_not_hide_the_interruption(folder, db):
     fill(db)
     new = users(version=1)
@@ -94,6 +97,7 @@ def test_older_rows_are_adopted_if_no_conversion_has_begun(folder, db):
     assert column(db) == [0, 1, 2, 3, 4, 5]
 
 
+@ignores_waivers
 def test_an_upgrade_that_only_a_reader_has_had_must_be_applied_first(folder, db):
     # A reader asks for notes only in a table of some size.
     fill(db, 300, index=["email"])
