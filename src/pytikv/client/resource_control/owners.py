@@ -81,12 +81,17 @@ class LockOwners:
         if rpc.name not in _START_TS:
             return rpc.name in _NEVER_WAITING
         message, field = _START_TS[rpc.name]
-        start_ts = getattr(message.FromString(rpc.request), field)
+        request = message.FromString(rpc.request)
+        # The check of a serializable commit reads at a newer timestamp, and names its transaction in `resolved_locks`.
+        senders = (getattr(request, field), *request.context.resolved_locks)
         with self._lock:
-            for waiter, keys in self._locking.values():
-                if waiter != start_ts and start_ts in map(self._owners.get, keys):
-                    return True
-            return start_ts in self._checking.values()
+            return any(map(self._has_waiter, senders))
+
+    def _has_waiter(self, start_ts: int) -> bool:
+        for waiter, keys in self._locking.values():
+            if waiter != start_ts and start_ts in map(self._owners.get, keys):
+                return True
+        return start_ts in self._checking.values()
 
 
 def _is_granted(answer: bytes) -> bool:
