@@ -52,14 +52,19 @@ class BatchResult(Generic[ItemT]):
 
 def raise_errors(result: BatchResult[Any]) -> None:
     """Raise IncompleteWrite if items of a batch have failed, because a program may not look at its result."""
-    if not result.errors:
-        return
+    if result.errors:
+        # A variable for the error would form a reference cycle with its traceback.
+        raise _incomplete(result)
+
+
+def _incomplete(result: BatchResult[Any]) -> IncompleteWrite:
     first = next(iter(result.errors.values()))
     advice = "The written items stay. To go on without the others, catch IncompleteWrite and read its `result`"
     text = f"a batch has not written all its items ({_counts(result)}). {advice}. The first: {first}"
     error = IncompleteWrite(text, result=result)
     settle(error, result.written + any(one.outcome is not Outcome.NOT_APPLIED for one in result.errors.values()))
-    raise error from first
+    error.__cause__ = first
+    return error
 
 
 def log_errors(result: BatchResult[Any]) -> None:

@@ -8,7 +8,7 @@ the handler is added to the root logger and handles all records of the program.
 `suppressed` counts the others. ``calls="all"`` logs every call (INFO if it succeeds), without a limit. For slow calls
 and their phases, see `observe.slow_log`.
 
-A conflict within `run` or `attempts` is no failure, because the transaction is repeated. Only the conflict at which
+A conflict within `run` is no failure, because the transaction is repeated. Only the conflict at which
 they give up is a warning.
 
 Each line has the trace id and the tenant of its call, or of the surrounding `pytikv.context` or OpenTelemetry span.

@@ -89,7 +89,7 @@ class Sink:
         """The call has ended. `status`, `error`, `ended` and the steps are set."""
 
     def on_give_up(self, error: BaseException) -> None:
-        """`run` or `attempts` raises an error that it would have retried if it could."""
+        """`run` raises an error that it would have retried if it could."""
 
     def on_frame(self, size: int) -> None:
         """A message with `size` commands, perhaps of several calls, is sent to a store."""

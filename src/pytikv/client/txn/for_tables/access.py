@@ -23,7 +23,6 @@ from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as Paralle
 from pytikv.client.txn.for_tables.parallel_reads import ReadsAhead as ReadsAhead
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.options import ReadOptions, txn_options
-from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
 from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
 from pytikv.client.txn.retries.arguments import check_keywords as check_keywords
 from pytikv.client.txn.retries.attempts import Attempts

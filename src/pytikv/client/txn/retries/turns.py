@@ -55,7 +55,7 @@ class Turns:
     def __init__(self, backend: TxnBackend) -> None:
         self.lines = Lines()
         self.queued = weakref.WeakSet[Place]()
-        """The calls that wait for a turn or have got one. It is weak, because a program may abandon a loop."""
+        """The calls that wait for a turn or have got one. It is weak, because a program may abandon a call's task."""
         self.is_closed = False
         self._ranges: dict[bytes, tuple[Range, Sequence[bytes]]] = {}
         """Some anchors at which a call has had a turn, each with its range and the sorted keys that it wrote there."""
