@@ -176,12 +176,6 @@ def commit(keys: list[bytes] = KEYS, **options: Any) -> Write:
     return Write(call)
 
 
-async def attempts(db: Any) -> None:
-    async for attempt in db.attempts(attempts=2):
-        async with attempt as txn:
-            await put_all(txn, [b"a"])
-
-
 def rows_of(rows: Table[Row]) -> Work:
     return lambda db: db.run(rows.put_many, [Row(1, 10), Row(2, 20)])
 
@@ -235,9 +229,9 @@ async def load(db: Any) -> None:
     finished(await bulk.load(db, UNINDEXED_ROWS, [Row(3, 30), Row(4, 40)], max_bytes=1))
 
 
-ONCE = {"retry_lost_writes": False}
+REPEATING = {"retry_lost_writes": True}
 WRITES: dict[str, list[Write]] = {
-    "RawClient.put": [Write(lambda kv: kv.put(b"a", b"new"), options=options) for options in ({}, ONCE)],
+    "RawClient.put": [Write(lambda kv: kv.put(b"a", b"new"), options=options) for options in (REPEATING, {})],
     "RawClient.delete": [Write(lambda kv: kv.delete(b"a"))],
     "RawClient.compare_and_swap": [
         Write(lambda kv: kv.compare_and_swap(b"a", b"old", b"new")),
@@ -248,7 +242,7 @@ WRITES: dict[str, list[Write]] = {
     "RawClient.expire": [Write(lambda kv: kv.expire(b"a", 1))],
     "RawClient.batch_put": [Write(lambda kv: kv.batch_put(dict.fromkeys(KEYS, b"new")))],
     "RawClient.batch_delete": [Write(lambda kv: kv.batch_delete(KEYS))],
-    "RawClient.batch": [Write(raw_batch), Write(raw_batch, options=ONCE)],
+    "RawClient.batch": [Write(raw_batch, options=REPEATING), Write(raw_batch)],
     "RawClient.delete_range": [Write(lambda kv: kv.delete_range(b"a", None))],
     "RawClient.delete_prefix": [Write(lambda kv: kv.delete_prefix(b"a"))],
     "RawClient.coprocessor": [Write(lambda kv: kv.coprocessor("plugin", "^1", [(b"a", b"l"), (b"u", b"v")], b""))],
@@ -259,10 +253,9 @@ WRITES: dict[str, list[Write]] = {
         commit(),
         commit(async_commit=False, one_pc=False),
         commit(KEYS[:2], pessimistic=True),
-        commit(KEYS[:2], pipelined=True, flush_keys=1, flush_bytes=1),
+        commit(KEYS[:2], pipelined=True, isolation="SI", flush_keys=1, flush_bytes=1),
     ],
     "TransactionClient.run": [Write(lambda db: db.run(put_all, [b"a"], attempts=2))],
-    "TransactionClient.attempts": [Write(attempts)],
     "TransactionClient.batch": [Write(record_batch, rows_of(ROWS))],
     "TransactionClient.delete_range": [Write(lambda db: db.delete_range(b"a", b"z"))],
     "TransactionClient.unsafe_destroy_range": [Write(lambda db: db.unsafe_destroy_range(b"a", b"z"))],
@@ -329,18 +322,11 @@ def blocking_put_all(txn: pytikv.Transaction) -> None:
         txn.put(key, b"new")
 
 
-def blocking_attempts(clients: Blocking) -> None:
-    for attempt in clients.db.attempts(attempts=2):
-        with attempt as txn:
-            blocking_put_all(txn)
-
-
 BLOCKING_WRITES: dict[str, Callable[[Blocking], Any]] = {
     "RawClient.put": lambda clients: clients.kv.put(b"a", b"new"),
     "RawClient.batch_put": lambda clients: clients.kv.batch_put(dict.fromkeys(KEYS, b"new")),
     "RawClient.batch": blocking_batch,
     "TransactionClient.run": lambda clients: clients.db.run(blocking_put_all, attempts=2),
-    "TransactionClient.attempts": blocking_attempts,
     "TransactionClient.batch": blocking_record_batch,
     "bulk.load": lambda clients: finished(bulk.load(clients.db, table(), [Row(1, 10), Row(2, 20)], max_bytes=1)),
     "backup.restore": lambda clients: backup.restore(clients.folder, clients.db, jobs=1),
@@ -355,11 +341,10 @@ WRITES_NOTHING = {
     "Transaction": "assert_exists assert_not_exists batch_delete batch_get batch_get_for_update batch_put commit_ts "
     "delete exists_for_update get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put "
     "rollback savepoint scan scan_prefix start_ts",
-    "Table": "arrow by by_for_update c count delete delete_many description exists explain first get get_for_update "
-    "get_many get_many_for_update index_report index_states insert insert_many name needs_migration page put put_many "
-    "query reflect select update watch",
+    "Table": "by by_for_update c delete delete_many description exists get get_for_update get_many get_many_for_update "
+    "index_report index_states insert insert_many name needs_migration put put_many reflect select update watch",
     "Select": "aggregate all allow_scan allow_sort arrow count count_by distinct exists explain first group_by iter "
-    "limit offset one only order_by page returning using values where with_children with_related",
+    "limit offset one only order_by page returning reverse using values where with_children with_related",
     "Counter": "add value",
     "Sequence": "",
     "Lease": "guard",
@@ -471,6 +456,7 @@ def run(name: str, write: Write, fault: Fault) -> Run:
             # Requests that are on their way arrive meanwhile.
             await server.rt.sleep(1.0)
             after = await state_of(server, client, network, with_locks=with_locks)
+        result = getattr(error, "result", result)
         items = result.errors if isinstance(result, BatchResult) else getattr(error, "failed", {})
         changed = {key for key in before | after if before.get(key) != after.get(key)}
         return Run(network.names, error, items, changed)
@@ -613,7 +599,10 @@ def test_a_lost_1pc_counts_although_the_last_error_had_the_same_text() -> None:
         return STALE_COMMAND
 
     async def main(world: World) -> None:
-        async with cluster(world, False, {"interceptors": (flapping,), "timeout": 5}) as (server, db):
+        async with cluster(world, False, {"interceptors": (flapping,), "timeout": 5, "isolation": "SI"}) as (
+            server,
+            db,
+        ):
             await leave_locks(db)
             await server.rt.sleep(1.0)
             other.append(db)
@@ -642,7 +631,7 @@ def test_a_request_that_is_too_large_does_not_explain_an_earlier_loss() -> None:
         raise faults.pop(0)
 
     async def main(world: World) -> None:
-        async with cluster(world, True, {"interceptors": (limited,)}) as (_, kv):
+        async with cluster(world, True, {"interceptors": (limited,), **REPEATING}) as (_, kv):
             faults.extend([ConnectionLost("the response is lost"), too_large, too_large])
             with pytest.raises(pytikv.InvalidArgument) as caught:
                 await kv.put(b"a", b"new")

@@ -13,7 +13,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 
 def test_required_members() -> None:
     assert {"get", "put", "delete", "scan", "compare_and_swap", "batch_get"} <= set(dir(RawClient))
-    assert {"begin", "run", "attempts", "snapshot", "current_timestamp", "gc"} <= set(dir(TransactionClient))
+    assert {"begin", "run", "snapshot", "current_timestamp", "gc"} <= set(dir(TransactionClient))
     assert {"split", "delete_range", "unsafe_destroy_range"} <= set(dir(TransactionClient))
     assert {"get", "get_for_update", "lock_keys", "savepoint", "commit", "outcome"} <= set(dir(Transaction))
 

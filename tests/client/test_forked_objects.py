@@ -63,7 +63,7 @@ def reads_of(reader):
 @after_a_plain_call
 @pytest.mark.parametrize(
     "options",
-    [{}, {"pessimistic": True}, {"pipelined": True, "flush_keys": 1, "flush_bytes": 1}],
+    [{}, {"pessimistic": True}, {"pipelined": True, "isolation": "SI", "flush_keys": 1, "flush_bytes": 1}],
     ids=["optimistic", "pessimistic", "pipelined"],
 )
 def test_a_transaction(db, options):
@@ -140,7 +140,7 @@ def test_snapshots_and_scans(clients):
     with db.begin() as txn:
         scans = [reader.scan_prefix(b"s", batch_size=LONG) for reader in (clients.kv, snapshot, txn)]
         firsts = [[next(scan) for _ in range(5)] for scan in scans]
-        rows = ITEMS.select(size=2).iter(db)
+        rows = ITEMS.select(size=2).iter(db.snapshot())
 
         def child():
             assert db.snapshot().get(b"a") == clients.kv.get(b"a") == b"1"

@@ -153,7 +153,7 @@ def test_all_coroutines_end_with_their_call_wherever_it_is_interrupted(kind, mon
                 break
 
 
-@pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pipelined": True}])
+@pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pipelined": True, "isolation": "SI"}])
 @pytest.mark.parametrize("end", ["commit", "rollback"])
 def test_no_code_runs_when_an_ended_transaction_is_dropped(new_place, options, end):
     """Python would drop an exception that arrives in a destructor."""
@@ -239,7 +239,7 @@ def test_an_interrupted_pipelined_commit_has_a_true_outcome(new_place, path):
     with new_place("served v2").connect() as db:
         for number in itertools.count():
             pairs = {b"a%d" % number: b"v", b"b%d" % number: b"v"}
-            txn = db.begin(pipelined=True, flush_keys=1, flush_bytes=1)
+            txn = db.begin(pipelined=True, isolation="SI", flush_keys=1, flush_bytes=1)
             txn.batch_put(pairs)
             with contextlib.suppress(TimeLimit), Interrupt(number, TimeLimit, str(Path(PACKAGE, path))) as interrupt:
                 txn.commit()

@@ -106,7 +106,7 @@ def _work_blocking(url: str, program: Program) -> None:
     def add(txn: pytikv.Transaction) -> None:
         txn.put(_COUNTER, b"%d" % (int(txn.get(_COUNTER) or 0) + 1))
 
-    with pytikv.RawClient.connect(url) as kv, pytikv.TransactionClient.connect(url) as db:
+    with pytikv.RawClient.connect(url, retry_lost_writes=True) as kv, pytikv.TransactionClient.connect(url) as db:
         while not program.is_over:
             pairs = {b"blocking/%d" % n: b"%d" % program.rounds for n in range(5)}
             with program.call():
@@ -124,7 +124,10 @@ async def _work_asyncio(url: str, program: Program) -> None:
     async def add(txn: pytikv.AsyncTransaction) -> None:
         await txn.put(_COUNTER, b"%d" % (int(await txn.get(_COUNTER) or 0) + 1))
 
-    async with await pytikv.AsyncRawClient.connect(url) as kv, await pytikv.AsyncTransactionClient.connect(url) as db:
+    async with (
+        await pytikv.AsyncRawClient.connect(url, retry_lost_writes=True) as kv,
+        await pytikv.AsyncTransactionClient.connect(url) as db,
+    ):
         while not program.is_over:
             pairs = {b"asyncio/%d" % n: b"%d" % program.rounds for n in range(5)}
             with program.call():

@@ -48,6 +48,8 @@ def committed(db, prefix, name):
     db.run(lambda txn: txn.put(prefix + b"gone", b"old"))
     began = db.current_timestamp()
     options = {"pessimistic": name == "fair_locking", name: began if name == "start_ts" else OTHER_VALUES[name]}
+    if name == "pipelined":
+        options["isolation"] = "SI"
     with db.begin(**options) as txn:
         txn.put(prefix + b"long", bytes(1000))
         txn.insert(prefix + b"new", b"v")

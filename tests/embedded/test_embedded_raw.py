@@ -32,7 +32,7 @@ def test_ttl(version: int, ttl: bool | None) -> None:
         assert kv.get_ttl(b"none") is None
         kv.compare_and_swap(b"k", b"v", b"w", ttl=pytikv.KEEP)
         assert kv.get_ttl(b"k") in (98, 99, 100)
-        kv.compare_and_swap(b"k", b"w", b"x")
+        kv.compare_and_swap(b"k", b"w", b"x", ttl=0)
         assert kv.get_ttl(b"k") is None
 
 

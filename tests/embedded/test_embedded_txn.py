@@ -59,7 +59,7 @@ def commit(db: pytikv.TransactionClient, **pairs: bytes) -> pytikv.Transaction:
         {"pessimistic": True},
         {"pessimistic": True, "one_pc": False, "async_commit": False},
         {"pessimistic": True, "isolation": "RC"},
-        {"pipelined": True},
+        {"pipelined": True, "isolation": "SI"},
     ],
     ids=str,
 )
@@ -548,7 +548,7 @@ print("done")
     assert done.stdout == "closed closed done\n", done.stderr
 
 
-@pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pipelined": True}])
+@pytest.mark.parametrize("options", [{}, {"pessimistic": True}, {"pipelined": True, "isolation": "SI"}])
 def test_put_refuses_wrong_types_and_ended_transactions(options: dict[str, Any]) -> None:
     anything: Any = None
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:

@@ -18,7 +18,7 @@ def conflict_once():
     def work(txn):
         if txn.get(b"a") is None:
             with as_rival():
-                db.run(lambda other: other.put(b"a", b""))
+                db.run(lambda other: other.put(b"a", b""), isolation="SI")
         txn.put(b"b", b"")
 
     with pytikv.TransactionClient.connect(EMBEDDED) as db:

@@ -70,7 +70,7 @@ def test_the_error_of_a_call(recorder: RecordingSink) -> None:
 
 def test_a_failed_part_of_a_batch_fails_the_call(recorder: RecordingSink) -> None:
     with pytikv.RawClient.connect("embedded://:memory:") as client, pytest.raises(pytikv.BatchError):
-        client.batch_put({b"k": b"v", b"x" * 70_000: b"v"})
+        client.with_options(atomic=False, max_key_size=1 << 20).batch_put({b"k": b"v", b"x" * 70_000: b"v"})
     (record,) = recorder.ended
     assert record.status == "InvalidArgument"
     assert recorder.errors == ["KeyTooLarge"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import errno
 import io
@@ -108,8 +109,10 @@ def insert_twice(txn):
 
 
 def write_batch(db):
-    with db.batch() as batch:
+    """Let the block of a batch fail after a failed flush, so that the batch can only log its errors."""
+    with contextlib.suppress(KeyError), db.batch(max_items=1) as batch:
         batch.put(users, User("new", MARK))
+        raise KeyError
 
 
 FAILURES = {
@@ -172,9 +175,11 @@ def test_the_first_row_of_a_file_without_a_header_is_not_logged(written, tmp_pat
 def test_the_keys_of_an_object_of_rows_are_not_logged(written, tmp_path, source):
     rows_by_key = {MARK: {"email": "a"}}
     (tmp_path / "users.json").write_text(json.dumps(rows_by_key))
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
-        report = bulk.load(db, users, tmp_path / "users.json" if source == "file" else [rows_by_key])
-    assert MARK in str(report.notes)
+    with (
+        pytikv.TransactionClient.connect("embedded://:memory:") as db,
+        pytest.raises(pytikv.IncompleteWrite, match=MARK),
+    ):
+        bulk.load(db, users, tmp_path / "users.json" if source == "file" else [rows_by_key])
     assert MARK not in written()
 
 

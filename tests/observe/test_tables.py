@@ -123,7 +123,8 @@ def test_every_operation_is_counted_once_with_its_table(db, registry):
     with db.begin() as txn:
         for name, (arguments, options) in IN_TRANSACTION.items():
             getattr(sales, name)(txn, *arguments, **options)
-        assert [read(txn) for read in READS_OF_SELECT.values()][0].id == 191
+        results = {name: read(txn) for name, read in READS_OF_SELECT.items()}
+        assert results["query"].id == 191
     for job in JOBS_OF_SELECT.values():
         job(db)
     for name, (arguments, options) in WITH_CLIENT.items():
@@ -227,7 +228,7 @@ def test_a_query_whose_pages_are_slow_only_in_sum(slow_lines):
     with pytikv.TransactionClient.connect(URL, slow_log=150) as db:
         db.run(sales.put_many, SALES)
         db._core._backend.shared[Telemetry]._now = lambda: clock[0]
-        assert len(sales.select(costs_a_second).allow_scan().all(db.snapshot())) == 50
+        assert len(list(sales.select(costs_a_second).allow_scan().iter(db.snapshot()))) == 50
     assert [line.message for line in slow_lines()] == [
         "table_query of table 'observed_sale' took 200000 ms: read 200 rows by the key in 3 pages and returned 50"
     ]

@@ -3,7 +3,9 @@
 import pytest
 
 from pytikv.rt.turns import Turn, Turns
-from tests.support.txn_world import simulated
+from tests.support.txn_world import node, simulated, store, world
+
+__all__ = ["node", "store", "world"]
 
 
 class Calls:

@@ -208,6 +208,10 @@ async def insert(clients: Clients) -> None:
         await done(txn.rollback())
 
 
+async def refused_by_the_store(clients: Clients) -> None:
+    await done(clients.kv.with_options(atomic=False, max_key_size=1 << 20).batch_put({b"a": b"1", bytes(9000): b""}))
+
+
 async def too_late(clients: Clients) -> None:
     with pytikv.deadline(0):
         await done(clients.kv.batch_get(KEYS))
@@ -254,7 +258,7 @@ CALLS: dict[str, Use] = dict(
         ("RawClient.put refused", failing(pytikv.InvalidArgument, raw("put", bytes(9000), b"")[1])),
         (
             "RawClient.batch_put refused",
-            failing(pytikv.BatchError, raw("batch_put", {b"a": b"1", bytes(9000): b""})[1]),
+            failing(pytikv.BatchError, refused_by_the_store),
         ),
         ("RawClient.batch_get too late", failing(pytikv.DeadlineExceeded, too_late)),
         snapshot("get", b"a"),
@@ -282,7 +286,7 @@ CALLS: dict[str, Use] = dict(
         ("Transaction.commit in two phases", commit(async_commit=False, one_pc=False)),
         (
             "Transaction.commit pipelined",
-            needing(Feature.PIPELINED, commit(pipelined=True, flush_keys=1, flush_bytes=1)),
+            needing(Feature.PIPELINED, commit(pipelined=True, isolation="SI", flush_keys=1, flush_bytes=1)),
         ),
         ("Transaction.commit refused", failing(pytikv.WriteConflict, conflict)),
         *(admin(name) for name in ("current_timestamp", "safe_timestamp", "gc_state", "list_locks", "region_ranges")),

@@ -29,6 +29,7 @@ class Store:
         self.refuses = refuses
         self.rt: Any = None
         self.config = ClientConfig()
+        self.longest_key = self.config.max_key_size
 
     async def _do(self, keys: Sequence[bytes], apply: Callable[[bytes], None]) -> dict[bytes, TikvError]:
         self.requests.append(len(keys))
@@ -67,7 +68,13 @@ def simulated(
             async with writer:
                 await work(writer)
 
-        world.run(run(), 60)
+        try:
+            world.run(run(), 60)
+        except pytikv.IncompleteWrite as error:
+            assert error.result is writer.result  # noqa: PT017
+            assert error.result.errors  # noqa: PT017
+        else:
+            assert writer.result.is_complete
         return writer.result, world.now
 
 
@@ -135,6 +142,7 @@ def test_invalid_pairs_are_not_sent_again() -> None:
         return ConnectionFailed("lost", outcome=Outcome.UNDETERMINED, retryable=True) if attempt == 1 else None
 
     store = Store(refuses)
+    store.config = ClientConfig(retry_lost_writes=True)
     result, _ = simulated(store, ALL)
     assert store.requests == [100, 99]
     assert (result.written, result.unprocessed, list(result.errors)) == (99, [], [KEYS[7]])
@@ -241,7 +249,9 @@ def test_a_flush_ends_after_timeout_with_all_its_retries(refusals: int) -> None:
         batch = AsyncRawBatchWriter(store.rt, lambda: store, max_items=None, max_bytes=100)
         await batch.put(b"k", b"v")
         began = store.rt.now()
-        result = await batch.flush()
+        with pytest.raises(pytikv.IncompleteWrite):
+            await batch.flush()
+        result = batch.result
         assert store.rt.now() - began <= 1.001
         assert result.unprocessed == [b"k"]
         assert result.errors[b"k"].outcome is Outcome.NOT_APPLIED

@@ -133,7 +133,7 @@ def test_responses_that_are_too_large_together(serving) -> None:
     """Each response is within `max_message_bytes`, but not all of them in one message."""
     keys = [b"large%02d" % n for n in range(40)]
     values = {key: key * 4000 for key in keys}
-    options = {"max_message_bytes": 1 << 16}
+    options = {"max_message_bytes": 1 << 16, "retry_lost_writes": True}
     with serving("1") as server, server.connect(**options) as kv:
         kv.batch_put(values)
         assert dict(kv.scan()) == dict(kv.scan(reverse=True)) == kv.batch_get(keys) == values
@@ -249,17 +249,18 @@ def test_a_cut_connection_is_replaced(proxied) -> None:
     kv, proxy = proxied
     for n in range(2):
         proxy.cut()
-        kv.put(b"k", b"%d" % n)
+        # The put is written to the old connection, which was in use a moment ago.
+        kv.with_options(retry_lost_writes=True).put(b"k", b"%d" % n)
         proxy.cut()
         assert kv.get(b"k") == b"%d" % n
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ["reset", "silence"])
-def test_a_lost_response_is_undetermined_where_that_is_wanted(proxied, fault) -> None:
+def test_a_lost_response_is_undetermined(proxied, fault) -> None:
     kv, proxy = proxied
     rpc_timeout = 0.5 if fault == "silence" else 20
-    careful = kv.with_options(retry_lost_writes=False, rpc_timeout=rpc_timeout)
+    careful = kv.with_options(rpc_timeout=rpc_timeout)
     hasty = kv.with_options(timeout=rpc_timeout)
     for operation in (
         lambda: careful.put(b"k", b"v"),
@@ -277,14 +278,14 @@ def test_a_lost_response_is_undetermined_where_that_is_wanted(proxied, fault) ->
         assert caught.value.outcome is Outcome.UNDETERMINED
         proxy.heal()
         proxy.cut()
-        kv.delete(b"k")
+        kv.with_options(retry_lost_writes=True).delete(b"k")
 
 
-def test_a_lost_put_is_sent_again(proxied) -> None:
+def test_a_lost_put_is_sent_again_with_retry_lost_writes(proxied) -> None:
     kv, proxy = proxied
     proxy.drop("down")
     threading.Timer(0.7, lambda: (proxy.heal(), proxy.cut())).start()
-    kv.with_options(rpc_timeout=0.5).put(b"k", b"v")
+    kv.with_options(rpc_timeout=0.5, retry_lost_writes=True).put(b"k", b"v")
     assert kv.get(b"k") == b"v"
 
 
@@ -299,6 +300,7 @@ def test_a_silent_store_ends_in_time(proxied) -> None:
     assert caught.value.outcome is Outcome.UNDETERMINED
     proxy.heal()
     proxy.cut()
+    assert kv.get(b"warm") == b"v"
     kv.put(b"k", b"v")
 
 

@@ -94,6 +94,7 @@ def test_a_swap_deletes(kv) -> None:
 @pytest.mark.long(after=2, on_tikv=True)
 @only("kv", *backends("memory-1", "disk-1ttl", "served-2"))
 def test_reports(kv) -> None:
+    kv = kv.with_options(atomic=False, max_key_size=1 << 20)  # leaves the limit to the store
     with pytest.raises(BatchError) as caught:
         kv.batch_put({b"a": b"1", b"k" * 9000: b"2", b"b": b"3"})
     assert set(caught.value.failed) == {b"k" * 9000}
@@ -144,7 +145,7 @@ def test_ttl(kv, request) -> None:
     assert kv.get_ttl(b"none") is None
     kv.compare_and_swap(b"k", b"v", b"w", ttl=pytikv.KEEP)
     assert kv.get_ttl(b"k") in (97, 98, 99, 100)
-    kv.compare_and_swap(b"k", b"w", b"x")
+    kv.compare_and_swap(b"k", b"w", b"x", ttl=0)
     assert kv.get_ttl(b"k") is None
     kv.batch_put({b"c": b"1", b"d": b"2"}, ttl=70)
     assert kv.get_ttl(b"d") in (68, 69, 70)
@@ -193,7 +194,7 @@ def test_raw_data_in_the_families_of_transactions(kv, cf: str, request) -> None:
             write()
         assert caught.value.outcome is Outcome.NOT_APPLIED
         assert not caught.value.retryable
-    with other.batch() as batch:
+    with pytest.raises(pytikv.IncompleteWrite), other.batch() as batch:
         batch.put(b"k", b"v")
     assert isinstance(batch.result.errors[b"k"], InvalidArgument)
     assert (other.get(b"k"), other.batch_get([b"k"]), list(other.scan()), other.exists(b"k")) == (None, {}, [], False)

@@ -35,7 +35,7 @@ cuts = pytest.mark.parametrize("cut", [refuse, drop, drop_responses])
 @pytest.mark.parametrize("options", [{}, {"breaker": BreakerPolicy(min_calls=2, open_s=60.0, open_cap_s=60.0)}])
 def test_no_call_fails_and_later_calls_take_two_hops(play, cut, options):
     async def script(scene):
-        kv = await scene.connect(forwarding=True, **options)
+        kv = await scene.connect(forwarding=True, retry_lost_writes=True, **options)
         await kv.put(b"a", b"0")
         cut(scene, 1)
         results = await scene.together(10, lambda: kv.put(b"a", b"1"))

@@ -97,7 +97,7 @@ def test_a_watch_waits_for_the_link_and_misses_nothing(cluster):
 
 
 async def write_twice_during_a_cut(cluster, twin, recorder):
-    async with inside(TWINS[twin][0].connect(cluster.url, **OPTIONS)) as kv:
+    async with inside(TWINS[twin][0].connect(cluster.url, retry_lost_writes=True, **OPTIONS)) as kv:
         store = lead_all(cluster)
         await done(kv.put(b"a", b"before"))
         store.cut_off(silently=True)

@@ -72,7 +72,7 @@ def test_a_region_that_left_its_old_leader(make_model: Any, leader: int) -> None
 
     model.get_region, model.fault = get_region, fault
     region.stores, region.leader = (2, 3, 4), leader
-    kv = model.client(timeout=5.0)
+    kv = model.client(timeout=5.0, retry_lost_writes=True)
     for _ in range(100):
         kv.put(b"k", b"v")
         model.rt.clock += 0.1

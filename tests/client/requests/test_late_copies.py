@@ -116,7 +116,7 @@ def test_the_way_of_the_lost_attempt_counts_although_the_client_has_left_it(play
 
 def test_a_copy_that_waits_in_a_cut_link_is_discarded_when_another_store_has_applied_the_write(play):
     async def script(scene):
-        kv = await scene.connect(rpc_timeout=1)
+        kv = await scene.connect(rpc_timeout=1, retry_lost_writes=True)
         await kv.put(b"a", b"first")
         drop(scene, 1)
         scene.fleet.lead(b"a", 2)

@@ -59,8 +59,12 @@ def always(model, answer):
 
 @pytest.fixture(params=["cold", "warm"])
 def kv(request, model):
-    """A client that does not know the region yet, and a client that knows the region and takes the fast path."""
-    client = model.client()
+    """A client that does not know the region yet, and a client that knows the region and takes the fast path.
+
+    They repeat lost writes, because the tests follow the retries. Tests of the default make their own client.
+    They leave the limit on keys to the store.
+    """
+    client = model.client(retry_lost_writes=True, max_key_size=1 << 20)
     if request.param == "warm":
         client.get(b"warm")
         model.calls.clear()
@@ -228,7 +232,7 @@ def test_a_lost_put_is_repeated_as_a_retry(model, kv) -> None:
 
 @pytest.mark.parametrize("operation", ["put", "delete"])
 def test_a_lost_write_is_reported_where_that_is_wanted(model, operation: str) -> None:
-    kv = model.client(retry_lost_writes=False)
+    kv = model.client()
     for state in ("cold", "warm"):
         model.calls.clear()
         faults(model, LOST)
@@ -239,7 +243,7 @@ def test_a_lost_write_is_reported_where_that_is_wanted(model, operation: str) ->
 
 
 def test_a_write_that_was_not_processed_is_sent_again_always(model) -> None:
-    kv = model.client(retry_lost_writes=False)
+    kv = model.client()
     faults(model, *[ConnectionLost("refused stream", not_processed=True)] * 2)
     kv.put(b"k", b"v")
     assert not any(request.context.is_retry_request for _, _, request in model.calls)
@@ -322,7 +326,7 @@ REFUSALS = [
 
 
 @pytest.mark.parametrize("write", RAW_WRITES)
-def test_a_strict_write_finds_a_region_that_was_merged(model, write: str) -> None:
+def test_a_write_that_is_sent_once_finds_a_region_that_was_merged(model, write: str) -> None:
     kv = model.client(atomic=True, retry_lost_writes=False)
     kv.get(b"k")
     model.regions[0].id += 1
@@ -332,7 +336,7 @@ def test_a_strict_write_finds_a_region_that_was_merged(model, write: str) -> Non
 
 
 @pytest.mark.parametrize("is_merged", [True, False])
-def test_a_strict_range_delete_goes_on_only_if_its_region_was_merged(model, is_merged: bool) -> None:
+def test_a_range_delete_that_is_sent_once_goes_on_only_if_its_region_was_merged(model, is_merged: bool) -> None:
     kv = model.client(atomic=True, retry_lost_writes=False)
     kv.put(b"k", b"v")
 
@@ -633,7 +637,7 @@ def test_responses_that_are_not_protobuf(model, kv, answer: bytes) -> None:
         lambda: kv.put(b"k", b"v"),
         lambda: kv.delete(b"k"),
         lambda: kv.delete_range(b"a", b"b"),
-        lambda: kv.compare_and_swap(b"k", b"v", b"w"),
+        lambda: kv.compare_and_swap(b"k", b"v", b"w", ttl=0),
         lambda: kv.batch_put({b"k": b"v", b"l": b"w"}),
         lambda: kv.batch_delete([b"k", b"l"]),
         lambda: kv.coprocessor("name", "1", [(b"a", b"b")], b""),
@@ -671,7 +675,7 @@ def test_a_dead_region_fails_its_keys_only(make_model) -> None:
 
 
 def test_a_lost_batch_is_undetermined(model) -> None:
-    kv = model.client(retry_lost_writes=False)
+    kv = model.client()
     model.split(b"m")
     faults(model, LOST)
     with pytest.raises(BatchError) as caught:
@@ -792,7 +796,7 @@ def test_a_lost_warm_batch(model, kv) -> None:
     faults(model, LOST)
     kv.batch_put({b"a": b"1"})
     assert [request.context.is_retry_request for _, _, request in model.calls] == [False, True]
-    once = warm(model.client(retry_lost_writes=False))
+    once = warm(model.client())
     model.calls.clear()
     faults(model, LOST)
     with pytest.raises(BatchError) as caught:
@@ -856,7 +860,7 @@ def test_a_changed_epoch_without_the_new_regions_is_waited_for(model, kv) -> Non
 def test_the_other_replica_is_asked_only_if_the_leader_is_in_trouble(make_model, failures, stores: str) -> None:
     model = make_model(2)
     faults(model, *failures, b"")
-    model.client().put(b"k", b"v")
+    model.client(retry_lost_writes=True).put(b"k", b"v")
     assert model.addresses() == [f"store{number}" for number in stores]
 
 

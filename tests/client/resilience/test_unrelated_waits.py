@@ -107,7 +107,7 @@ OTHER_CALLS = {
 
 def open_for(rt, name: str, *interceptors):
     kind = AsyncRawClient if name.startswith("Raw") else AsyncTransactionClient
-    return kind._open(rt, URL, {"api_version": 1, "interceptors": interceptors})
+    return kind._open(rt, URL, {"api_version": 1, "interceptors": interceptors, "retry_lost_writes": True})
 
 
 @pytest.mark.long(after=1)

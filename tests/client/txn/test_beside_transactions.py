@@ -206,7 +206,7 @@ def test_a_task_is_not_warned_after_the_block_or_with_another_client():
             task = asyncio.create_task(later())
         has_ended.set()
         await task
-        assert await seats.select().all(db) == [Seat(1), Seat(2)]
+        assert await seats.select().all(db) == [Seat(2)]
 
     with_client(test)
 

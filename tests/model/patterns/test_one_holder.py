@@ -169,7 +169,7 @@ def test_the_holder_keeps_its_lease_if_the_response_to_another_acquire_is_lost(s
 
     async def run():
         assert await lease.acquire(db)
-        node.faults.append(Fault("KvPrewrite", "drop answer"))
+        node.faults.append(Fault("KvCommit", "drop answer"))
         with pytest.raises(CommitUndetermined):
             await lease.acquire(db)
         node.faults.clear()

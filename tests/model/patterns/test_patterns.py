@@ -193,7 +193,7 @@ def test_the_holder_acquires_its_lease_again(store: Any) -> None:
     store.run(run(), one)
 
 
-MODES = [{}, {"pessimistic": True}, {"causal": True}, {"pessimistic": True, "isolation": "RC"}]
+MODES = [{}, {"pessimistic": True, "isolation": "SI"}, {"causal": True}, {"pessimistic": True, "isolation": "RC"}]
 
 
 @pytest.mark.long(after=9)
@@ -300,7 +300,7 @@ def test_a_counter_has_a_value_that_existed_plus_the_own_additions(store: Any, o
             txn = await db.begin(**options)
             for amount in (40, -30):
                 await counter.add(db, amount)
-            assert await counter.value(txn) == (10 if "isolation" in options else 0)
+            assert await counter.value(txn) == (10 if options.get("isolation") == "RC" else 0)
             await counter.add(txn, 1)
             async with txn.savepoint() as savepoint:
                 await counter.add(txn, 2)

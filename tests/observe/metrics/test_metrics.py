@@ -36,7 +36,7 @@ def test_three_gets_and_a_failed_put(registry: CollectorRegistry) -> None:
         for _ in range(3):
             client.get(b"k")
         with pytest.raises(pytikv.InvalidArgument):
-            client.put(b"x" * 70_000, b"v")
+            client.put(b"k", bytes(9 << 20))
     assert counts(registry, "tikv_request_duration_seconds") == {
         ("raw_get", "ok"): 3,
         ("raw_put", "InvalidArgument"): 1,

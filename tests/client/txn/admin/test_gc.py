@@ -233,7 +233,9 @@ def test_a_transaction_that_began_at_the_safe_point_continues() -> None:
 
 
 @pytest.mark.parametrize(
-    "options", [{}, {"one_pc": False, "async_commit": False}, {"pessimistic": True}, {"pipelined": True}], ids=str
+    "options",
+    [{}, {"one_pc": False, "async_commit": False}, {"pessimistic": True}, {"pipelined": True, "isolation": "SI"}],
+    ids=str,
 )
 def test_a_transaction_from_before_the_safe_point_commits_nothing(options: dict[str, Any]) -> None:
     """Garbage collection removes the deletion, so the conflict with it would go unnoticed."""

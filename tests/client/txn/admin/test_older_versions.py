@@ -124,7 +124,7 @@ def test_a_deletion_by_compare_and_swap_is_refused(url: str, cas_delete: bool) -
 
 @pytest.mark.tikv("6.5", "7.5")
 def test_newer_kinds_of_transactions_are_refused(db: pytikv.TransactionClient) -> None:
-    txn = db.begin(pipelined=True, flush_keys=1, flush_bytes=1)
+    txn = db.begin(pipelined=True, isolation="SI", flush_keys=1, flush_bytes=1)
     with pytest.raises(pytikv.UnsupportedByServer, match=r"TiKV 8\.0") as caught, txn:
         txn.put(b"a", b"1")
     assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED

@@ -1,5 +1,6 @@
 """Which transactions a batch writer for records runs. `tests/model/loading/test_batches.py` tests what they write."""
 
+import contextlib
 import dataclasses
 
 import pytest
@@ -46,7 +47,7 @@ def test_a_writer_learns_that_rows_exist(db, steps, expect_new, expected):
 
 def test_a_refused_record_is_found_by_halving_and_not_tried_again(db, steps):
     members.put(db, Member(9, "d"))
-    with db.batch() as writer:
+    with pytest.raises(pytikv.IncompleteWrite), db.batch() as writer:  # noqa: PT012
         writer.delete(members, 0)
         for number, email in enumerate("bcd", 1):
             writer.put(members, Member(number, email))
@@ -66,7 +67,7 @@ def test_lost_commits_are_repeated_a_few_times(db, monkeypatch, lost, written):
         await commit(txn)
 
     monkeypatch.setattr(AsyncTransaction, "_commit", lose)
-    with db.batch() as writer:
+    with contextlib.nullcontext() if written else pytest.raises(pytikv.IncompleteWrite), db.batch() as writer:
         writer.put(members, Member(1, "a"))
         writer.put(members, Member(2, "b"))
     assert not errors

@@ -32,7 +32,7 @@ KINDS: dict[str, dict[str, Any]] = {
     "2PC": TWO_PC,
     "async commit": {"one_pc": False},
     "pessimistic": {"pessimistic": True},
-    "pipelined": {"pipelined": True, "flush_keys": 1, "flush_bytes": 1},
+    "pipelined": {"pipelined": True, "isolation": "SI", "flush_keys": 1, "flush_bytes": 1},
 }
 KEYS = [b"a", b"m", b"z"]
 BORDERS = [b"f", b"t"]  # three regions
@@ -295,7 +295,7 @@ def test_nothing_outlasts_its_time(start_server: Callable[..., Any]) -> None:
     one_pc, two_pc, locker, patient = begun(), begun(**TWO_PC), begun(pessimistic=True), begun(pessimistic=True)
     holder = begun(pessimistic=True)
     holder.lock_keys([b"held"])
-    pipelined = begun(pipelined=True)
+    pipelined = begun(pipelined=True, isolation="SI")
 
     def within(seconds: float, what: Callable[[], object]) -> Callable[[], object]:
         def work() -> object:
@@ -437,7 +437,8 @@ time.time_ns = lambda: int(time.time() * 1e9)
 import pytikv
 with pytikv.TransactionClient.connect(url) as db:
     two_pc = {"async_commit": False, "one_pc": False}
-    for options in ({}, {"one_pc": False}, two_pc, {"pessimistic": True}, {"causal": True}, {"pipelined": True}):
+    pipelined = {"pipelined": True, "isolation": "SI"}
+    for options in ({}, {"one_pc": False}, two_pc, {"pessimistic": True}, {"causal": True}, pipelined):
         with db.begin(**options) as txn:
             txn.put(b"k", repr(options).encode())
         assert txn.outcome is pytikv.Outcome.APPLIED

@@ -167,7 +167,7 @@ async def scan(reader: Any) -> Any:
 
 
 async def read_flushed(db: Any) -> None:
-    async with db.begin(pipelined=True, flush_keys=1, flush_bytes=1) as txn:
+    async with db.begin(pipelined=True, isolation="SI", flush_keys=1, flush_bytes=1) as txn:
         for key in (*KEYS, b"x", b"y", b"z"):
             await txn.put(key, b"w")
         await txn.batch_get(KEYS)

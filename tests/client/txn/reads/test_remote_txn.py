@@ -485,7 +485,7 @@ def test_late_responses_are_asked_for_in_parts(make: Any, monkeypatch: pytest.Mo
 
 
 def test_all_stores(make: Any) -> None:
-    model, backend = make(stores=4, labels={4: (("engine", "tiflash"),)})
+    model, backend = make(stores=4, retry_lost_writes=True, labels={4: (("engine", "tiflash"),)})
     faults: list[Any] = [model_cluster.LOST, RpcError(Status.UNAVAILABLE, "later")]
     refusing = {"store3:20160"}
 

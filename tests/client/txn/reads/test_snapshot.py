@@ -519,7 +519,7 @@ def test_a_snapshot_fetches_its_timestamp_once(world: Any, store: Any) -> None:
     async def body() -> None:
         fill(store, 0, 3)
         snapshot = store.snapshot()
-        with pytest.raises(InvalidArgument, match="await db.snapshot"):
+        with pytest.raises(InvalidArgument, match=r"await db\.snapshot"):
             _ = snapshot.ts
         found = await store.rt.gather(*(snapshot.get(key) for key in keys(0, 3)))
         assert found == [b"vk0000", b"vk0001", b"vk0002"]

@@ -20,7 +20,7 @@ def test_the_advice_to_lock_names_the_read_that_locks(db):
         txn.put(b"a", b"mine")
 
     with pytest.raises(WriteConflict, match=r"get_for_update.*pessimistic=True"):
-        db.run(overtaken, attempts=1)
+        db.run(overtaken, attempts=1, isolation="SI")
 
 
 @pytest.mark.parametrize("pessimistic", [False, True])

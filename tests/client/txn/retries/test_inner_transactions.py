@@ -367,8 +367,9 @@ def test_a_serializable_transaction_ends_if_its_inner_one_changes_what_it_has_re
 
 
 async def in_a_batch(accounts, db):
-    async with inside(db.batch()) as batch:
-        await done(batch.put(accounts, Account(1, 10)))
+    with contextlib.suppress(pytikv.IncompleteWrite):
+        async with inside(db.batch()) as batch:
+            await done(batch.put(accounts, Account(1, 10)))
     for error in batch.result.errors.values():
         raise error
 
@@ -387,7 +388,10 @@ ONE_LINE_CALLS = {
 @pytest.mark.long(after=3, on_tikv=True)
 @MODES
 @each_value(pytest.mark.parametrize("call", ONE_LINE_CALLS), TWINS, STORES, LEVELS)
-def test_a_call_that_is_given_the_client_is_an_inner_transaction(places, call, twin, kind, pessimistic, isolation):
+@pytest.mark.filterwarnings("ignore:.* was given the client inside a transaction")
+def test_without_strict_a_call_that_is_given_the_client_is_an_inner_transaction(
+    places, call, twin, kind, pessimistic, isolation
+):
     async def script(program):
         accounts = accounts_of(program)
         await done(accounts.put(program.db, Account(1, 0)))
@@ -404,7 +408,7 @@ def test_a_call_that_is_given_the_client_is_an_inner_transaction(places, call, t
         assert await done(accounts.get(program.db, 1)) == (Account(1, 0) if pessimistic else applied)
         assert program.attempts == (1 if pessimistic else 2)
 
-    play(script, places[kind], twin)
+    play(script, places[kind], twin, strict=False)
 
 
 @each_pair(TWINS, MODES, LEVELS)
@@ -413,7 +417,7 @@ def test_an_insert_of_what_the_inner_transaction_has_stored_fails(places, twin, 
         accounts = accounts_of(program, unique=["balance"])
 
         async def order(txn):
-            await done(accounts.put(program.db, Account(1, 7)))
+            await done(program.db.run(accounts.put, Account(1, 7)))
             await done(accounts.insert(txn, Account(2, 7)))
 
         with pytest.warns(UserWarning, match=REPEATED), pytest.raises(UniqueViolation):

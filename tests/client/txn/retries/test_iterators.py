@@ -95,6 +95,8 @@ async def deferred_name(s, names):
         raise caught.value
 
 
+BESIDE = pytest.mark.filterwarnings("ignore:.* was given the client inside a transaction")
+"""For calls that take only the client. Inside a block, they need `strict=False`."""
 ROWS = [Item(1), Item(2)]
 CALLS = {
     "Transaction.batch_get keys": lambda s, given: s.txn.batch_get(given(s.keys)),
@@ -134,9 +136,6 @@ CALLS = {
     "ReflectedTable.get fields": lambda s, given: reflected(s, "get", 0, fields=given(["id"])),
     "ReflectedTable.get_many keys": lambda s, given: reflected(s, "get_many", given([0])),
     "ReflectedTable.get_many fields": lambda s, given: reflected(s, "get_many", [0], fields=given(["id"])),
-    "ReflectedTable.query fields": lambda s, given: reflected(s, "query", fields=given(["id"])),
-    "ReflectedTable.first fields": lambda s, given: reflected(s, "first", fields=given(["id"])),
-    "ReflectedTable.page fields": lambda s, given: reflected(s, "page", limit=1, fields=given(["id"])),
     "multi_get wanted": lambda s, given: multi_get(s.txn, {s.items: given([0, 1])}),
     "multi_get fields": lambda s, given: multi_get(s.txn, {s.items: [0]}, fields={s.items: given(["id"])}),
     "arrow_part fields": arrow_of_a_part,
@@ -198,6 +197,7 @@ def made_once():
 @pytest.mark.long(after=7, on_tikv=True)
 @TWINS
 @pytest.mark.parametrize("call", CALLS)
+@BESIDE
 def test_a_retry_refuses_a_used_up_generator_and_takes_a_fresh_one(places, call, twin):
     async def script(program):
         scene = await scene_of(program)
@@ -218,7 +218,7 @@ def test_a_retry_refuses_a_used_up_generator_and_takes_a_fresh_one(places, call,
             await program.retried(work, generator, **options)
         assert program.attempts == 2
 
-    play(script, places["embedded"], twin)
+    play(script, places["embedded"], twin, strict=not call.startswith("load"))
 
 
 SOURCES = {
@@ -351,6 +351,7 @@ COMMITTING = {
 
 @TWINS
 @pytest.mark.parametrize("call", COMMITTING)
+@BESIDE
 def test_a_generator_whose_items_are_committed_is_retried(places, twin, call):
     async def script(program):
         scene = await scene_of(program)

@@ -17,8 +17,8 @@ GUIDE = Path(__file__).parents[4] / "docs" / "reference" / "transactions.md"
 X, Y, OLD = b"k1", b"k2", b"0"
 LEVELS = {
     "`serializable`": [{"isolation": "serializable"}, {"isolation": "serializable", "pessimistic": True}],
-    "`SI`": [{}],
-    "`SI`, pessimistic": [{"pessimistic": True}],
+    "`SI`": [{"isolation": "SI"}],
+    "`SI`, pessimistic": [{"isolation": "SI", "pessimistic": True}],
     "`RC`": [{"isolation": "RC"}],
     "`RC`, pessimistic": [{"isolation": "RC", "pessimistic": True}],
 }

@@ -26,7 +26,7 @@ KINDS: dict[str, dict[str, Any]] = {
     "async commit": {"one_pc": False},
     "2PC": TWO_PC,
     "pessimistic": {"pessimistic": True},
-    "pipelined": {"pipelined": True},
+    "pipelined": {"pipelined": True, "isolation": "SI"},
 }
 MEMORY = pytest.param("memory", marks=EMBEDDED)
 TARGETS = [MEMORY, "server v1", "server v2"]
@@ -152,7 +152,7 @@ def test_a_unix_time_is_no_timestamp(db: pytikv.TransactionClient, per_second: i
 def test_transactions_with_one_start_ts_conflict_like_any_others(db, kind, first_value) -> None:
     db.run(lambda txn: txn.put(b"page", b"draft"))
     shown_at = db.current_timestamp()
-    first, second, elsewhere = (db.begin(start_ts=shown_at, **KINDS[kind]) for _ in range(3))
+    first, second, elsewhere = (db.begin(start_ts=shown_at, isolation="SI", **KINDS[kind]) for _ in range(3))
     if first_value is None:
         first.delete(b"page")
     else:

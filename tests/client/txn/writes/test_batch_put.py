@@ -6,7 +6,7 @@ import pytest
 
 import pytikv
 
-MODES = [{}, {"pessimistic": True}, {"pipelined": True, "flush_keys": 1, "flush_bytes": 1}]
+MODES = [{}, {"pessimistic": True}, {"pipelined": True, "isolation": "SI", "flush_keys": 1, "flush_bytes": 1}]
 
 
 @pytest.mark.parametrize("options", MODES, ids=["optimistic", "pessimistic", "pipelined"])

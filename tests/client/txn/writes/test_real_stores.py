@@ -49,7 +49,7 @@ KINDS: dict[str, dict[str, Any]] = {
     "pessimistic async commit": {"pessimistic": True, "one_pc": False},
     "pessimistic 1PC": {"pessimistic": True},
     "fair": {"pessimistic": True, "fair_locking": True},
-    "pipelined": {"pipelined": True, "flush_keys": 2, "flush_bytes": 1},
+    "pipelined": {"pipelined": True, "isolation": "SI", "flush_keys": 2, "flush_bytes": 1},
 }
 LOCKING = [{}, {"pessimistic": True}, {"pessimistic": True, "fair_locking": True}]
 
@@ -305,7 +305,7 @@ def test_large_transactions(place: Place) -> None:
     assert txn.outcome is Outcome.APPLIED
     assert dict(db.snapshot().scan(batch_size=1000)) == pairs
     newer = dict.fromkeys(pairs, b"new")
-    txn = write(db, newer, pipelined=True, flush_keys=500, flush_bytes=1)
+    txn = write(db, newer, pipelined=True, isolation="SI", flush_keys=500, flush_bytes=1)
     assert txn.outcome is Outcome.APPLIED
     assert dict(db.snapshot().scan(batch_size=1000)) == newer
     with db.begin(pessimistic=True) as locked:

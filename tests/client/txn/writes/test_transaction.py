@@ -419,14 +419,14 @@ async def test_a_savepoint_that_is_not_open_undoes_nothing(node):
     async with node.begin() as txn:
         with txn.savepoint() as ended:
             pass
-        with txn.savepoint() as outer:
-            with txn.savepoint() as undone:
+        with txn.savepoint():
+            with pytest.raises(KeyError), txn.savepoint() as undone:  # noqa: PT012
                 await txn.put(b"a", b"1")
-                outer.rollback()
-                await txn.put(b"b", b"1")
-                for savepoint in (txn.savepoint(), ended, undone):
-                    with pytest.raises(pytikv.InvalidArgument, match="closed"):
-                        savepoint.rollback()
+                raise KeyError
+            await txn.put(b"b", b"1")
+            for savepoint in (txn.savepoint(), ended, undone):
+                with pytest.raises(pytikv.InvalidArgument, match="closed"):
+                    savepoint.rollback()
             assert await txn.batch_get([b"a", b"b"]) == {b"b": b"1"}
 
 

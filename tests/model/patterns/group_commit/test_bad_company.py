@@ -107,9 +107,10 @@ async def test_a_caller_that_leaves_early_is_outside_the_transaction(sim):
     assert ends[1] == []
 
 
+@pytest.mark.filterwarnings("ignore:.*upgrade=")
 @in_simulation
 async def test_the_read_of_a_newer_row_does_not_change_the_put_of_another_call(sim):
-    db, old = await sim.connect(), Table("order", Order, key="id", version=1)
+    db, old = await sim.connect(strict=False), Table("order", Order, key="id", version=1)
     new = Table("order", Order, key="id", version=2, upgrade={1: lambda row: row | {"guest": 100 * row["guest"]}})
     await old.put(db, Order(1, id=1))
     await new.put(db, Order(500, id=1))
