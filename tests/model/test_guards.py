@@ -8,9 +8,7 @@ import gc
 import operator
 import pickle
 import sys
-import typing
 import uuid
-import warnings
 
 import pytest
 from google.protobuf import descriptor_pb2
@@ -19,7 +17,6 @@ import pytikv
 from pytikv.errors import DeadlineExceeded, InvalidArgument, KeyLocked, WriteConflict, WrongType
 from pytikv.model import (
     Index,
-    QueryWarning,
     RowError,
     RowExists,
     SchemaError,
@@ -288,13 +285,15 @@ def test_a_call_that_is_cancelled_before_it_starts_gives_no_warning(recwarn):
 # --- an index never changes the rows ---
 
 
-@pytest.mark.parametrize("given", [None, [None], Not(None), (None, None)], ids=repr)
+@pytest.mark.parametrize(
+    "given", [lambda tags: tags.in_([None]), lambda tags: ~tags.in_([None])], ids=["None", "others"]
+)
 def test_none_is_about_the_field_with_and_without_an_index_over_its_elements(db, given):
     found = []
     for name, index in (("bare", []), ("indexed", [Index("tags", each="tags")])):
         table = Table(name, User, key="id", index=index)
         table.put_many(db, [User(id, "", tags=tags) for id, tags in enumerate([None, [], ["a"]])])
-        found.append([user.id for user in table.select(tags=given).allow_scan().iter(db)])
+        found.append([user.id for user in table.select(given(table.c.tags)).allow_scan().iter(db)])
     assert found[0] == found[1] != []
 
 
@@ -302,29 +301,11 @@ class Colour(enum.Enum):
     RED = "red"
 
 
-@pytest.mark.long(after=3, on_tikv=True)
-@pytest.mark.parametrize("hint", [typing.Any, str | list[str]], ids=["Any", "union"])
-@pytest.mark.parametrize(
-    "given", ["a", "z", ["a", "z"], ["a", None], None, Not("a"), Prefix("a"), ("a", None)], ids=repr
-)
-def test_a_keyword_warns_exactly_where_an_index_over_elements_would_change_its_rows(db, hint, given):
-    cls = dataclasses.make_dataclass("Post", [("id", int), ("tags", hint | None)])
-    found = []
-    with warnings.catch_warnings(record=True, action="always", category=QueryWarning) as caught:
-        for name, index in (("indexed", [Index("tags", each="tags")]), ("bare", [])):
-            caught.clear()
-            table = Table(name, cls, key="id", index=index)
-            table.put_many(db, [cls(id, tags) for id, tags in enumerate([None, [], ["a", "b"], ["b"]])])
-            found.append({post.id for post in table.select(tags=given).allow_scan().iter(db)})
-    assert bool(caught) == (found[0] != found[1])
-    assert all("c.tags.contains" in str(one.message) for one in caught)
-
-
-def test_a_keyword_on_a_repeated_field_of_a_message_warns(db):
+def test_a_keyword_on_a_repeated_field_of_a_message_is_refused(db):
     files = Table("file", descriptor_pb2.FileDescriptorProto, key="name")
     files.put(db, files.cls(name="a", dependency=["b"]))
-    with pytest.warns(QueryWarning, match="compares the whole value"):
-        assert files.select(dependency="b").allow_scan().count(db) == 0
+    with pytest.raises(RowError, match=r"c.dependency.contains"):
+        files.select(dependency="b").allow_scan().count(db)
     assert files.select(files.c.dependency.contains("b")).allow_scan().count(db) == 1
 
 
@@ -350,10 +331,12 @@ def test_a_loop_gets_the_rows_of_its_beginning(db, index, is_pessimistic, fields
     indexes = ["email", Index("tags", each="tags"), Index("id", where=lambda user: not user.deleted, name="live")]
     table = Table("user", User, key="id", index=indexes, groups={"more": ["token"]})
     rows = table.put_many(db, [User(id, f"{id:03}", tags=["a", "b"]) for id in range(40)])
+    query = table.select().using(index) if index else table.select()
+    query = query.only(*fields) if fields else query
     with db.begin(pessimistic=is_pessimistic) as txn:
         rows[-3] = table.update(txn, 37, token=uuid.UUID(int=1))
         met = []
-        for row in table.select().using(index).only(*fields).iter(txn):
+        for row in query.iter(txn):
             if not met:
                 table.delete_many(txn, [1, 37, 39])
                 table.update(txn, 38, deleted=True, email="", tags=[], token=uuid.UUID(int=2))
@@ -366,7 +349,8 @@ def test_a_partial_index_has_no_row_that_another_transaction_took_out(db):
     table = Table("user", User, key="id", unique=[live])
     table.put(db, User(1, "ada"))
     with db.begin(pessimistic=True) as txn:
-        table.update(db, 1, deleted=True)
+        with as_rival():
+            table.update(db, 1, deleted=True)
         table.update(txn, 1, tags=[])
         assert table.by(txn, email="ada") is table.by_for_update(txn, email="ada") is None
         assert table.select().using("live").count(txn) == 0
@@ -377,28 +361,21 @@ def test_a_partial_index_has_no_row_that_another_transaction_took_out(db):
 def test_an_order_over_shards_takes_any_number_of_values(count):
     table = Table("order", Order, key="customer", index=["total"], shards=16)
     text = str(table.select(table.c.total.in_(range(count))).order_by("customer").allow_scan().explain())
-    assert ("index 'total'" in text) == (count == 256)
+    assert "index 'total', merged" in text
 
 
 # --- unclear forms ---
 
 
-@pytest.mark.parametrize("pair", [{"email": ("a", "c")}, {"token": Not((uuid.UUID(int=1), uuid.UUID(int=2)))}])
-def test_a_pair_of_names_is_a_range_with_a_warning(db, pair):
-    users.put(db, User(1, "b"))
-    with pytest.warns(QueryWarning, match=r"a range and not two values: write c\.\w+\.in_") as caught:
-        assert users.delete_where(db, scan=True, **pair).changed == 1
-    assert caught[0].filename == __file__
+@pytest.mark.parametrize("pair", [{"email": ("a", "c")}, {"token": (uuid.UUID(int=1), uuid.UUID(int=2))}])
+def test_a_pair_of_names_is_refused(pair):
+    with pytest.raises(RowError, match=r"A keyword means ==: write c\.\w+\.in_"):
+        users.select(**pair)
 
 
-@pytest.mark.parametrize("given", [[], set(), Not([])], ids=repr)
-def test_an_empty_list_for_a_list_field_is_unclear(db, given):
-    users.put(db, User(1, "ada", tags=[]))
-    with pytest.warns(QueryWarning, match=r"a choice of no values.*c\.tags == \[\]") as caught:
-        assert users.select(tags=given).allow_scan().count(db) == isinstance(given, Not)
-    assert caught[0].filename == __file__
-    with pytest.raises(RowError, match="nothing was changed"):
-        users.select(users.c.id >= 0, users.c.id < 9, tags=given).delete_in_steps(db)
+def test_an_empty_list_for_a_list_field_is_a_value(db):
+    users.put_many(db, [User(1, "ada", tags=[]), User(2, "bob", tags=["a"])])
+    assert users.select(tags=[]).allow_scan().count(db) == 1
     assert users.select(users.c.tags == []).allow_scan().count(db) == 1
     assert users.select(users.c.email.in_([])).count(db) == 0
 
@@ -515,8 +492,6 @@ def test_nesting_works_up_to_its_limit_and_is_refused_beyond(db, negates):
     )
     with pytest.raises(InvalidArgument, match="at most 200 deep"):
         condition & (c.id > 0)
-    with pytest.raises(InvalidArgument, match="at most 200 deep"):
-        functools.reduce(lambda inner, _: Not(inner), range(MAX_DEPTH + 1), 1)
 
 
 @pytest.mark.long(after=2, on_tikv=True)

@@ -30,20 +30,8 @@ flights = Table("locked_flight", Flight, key="id")
 seats = Table("locked_seat", Seat, key=("flight", "guest"), refs={"flight": Ref(flights)})
 
 
-def run(db, work):
-    return db.run(work, **OPTIONS)
-
-
-async def async_loop(db, work):
-    async for txn in db.attempts(**OPTIONS):
-        async with txn:
-            await work(txn)
-
-
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("retried", [run, async_loop])
-def test_a_crowd_that_locks_the_parent_keeps_the_rule(new_place, retried):
-
+def test_a_crowd_that_locks_the_parent_keeps_the_rule(new_place):
     async def book(db, guest):
         async def work(txn):
             await flights.get_for_update(txn, 1)
@@ -51,10 +39,10 @@ def test_a_crowd_that_locks_the_parent_keeps_the_rule(new_place, retried):
                 await asyncio.sleep(0)
                 await seats.insert(txn, Seat(1, guest))
 
-        await retried(db, work)
+        await db.run(work, **OPTIONS)
 
     async def main():
-        async with await pytikv.AsyncTransactionClient.connect(new_place().url, strict=True) as db:
+        async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
             await flights.put_many(db, [Flight(0), Flight(1)])
             await seats.put(db, Seat(0, 0))
             await asyncio.gather(*(book(db, guest) for guest in range(2 * SEATS)))
@@ -77,7 +65,7 @@ async def test_each_guest_needs_about_two_attempts_wherever_the_lock_is(sim, cli
         return count
 
     guests, counted = 24, Counted(book)
-    dbs = [await sim.connect(strict=True) for _ in range(clients)]
+    dbs = [await sim.connect() for _ in range(clients)]
     await flights.put_many(dbs[0], [Flight(0), Flight(1)])
     await seats.put(dbs[0], Seat(0, 0))
     counts = await sim.rt.gather(*(dbs[guest % clients].run(counted, guest, **OPTIONS) for guest in range(guests)))

@@ -1,4 +1,4 @@
-"""`Table.arrow` returns what `query` does, as a stream that can be read again, in any thread, or not to its end."""
+"""`Select.arrow` returns what `iter` does, as a stream that can be read again, in any thread, or not to its end."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ from pytikv.model.regions import arrow_part, regions
 from tests.support.bulk_tables import flights, made, sharded
 
 QUERIES = [
-    {},
-    {"fields": ["ticket", "delay"]},
-    {"fields": ["number"], "origin": "JFK", "order_by": Desc("number"), "limit": 7},
-    {"origin": Not("JFK"), "scan": True},
-    {"carrier": "AX", "number": (10, 50), "reverse": True},
-    {"fields": ["tags"], "where": lambda flight: flight.delay is None},
-    {"limit": 40},
-    {"carrier": "none"},
+    lambda t: t.select(),
+    lambda t: t.select().only("ticket", "delay"),
+    lambda t: t.select(origin="JFK").only("number").order_by(Desc("number")).limit(7),
+    lambda t: t.select(t.c.origin != "JFK").allow_scan(),
+    lambda t: t.select(t.c.number >= 10, t.c.number < 50, carrier="AX").reverse(),
+    lambda t: t.select(lambda flight: flight.delay is None).allow_scan().only("tags"),
+    lambda t: t.select().limit(40),
+    lambda t: t.select(carrier="none"),
 ]
 
 
@@ -46,8 +46,8 @@ def test_the_rows_are_those_of_the_query(driver):
     driver.do(load(driver.db, flights, made(200)))
     driver.do(load(driver.db, sharded, made(200)))
     snapshot = driver.db.snapshot()
-    for table, query in [*((flights, query) for query in QUERIES), (sharded, {})]:
-        source, wanted = table.arrow(snapshot, **query), as_dicts(driver.rows(table.query(snapshot, **query)))
+    for query in [*(query_of(flights) for query_of in QUERIES), sharded.select()]:
+        source, wanted = query.arrow(snapshot), as_dicts(driver.rows(query.iter(snapshot)))
         assert driver.do(source.read_all()).to_pylist() == wanted, query
         assert [row for batch in driver.rows(source.batches()) for row in batch.to_pylist()] == wanted
 
@@ -219,18 +219,16 @@ def test_an_asyncio_snapshot_says_how_to_read_it(driver):
 
 
 def test_bad_arguments_are_refused_at_once(db, monkeypatch):
-    for query, error, text in [
-        ({"fields": ["nope"]}, RowError, "has no field 'nope'"),
-        ({"fields": "number"}, WrongType, "list of names"),
-        ({"fields": []}, RowError, "at least one field"),
-        ({"where": 5}, WrongType, "where"),
+    with pytest.raises(RowError, match="has no field 'nope'"):
+        flights.select().only("nope").arrow(db.snapshot())
+    for options, error, text in [
         ({"types": {"nope": "string"}}, RowError, "has no field 'nope'"),
         ({"types": {"delay": "float32"}}, RowError, "would change its values"),
         ({"types": {"delay": "real"}}, RowError, "cannot have the type 'real'"),
         ({"types": ["delay"]}, WrongType, "must be a dict"),
     ]:
         with pytest.raises(error, match=text):
-            flights.arrow(db.snapshot(), **query)
+            flights.select().arrow(db.snapshot(), **options)
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     with pytest.raises(ConfigError, match=r"pytikv\[arrow\]"):
         flights.select().arrow(db.snapshot())

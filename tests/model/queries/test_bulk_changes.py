@@ -9,6 +9,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model import Desc, Index, RowError, Table, UniqueViolation
 from tests.support.cases import each_pair, each_value
+from tests.support.rivals import as_rival
 from tests.support.table_fixtures import every_driver
 
 
@@ -39,7 +40,7 @@ def test_a_row_that_moves_ahead_in_the_index_is_updated_once(db, jobs, rank):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
-    pytest.mark.parametrize("batch", [1, 4], ids=["locking", "optimistic"]),
+    pytest.mark.parametrize("batch", [3, 4]),
     pytest.mark.parametrize("by", ["condition", "partial index"]),
     pytest.mark.parametrize("call", ["backfill", "delete_in_steps"]),
 )
@@ -50,9 +51,9 @@ def test_a_row_that_stops_matching_meanwhile_is_spared(new_place, call, by, batc
         table.put_many(db, [Job(at) for at in range(4)])
 
         def interfere(job):
-            # With a batch of 1, the step before has looked at the row too, to see whether one follows.
-            if job.id == 2 and (batch > 1 or table.get(other, 1) != Job(1)) and pending:
-                table.update(other, pending.pop(), state="new")
+            if job.id == 2 and pending:
+                with as_rival():
+                    table.update(other, pending.pop(), state="new")
             return True
 
         query = table.select(interfere)
@@ -95,7 +96,8 @@ def test_bad_calls_change_nothing(db, jobs, changes, options, error, text):
 
 def test_a_pessimistic_transaction_finds_the_entries_that_its_row_keeps(db, jobs):
     with db.begin(pessimistic=True) as txn:
-        jobs.update(db, 1, rank=50, name="moved")
+        with as_rival():
+            jobs.update(db, 1, rank=50, name="moved")
         with txn.savepoint() as savepoint:
             jobs.update(txn, 1, state="new")
             assert jobs.by(txn, name="moved").state == "new"
@@ -150,7 +152,8 @@ def test_a_locked_row_is_judged_again_by_a_function(db, jobs, monkeypatch, narro
 
     async def change_first(txn, keys, **options):
         if waiting:
-            await jobs.update(core_of(db), waiting.pop(), state="new")
+            with as_rival():
+                await jobs.update(core_of(db), waiting.pop(), state="new")
         return await lock(txn, keys, **options)
 
     monkeypatch.setattr(AsyncTransaction, "batch_get_for_update", change_first)

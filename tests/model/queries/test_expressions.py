@@ -70,7 +70,7 @@ def ids(rows):
         ([c.age.in_(range(18, 70)), c.age < 20], [2], "2 ranges of index 'age';"),
         ([c.age.in_([])], [], "0 ranges of index 'age';"),
         ([c.age == 18.0, c.price == 1], [2], "1 range of index 'age', filtered by price;"),
-        ([c.age != 3, c.city > "Rom"], [2], "1 range of index 'city', filtered by age;"),
+        ([c.age != 3, c.city > "Rom"], [2], "the cheapest of (1 range of index 'city', filtered by age)"),
         ([c.city.startswith("Ro"), c.city.contains("me")], [2], "1 range of index 'city', filtered by city;"),
         ([c.tags.contains("a"), c.tags.contains("b")], [2], "1 range of index 'tags', filtered by tags;"),
         ([c.tags.contains("a") | c.tags.contains("b")], [1, 2], "2 ranges of index 'tags';"),
@@ -156,13 +156,13 @@ def test_too_many_values_for_an_index_become_a_filter_if_the_query_allows_that(f
 
 
 @pytest.mark.parametrize(("shards", "count"), [(0, 1025), (32, 129)])
-def test_many_values_in_an_order_are_merged_only_if_they_cannot_be_a_filter(shards, count):
+def test_many_values_in_an_order_are_merged(shards, count):
     def explain(index):
         table = Table(f"feed{shards}", User, key="id", index=index, shards=shards)
         return table.select(table.c.age.in_(range(count))).order_by(Desc("seen")).allow_scan().explain()
 
     assert "index 'age_seen', merged" in explain([("age", "seen")])
-    assert "index 'seen'" in str(explain([("age", "seen"), "seen"]))
+    assert "index 'age_seen', merged" in str(explain([("age", "seen"), "seen"]))
 
 
 @dataclasses.dataclass

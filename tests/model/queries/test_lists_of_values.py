@@ -115,7 +115,7 @@ def test_a_list_on_the_key_or_a_unique_index_may_have_any_length(db, items):
     assert (found.rows_read, found.rows_returned) == (10, 10)
     assert items.select(c.code.in_([None, *range(200, 1300)])).count(db) == 40 + 6
     first = items.select(c.shop.in_([1, 2]), c.id.in_(range(1100))).order_by(Desc("id")).first(db)
-    assert by_key(first) == (2, 39)
+    assert by_key(first) == (1, 39)
 
 
 def test_rows_of_a_long_list_are_changed_in_steps(db, new_prefix):

@@ -153,7 +153,7 @@ ORDERS = [Order(at, "abc"[at % 3], at // 3, None if at % 4 else at, "new", []) f
     [
         (lambda t: t.select().order_by(Desc("id")), "1 range of the key, from the end"),
         (lambda t: t.select().order_by("id", "state"), "1 range of the key"),
-        (lambda t: t.select().order_by("shop"), "1 range of index 'shop_number'; rows are read"),
+        (lambda t: t.select().order_by("shop"), "1 range of index 'shop'; rows are read"),
         (lambda t: t.select(shop="a").order_by(Desc("id")), "1 range of index 'shop', from the end; rows are read"),
         (lambda t: t.select(shop="a").reverse(), "1 range of index 'shop', from the end; rows are read"),
         (
@@ -172,7 +172,7 @@ ORDERS = [Order(at, "abc"[at % 3], at // 3, None if at % 4 else at, "new", []) f
         (lambda t: t.select(shop="a", number=1).order_by("day"), "1 range of index 'shop_number'; rows are read"),
         (
             lambda t: t.select(t.c.number != 1, shop="a"),
-            "1 range of index 'shop_number', filtered by number; rows are read",
+            "2 ranges of index 'shop_number'; rows are read",
         ),
         (lambda t: t.select(shop="a").order_by(), "1 range of index 'shop_number'; rows are read"),
     ],

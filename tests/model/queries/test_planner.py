@@ -47,7 +47,7 @@ def test_the_best_path_is_chosen():
         ({"index": [("a", "b")], "unique": ["a"]}, lambda t: t.select(a=1, b=1), "a"),
         ({"index": [("a", "b")], "unique": ["a"]}, lambda t: t.select(a=None, b=1), "a_b"),
         ({"index": [("a", "b")], "unique": ["a"]}, lambda t: t.select(t.c.a.in_([1, 2]), b=1), "a"),
-        ({"index": [("b", "a")], "unique": ["a"]}, lambda t: t.select(t.c.a.in_([1, 2]), t.c.b.in_([1, 2])), "b_a"),
+        ({"index": [("b", "a")], "unique": ["a"]}, lambda t: t.select(t.c.a.in_([1, 2]), t.c.b.in_([1, 2])), "a"),
         ({"index": [("a", "b")]}, lambda t: t.select(b=1).allow_scan(), None),
         ({"index": [(Desc("name"), "b")]}, lambda t: t.select(t.c.name.startswith("x"), b=1).allow_scan(), None),
         ({"index": [PARTIAL]}, lambda t: t.select(a=1).allow_scan(), None),
@@ -69,7 +69,7 @@ def test_an_error_has_the_advice_that_helps():
     for declared, query, text in [
         (
             {},
-            lambda t: t.select(t.c.b != 1, a=1),
+            lambda t: t.select(t.c.name.contains("x"), a=1),
             "begins with a: add an index, or call allow_scan.. to read the whole table$",
         ),
         ({"index": [PARTIAL]}, lambda t: t.select(b=1), "has no key or index that begins with b"),
@@ -200,7 +200,7 @@ def test_the_direction_and_the_merge_that_give_an_order():
         (table.select().order_by("a", Desc("b"), "id"), "1 range of index 'a_b'"),
         (table.select().order_by(Desc("a"), "b"), "1 range of index 'a_b', from the end"),
         (table.select(a=1).order_by(Desc("b"), "a"), "1 range of index 'a_b'"),
-        (table.select(table.c.a.in_([1, 2])).order_by("a"), "2 ranges of index 'a_b'"),
+        (table.select(table.c.a.in_([1, 2])).order_by("a", Desc("b")), "2 ranges of index 'a_b'"),
         (table.select(table.c.a.in_([1, 2])).order_by("b"), "2 ranges of index 'a_b', merged, from the end"),
         (table.select(table.c.a.in_([1, 2]), table.c.b.in_([1, 2])).order_by("id"), "4 ranges of index 'a_b', merged"),
         (table.select(table.c.a.in_([])).order_by(Desc("b")), "0 ranges of index 'a_b'"),

@@ -78,6 +78,7 @@ def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkey
         assert firsts == wanted, query
 
 
+@pytest.mark.usefixtures("own_scans")
 @pytest.mark.parametrize(
     ("bounds", "together"),
     [({}, 3), ({"_EARLY_PAIRS": 64}, 2), ({"_EARLY_PAIRS_OF_RANGE": 32}, 1), ({"LARGE_PAGE_BYTES": 100}, 1)],

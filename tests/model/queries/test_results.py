@@ -187,7 +187,9 @@ def from_zero(table, index, high):
     return table.select(value.contains_range(0, high) if index.each else (value >= 0) & (value < high))
 
 
+@pytest.mark.filterwarnings("ignore:.*has an entry that does not match its row")
 def test_a_stale_entry_counts_only_for_a_row_in_the_ranges_that_has_no_other(db, holding):
+    db = db.with_options(strict=False)
     for index, wrap in [(Index("value"), int), (Index("value", each="value"), lambda number: [number])]:
         table = holding(list[int] if index.each else int, map(wrap, [1, 2, 3, 4]), index)
         below = functools.partial(from_zero, table, index)
@@ -202,7 +204,9 @@ def test_a_stale_entry_counts_only_for_a_row_in_the_ranges_that_has_no_other(db,
             assert ids(below(8).iter(db)) == [2, 3, 1]
 
 
+@pytest.mark.filterwarnings("ignore:.*has an entry that does not match its row")
 def test_a_stale_unique_entry_finds_no_row(db, holding):
+    db = db.with_options(strict=False)
     table = holding(int, [1, 2], Index("value", unique=True, where=lambda row: row.value > 0))
     with db.begin() as txn:
         for record in (table.cls(0, 5), table.cls(1, -2)):

@@ -54,12 +54,13 @@ def rows_of(scalar, kind="dataclass"):
     return cls, [cls(id=at, value=value, maybe=value if at else None, many=[value]) for at, value in values]
 
 
-def assert_conditions(db, table, rows, **options):
+def assert_conditions(db, table, rows, *, scan=False):
+    select = table.select().allow_scan() if scan else table.select()
     for value in (row.value for row in rows):
         for compare in COMPARISONS:
-            found = table.query(db, compare(table.c.value, value), **options)
+            found = select.where(compare(table.c.value, value)).all(db)
             assert {row.id for row in found} == {row.id for row in rows if compare(row.value, value)}, (compare, value)
-    assert table.count(db, table.c.value.in_([rows[0].value, rows[-1].value]), **options) == 2
+    assert select.where(table.c.value.in_([rows[0].value, rows[-1].value])).count(db) == 2
 
 
 def test_the_entry_is_consistent(scalar):

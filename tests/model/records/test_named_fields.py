@@ -42,7 +42,7 @@ def test_a_value_that_the_class_already_shows_is_stored(db, kind):
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_update_where_stores_it_and_leaves_other_fields(remote_driver):
+def test_backfill_stores_it_and_leaves_other_fields(remote_driver):
     db, do = remote_driver.db, remote_driver.do
     plain, tidying = releases("dataclass")
     do(plain.put(db, plain.cls()))

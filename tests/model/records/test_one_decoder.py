@@ -117,15 +117,15 @@ def test_the_view_has_the_types_and_defaults_of_the_library():
     assert [one.is_required for one in view_of(Checked).fields] == [True, False, False]
 
 
-@pytest.mark.parametrize("method", ["delete_where", "update_where"])
+@pytest.mark.parametrize("method", ["delete_in_steps", "backfill"])
 def test_a_call_that_changes_rows_does_not_decode_single_fields(db, monkeypatch, method):
     table = Table("row", Owned, key="id", index=["value"])
     table.put_many(db, [Owned(uuid.UUID(int=id), id) for id in (1, 2)])
     for name in ("decode_fields", "decode_page_fields", "stored_fields"):
         monkeypatch.setattr(codec_of(table), name, None)
-    changes = [{"value": uuid.UUID(int=9)}] if method == "update_where" else []
+    function = [lambda _: {"value": uuid.UUID(int=9)}] if method == "backfill" else []
     other = table.c.value != uuid.UUID(int=1)
-    assert getattr(table, method)(db, *changes, other, table.c.id > 0).changed == 1
+    assert getattr(table.select(other, table.c.id > 0), method)(db, *function).changed == 1
     assert table.get(db, 1) == Owned(uuid.UUID(int=1), 1)
 
 

@@ -241,7 +241,7 @@ def test_an_update_stores_what_the_class_changes_in_place(db):
     assert table.get(db, 1).readers == returned.readers == ["ada", "bob", "cy", "dan"]
 
 
-def test_the_rows_of_update_where_share_no_value(db):
+def test_the_rows_of_backfill_share_no_value(db):
     table, changes = Table("shared", Shared, key="id"), {"readers": []}
     table.put_many(db, [Shared(id, owner, ["guest"]) for id, owner in enumerate(["ada", "bob", "cy"])])
     table.select(table.c.id >= 0).backfill(db, lambda _: changes)

@@ -1,4 +1,4 @@
-"""Keywords, expressions and updates agree on the values that a field cannot have, at any depth."""
+"""Conditions and updates agree on the values that a field cannot have, at any depth."""
 
 import collections
 import dataclasses
@@ -81,27 +81,26 @@ def test_no_call_takes_an_impossible_value_in_silence(db, kind):
         with pytest.raises(RowError, match="field 'value'"):
             table.select(~(table.c.value.in_([bad]))).allow_scan().delete_in_steps(db)
         with pytest.raises(RowError, match="field 'value'"):
-            table.update(db.with_options(strict=True), 1, value=bad)
-        with pytest.warns(QueryWarning, match="field 'value'"):
-            assert table.select(table.c.value.in_([good, bad])).allow_scan().count(db) == 1
-        assert table.select(table.c.value == good).allow_scan().backfill(db, lambda _: {"value": good}).changed == 1
+            table.update(db, 1, value=bad)
+        with pytest.raises(RowError, match="field 'value'"):
+            table.select(table.c.value.in_([good, bad]))
+        assert table.select(table.c.value == good).allow_scan().update(db, value=good) == 1
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_reads_warn_of_a_keyword_and_changes_refuse_it(remote_driver):
+def test_reads_and_changes_refuse_a_value_that_is_not_listed(remote_driver):
     db, do = remote_driver.db, remote_driver.do
     cls = record_class("dataclass", id=(State, "Open"), state=(State, "Open"), past=(tuple[State, ...], ()))
     table = Table("door", cls, key="id", unique=["state", Index("past", each="past")])
     do(table.put(db, cls()))
     for field in ("id", "state", "past"):
-        for read in (table.first, table.count, table.by):
-            with pytest.warns(QueryWarning, match="the values are 'Open', 'Shut'") as caught:
-                assert not do(read(db, **{field: "open"}))
-            assert [one.filename for one in caught] == [__file__]
-        with pytest.raises(RowError, match="nothing was changed"):
-            table.update_where(db, {"state": "Shut"}, where={field: Not("open")}, scan=True)
+        with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
+            table.by(db, **{field: "open"})
+    for make in (lambda: table.c.id == "open", lambda: table.c.state != "open", lambda: table.c.past.contains("open")):
+        with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
+            table.select(make())
     with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
-        do(table.select(id="Shut").backfill(db.with_options(strict=True), lambda _: {"state": "shut"}))
+        do(table.select(id="Shut").update(db, state="shut"))
     assert do(table.select(table.c.state >= "A").count(db)) == 1
 
 
@@ -175,7 +174,7 @@ def test_unrelated_code_does_not_let_an_update_drop_a_key(db, kind):
             break  # msgspec reads its fields, and knows fewer types
         table = filled(db, kind, hint, None, f"row{at}", tidy=lambda row: None)
         with pytest.raises(RowError, match="has no field 'stat'"):
-            table.update(db.with_options(strict=True), 1, value=given)
+            table.update(db, 1, value=given)
         with pytest.warns(UserWarning, match="has no field 'stat'"):
             assert table.update(db, 1, value=given).value is not None
 
@@ -257,4 +256,4 @@ def test_a_generic_typed_dict_is_stored_and_compared(db, kind):
     assert table.select(table.c.value == {"item": "Shut"}).allow_scan().count(db) == 1
     assert table.select(table.c.value.in_([{"item": "Open"}])).allow_scan().count(db) == 0
     with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
-        table.select(table.c.value == {"item": "shut"}).allow_scan().count(db.with_options(strict=True))
+        table.select(table.c.value == {"item": "shut"}).allow_scan().count(db)

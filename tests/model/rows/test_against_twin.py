@@ -306,10 +306,11 @@ class ExpiringPlayer(Player):
 
     def check_queries(self, rows: Rows) -> None:
         txn = self.driver.begin()
-        for index in (None, "email", "covering", "until"):
-            found = self.driver.rows(self.table.select().using(index).only("id", "age").iter(txn))
+        everything = self.table.select()
+        for query in (everything, *map(everything.using, ("email", "covering", "until"))):
+            found = self.driver.rows(query.only("id", "age").iter(txn))
             assert sorted((row["id"], row["age"]) for row in found) == sorted((key, rows[key]["age"]) for key in rows)
-            assert self.driver.do(self.table.select().using(index).count(txn)) == len(rows)
+            assert self.driver.do(query.count(txn)) == len(rows)
         self.driver.do(txn.rollback())
 
     def check_stored(self, rows: Rows) -> None:

@@ -11,7 +11,7 @@ import pytikv
 from pytikv.client.regions.features import Feature
 from pytikv.model import RowError, Table
 from pytikv.model.batch import multi_get
-from pytikv.model.patterns import Adaptive, Counter, optimistic
+from pytikv.model.patterns import Counter
 from tests.support.rivals import as_rival
 
 
@@ -45,17 +45,14 @@ def test_run_refuses_an_option_that_is_a_field(driver, jobs):
         lambda: db.run(jobs.update, "a", attempts=0),
         lambda: db.run(jobs.update, "a", attempts=None),
         lambda: db.run(jobs.update, "a", priority="high"),
-        lambda: db.run(jobs.count, priority="high"),
-        lambda: db.run(jobs.first, attempts=2),
+        lambda: db.run(jobs.by, attempts=2),
         lambda: db.run(jobs.by, priority="high"),
-        lambda: optimistic(db, jobs.update, "a", attempts=3),
-        lambda: Adaptive(db).run(jobs.update, "a", keys=[b"a"]),
     ]
     for call in calls:
         with pytest.raises(pytikv.WrongType, match=r"is a field of the table, but run passes no keywords.*\(db, "):
             do(call())
     assert do(db.run(jobs.update, "a")) == do(db.run(jobs.update, "a", pessimistic=True)) == Job("a")
-    assert do(optimistic(db, jobs.update, "a")) == do(db.run(jobs.first, attempts=None)) == Job("a")
+    assert do(db.run(jobs.select().first, attempts=None)) == Job("a")
     assert do(jobs.update(db, "a", attempts=3)).attempts == 3
 
 

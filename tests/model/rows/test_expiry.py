@@ -8,11 +8,10 @@ import datetime
 import pydantic
 import pytest
 
-from pytikv.model import Index, RowError, RowExists, SchemaError, Table, UniqueViolation, apply, plan
+from pytikv.model import Index, RowError, RowExists, SchemaError, StaleRow, Table, UniqueViolation, apply, plan
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from pytikv.model.patterns import StaleRow, put_version
 from pytikv.model.regions import regions, scan_part
 from pytikv.model.rows.expiry import late_notes, noted_entries
 from pytikv.model.storage.layout import Entry
@@ -62,13 +61,19 @@ def test_no_query_shows_an_expired_row(db, at, options, tmp_path):
     db.run(table.put_many, [Login(1, "a", at(5)), Login(2, "b", at(6)), Login(3, "c"), Login(4, "d", at(-9))])
     at.now = 5
     snapshot = db.snapshot()
-    for query in ({}, {"token": list("abcd")}, {"index": "token"}, {"id": [1, 2, 3, 4]}):
-        assert ids(table.query(snapshot, **query)) == ids(table.query(snapshot, fields=["id"], **query)) == [2, 3]
-        assert list(table.query(snapshot, fields=["user"], **query)) == [{"user": 0}] * 2
-        assert ids(table.query(snapshot, where=lambda row: row.id in (2, 3) or 1 / 0, **query)) == [2, 3]
-        assert (table.count(snapshot, **query), table.count(snapshot, limit=2, **query)) == (2, 2)
-        assert table.first(snapshot, **query).id in (2, 3)
-        page = table.page(snapshot, limit=2, **query)
+    c, everything = table.c, table.select().allow_scan().allow_sort()
+    for query in (
+        everything,
+        everything.where(c.token.in_(list("abcd"))),
+        everything.using("token"),
+        everything.where(c.id.in_([1, 2, 3, 4])),
+    ):
+        assert ids(query.iter(snapshot)) == ids(query.only("id").iter(snapshot)) == [2, 3]
+        assert query.only("user").all(snapshot) == [{"user": 0}] * 2
+        assert ids(query.where(lambda row: row.id in (2, 3) or 1 / 0).iter(snapshot)) == [2, 3]
+        assert (query.count(snapshot), query.limit(2).count(snapshot)) == (2, 2)
+        assert query.first(snapshot).id in (2, 3)
+        page = query.limit(2).page(snapshot)
         assert (ids(page.rows), page.cursor) == ([2, 3], None)
     assert table.select(table.c.until >= at(-99), table.c.until < at(99)).count(snapshot) == 1
     assert ids(row for part in regions(db, table) for row in scan_part(db, table, part)) == [2, 3]
@@ -163,13 +168,13 @@ def test_batches_take_the_place_of_expired_rows(db, at, way):
     assert table.check(db).is_sound
 
 
-def test_put_version_takes_an_expired_row_for_deleted(db, at):
-    table = logins()
-    first = db.run(lambda txn: put_version(txn, table, Login(1, "a", at(1)), field="user"))
+def test_a_revision_takes_an_expired_row_for_deleted(db, at):
+    table = logins(revision="user")
+    first = table.put(db, Login(1, "a", at(1)))
     at.now = 1
     with pytest.raises(StaleRow, match="was deleted"):
-        db.run(lambda txn: put_version(txn, table, first, field="user"))
-    assert db.run(lambda txn: put_version(txn, table, Login(1, "a"), field="user")).user == 1
+        table.put(db, first)
+    assert table.put(db, Login(1, "a")).user == 1
 
 
 def test_a_new_row_does_not_inherit_the_version_of_an_expired_one(db, at):

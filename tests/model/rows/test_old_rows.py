@@ -63,7 +63,7 @@ WAYS = {
     "update": lambda driver, table: write(driver, table.update, 1, city="Rome", email="r", tags=["t"]),
     "delete": lambda driver, table: write(driver, table.delete, 1),
     "put_many": lambda driver, table: write(driver, table.put_many, [ROME, NEW]),
-    "delete_where": lambda driver, table: driver.do(table.select(id=1).delete_in_steps(driver.db)),
+    "delete_in_steps": lambda driver, table: driver.do(table.select(id=1).delete_in_steps(driver.db)),
     "truncate": lambda driver, table: driver.do(table.truncate(driver.db)),
     "batch of new rows": lambda driver, table: in_batch(driver, table, lambda writer: writer.put(table, NEW)),
     "batch of old rows": lambda driver, table: in_batch(driver, table, lambda writer: writer.put(table, ROME)),
@@ -491,13 +491,13 @@ def test_check_lists_the_row_and_keeps_its_entries(db, accounts):
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("way", ["put", "update", "delete", "delete_where", "truncate"])
+@pytest.mark.parametrize("way", ["put", "update", "delete", "delete_in_steps", "truncate"])
 def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
     {
         "put": lambda: db.run(accounts.put, accounts.cls(id=47, email="b", plan=Fewer.FREE), pessimistic=True),
         "update": lambda: db.run(lambda txn: accounts.update(txn, 47, plan=Fewer.FREE)),
         "delete": lambda: db.run(accounts.delete, 47),
-        "delete_where": lambda: accounts.select(id=47).delete_in_steps(db),
+        "delete_in_steps": lambda: accounts.select(id=47).delete_in_steps(db),
         "truncate": lambda: accounts.truncate(db),
     }[way]()
     report = accounts.check(db)

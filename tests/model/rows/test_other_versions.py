@@ -7,7 +7,6 @@ import dataclasses
 import pytest
 
 from pytikv.model import RowError, Table
-from pytikv.model.patterns import put_version
 from tests.support.cases import each_value
 from tests.support.table_parts import inner_table
 
@@ -79,13 +78,6 @@ def test_a_new_release_does_not_skip_a_conversion(db, read, options):
         new.migrate(db, convert=lambda item: dataclasses.replace(item, price=item.price * 100))
         rewrite(db, new, read)
     assert new.get(db.snapshot(), 1) == Item(1, "tea", 300, "seen")
-
-
-def test_put_version_keeps_the_version_of_a_row_that_was_read_earlier(db):
-    old, new = declared(db, Item), declared(db, LaterItem, version=1, upgrade={0: to_cents})
-    db.run(new.put, LaterItem(1, "tea", 300))
-    db.run(put_version, old, old.get(db.snapshot(), 1))
-    assert new.get(db.snapshot(), 1).price == 300
 
 
 def test_a_record_that_was_not_read_has_the_version_of_its_writer(db, caplog):

@@ -13,7 +13,6 @@ import pytest
 
 import pytikv
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, StaleRow, Table, bulk
-from pytikv.model.patterns import put_version
 from tests.model.rows.batch_writes import batch_put
 from tests.support.cases import each_value
 from tests.support.table_fixtures import every_driver
@@ -52,13 +51,12 @@ SAVES = {
     "put": lambda db, table, record: table.put(db, record),
     "put_many": lambda db, table, record: table.put_many(db, [record]),
     "pessimistic": lambda db, table, record: db.run(table.put, record, pessimistic=True),
-    "put_version": lambda db, table, record: put_version(db, table, record),
     "batch": batch_put,
 }
 CHANGES = {
     **{name: lambda db, table, save=save: save(db, table, table.get(db, 1)) for name, save in SAVES.items()},
     "update": lambda db, table: table.update(db, 1, title="other"),
-    "update_where": lambda db, table: table.select(table.c.id == 1).backfill(db, lambda _: {"title": "other"}),
+    "backfill": lambda db, table: table.select(table.c.id == 1).backfill(db, lambda _: {"title": "other"}),
     "empty update": lambda db, table: table.update(db, 1),
     "load": lambda db, table: bulk.load(db, table, [Page(1, "loaded")]),
     "migrate": lambda db, _: Table("page", Page, key="id", revision="rev", version=1).migrate(
@@ -228,12 +226,6 @@ def test_a_class_that_runs_code_decides_the_revision_of_a_stored_row(db):
     old, new = release(CENTS), release(CENTS, members={"__post_init__": absolute}, revision="cents")
     old.put_many(db, [old.cls(0, 0), old.cls(1, -5)])
     assert [row.cents for row in new.put_many(db, new.get_many(db, [0, 1]))] == [1, 6]
-
-
-def test_put_version_counts_in_the_revision_and_in_another_field_that_it_is_given(db):
-    table = release(CENTS, ("edits", int, 0), revision="cents")
-    for key, (field, edits) in enumerate([("version", 0), ("cents", 0), ("edits", 1)]):
-        assert put_version(db, table, table.cls(key), field=field) == table.cls(key, 1, edits)
 
 
 def test_a_record_with_a_revision_needs_an_id_only_if_that_is_none():

@@ -61,8 +61,8 @@ def everyday_calls(db, users, seventh):
         "three inserts in run": lambda: db.run(three_inserts),
         "pessimistic read and put": lambda: db.run(visit, pessimistic=True),
         "pessimistic update": lambda: db.run(lambda txn: users.update(txn, 4, email="four", city=3), pessimistic=True),
-        "update_where of keys": lambda: users.select(c.id.in_(range(1, 40))).backfill(db, lambda _: {"visits": 2}),
-        "delete_where of other values": lambda: users.select(c.city.in_(range(50, 60))).delete_in_steps(db),
+        "backfill of keys": lambda: users.select(c.id.in_(range(1, 40))).backfill(db, lambda _: {"visits": 2}),
+        "delete_in_steps of other values": lambda: users.select(c.city.in_(range(50, 60))).delete_in_steps(db),
     }
 
 
@@ -90,13 +90,13 @@ TRIPS = {
     "three inserts in run": 6,
     "pessimistic read and put": 4,
     "pessimistic update": 5,
-    "update_where of keys": 3,
-    "delete_where of other values": 5,
+    "backfill of keys": 3,
+    "delete_in_steps of other values": 5,
 }
-# A transaction's first lock goes alone, and `update_where` reads the groups only of the rows that it has found.
+# A transaction's first lock goes alone, and `backfill` reads the groups only of the rows that it has found.
 WITH_GROUPS = {"pessimistic read and put": 5, "pessimistic update": 6}
 EXCEPTIONS = {
-    "groups": WITH_GROUPS | {"update_where of keys": 4},
+    "groups": WITH_GROUPS | {"backfill of keys": 4},
     # Only the rows say whether they are expired.
     "expiry": {"count of other values": 3},
     "everything": WITH_GROUPS | {"count of other values": 3},

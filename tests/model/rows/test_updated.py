@@ -86,7 +86,7 @@ WRITES = {
     "batch": batch_put,
     "update": lambda db, table, old: table.update(db, 1, title="new"),
     "update without changes": lambda db, table, old: table.update(db, 1),
-    "update_where": lambda db, table, old: table.select(id=1).backfill(db, lambda _: {"title": "new"}),
+    "backfill": lambda db, table, old: table.select(id=1).backfill(db, lambda _: {"title": "new"}),
     "update of a query": lambda db, table, old: table.select(id=1).update(db, title="new"),
     "load without a time": lambda db, table, old: bulk.load(db, table, [Post(1, "new")]),
 }

@@ -52,7 +52,11 @@ def test_a_pessimistic_update_lets_queries_find_the_newer_entries_that_it_keeps(
         table.get(txn, 0)
         table.put(db, table.cls(1, "Ann", 1))
         table.update(txn, 1, cents=2)
-        assert [table.count(txn, **query) for query in ({"name": "Ann"}, {"cents": 1}, {"cents": 2})] == [1, 0, 1]
+        assert [table.select(**query).count(txn) for query in ({"name": "Ann"}, {"cents": 1}, {"cents": 2})] == [
+            1,
+            0,
+            1,
+        ]
 
 
 def test_a_change_writes_and_claims_only_the_entries_that_differ():

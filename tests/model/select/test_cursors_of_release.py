@@ -1,4 +1,4 @@
-"""Version 0.3.0 and this one continue each other's pages, whichever path wins here."""
+"""This version continues the pages of released ones, whichever path wins here. Version 0.6.0 also continues ours."""
 
 import json
 import subprocess
@@ -14,19 +14,20 @@ from tests.support.releases import environment_of
 
 @pytest.mark.long
 @pytest.mark.usefixtures("short_races")
-def test_both_versions_continue_the_pages_of_the_other(tmp_path):
+@pytest.mark.parametrize(("commit", "runs_beside"), [("f4ee9b90", False), ("8222e7cf", True)], ids=["0.3.0", "0.6.0"])
+def test_the_pages_of_a_release_are_continued(tmp_path, commit, runs_beside):
     def in_release(cursors):
-        command, env = [sys.executable, paged_queries.__file__], environment_of("f4ee9b90", tmp_path)
+        command, env = [sys.executable, paged_queries.__file__], environment_of(commit, tmp_path)
         return json.loads(subprocess.check_output(command, input=json.dumps(cursors).encode(), cwd=ROOT, env=env))
 
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         queries = paged_queries.filled(db)
         own = [paged_queries.pages_of(db, query) for query in queries]
         wanted = [[rows for rows, _ in pages] for pages in own]
-        released, continued = in_release([[cursor for _, cursor in pages[:-1]] for pages in own])
+        released, continued = in_release([[cursor for _, cursor in pages[:-1] if runs_beside] for pages in own])
 
         assert min(map(len, wanted)) > 1
-        assert continued == [pages[1:] for pages in wanted]
+        assert continued == [pages[1:] if runs_beside else [] for pages in wanted]
         for query, pages, rows in zip(queries, released, wanted, strict=True):
             assert [query.page(db, cursor).rows for _, cursor in pages[:-1]] == rows[1:], query
         winners = {query.explain(db).index_name for query in queries}

@@ -26,8 +26,6 @@ MISTAKES = [
     (lambda t, db: t.select(id=(0, 2)), RowError, r"means ==: write c.id.in_\(values\) .* c.id.between"),
     (lambda t, db: t.select(id=[0, 2]), RowError, r"c.id.in_\(values\)"),
     (lambda t, db: t.select(tags="new"), RowError, r"c.tags.contains\(value\)"),
-    (lambda t, db: t.select(note=Prefix("a")), RowError, r"means ==.*c.note.startswith"),
-    (lambda t, db: t.select(id=Not(1)), RowError, r"means ==.*c.id"),
     (lambda t, db: t.select(id=t.select().values("id")), RowError, r"write c.id.in_\(query\)"),
     (lambda t, db: t.select(id="1"), RowError, "contains int, so it cannot be '1'"),
     (lambda t, db: t.select(limit=1), RowError, "has no field 'limit'"),

@@ -101,15 +101,16 @@ def test_keys_of_several_parts(driver: Any) -> None:
     txn = driver.begin()
     assert driver.do(table.get(txn, (datetime.date(2026, 1, 31), "the_end"))) == event
     assert driver.do(table.by(txn, token=token)) == event
-    for conditions in (
-        {"level": Level.HIGH},
-        {"level": Level.HIGH, "done": (False, None)},
-        {"at": (at, at + datetime.timedelta(microseconds=1))},
-        {"day": (None, datetime.date(2026, 2, 1))},
-        {"day": datetime.date(2026, 1, 31), "name": Prefix("the_")},
-        {"day": datetime.date(2026, 1, 31), "name": ("t", "u")},
+    c = table.c
+    for query in (
+        table.select(level=Level.HIGH),
+        table.select(c.done >= False, level=Level.HIGH),
+        table.select(c.at >= at, c.at < at + datetime.timedelta(microseconds=1)),
+        table.select(c.day < datetime.date(2026, 2, 1)),
+        table.select(c.name.startswith("the_"), day=datetime.date(2026, 1, 31)),
+        table.select(c.name >= "t", c.name < "u", day=datetime.date(2026, 1, 31)),
     ):
-        assert driver.rows(table.query(txn, **conditions)) == [event], conditions
+        assert driver.rows(query.iter(txn)) == [event], query
     assert driver.rows(table.select(table.c.at < at).iter(txn)) == []
     assert layout_of(table).key_of_row(b"e/event_" + key) == (datetime.date(2026, 1, 31), "the_end")
     driver.do(txn.rollback())
@@ -196,7 +197,7 @@ def test_ranges_that_text_keys_do_not_support(driver: Any) -> None:
     table = users()
     save(driver, table, *(User(number, age=number, city="Rome") for number in (9, 10, 100)))
     txn = driver.begin()
-    with pytest.raises(RowError, match=r"do not sort like age.*scan=True"):
+    with pytest.raises(RowError, match=r"do not sort like age.*allow_scan"):
         driver.rows(table.select(table.c.age >= 9, table.c.age < 11).iter(txn))
     with pytest.raises(RowError, match="do not sort like id"):
         driver.rows(table.select(table.c.id >= 9).iter(txn))

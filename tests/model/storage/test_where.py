@@ -54,9 +54,10 @@ def test_a_partial_index_sees_no_group_through_a_property(db):
 def test_a_method_that_was_not_called_is_no_verdict(db, groups, where):
     table = Table("whole", Student, key="id", groups=groups)
     table.put(db, Student(1, "a", has_left=True))
-    for call in (table.count, table.delete_where):
+    query = table.select(where).allow_scan()
+    for call in (query.count, query.delete_in_steps):
         with pytest.raises(WrongType, match="call it"):
-            call(db, where=where)
+            call(db)
     assert table.select().count(db) == 1
 
     partial = Table("partial", Student, key="id", index=[Index("email", where=where)], groups=groups)
