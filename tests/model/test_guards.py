@@ -8,6 +8,7 @@ import gc
 import operator
 import pickle
 import sys
+import typing
 import uuid
 
 import pytest
@@ -26,6 +27,7 @@ from pytikv.model import (
 )
 from pytikv.model.batch import multi_get
 from pytikv.model.queries.language.conditions import MAX_DEPTH
+from tests.model.rows.batch_writes import failing_batch
 from tests.support.cases import each_pair, each_value
 from tests.support.rivals import as_rival
 from tests.support.table_parts import layout_of, row_key_of
@@ -68,7 +70,7 @@ def test_a_record_with_an_unset_key_replaces_no_row(db, key):
     orders.put(db, Order(1, 30))
     with refused():
         orders.put(db, Order(1, 40))
-    with db.batch() as batch:
+    with failing_batch(db) as batch:
         for order in (Order(1, 40), Order(2, 50), Order(2, 60)):
             batch.put(orders, order)
     assert ["still has its default None" in str(error) for error in batch.result.errors.values()] == [True, True]
@@ -141,7 +143,8 @@ def test_run_does_not_start_again_after_a_row_that_it_could_see(db, work):
 
     def attempt(txn):
         attempts.append(txn)
-        users.update(db, 1, tags=[str(len(attempts))])
+        with as_rival():
+            users.update(db, 1, tags=[str(len(attempts))])
         work(txn)
 
     with pytest.raises((RowExists, UniqueViolation)) as caught:
@@ -151,8 +154,9 @@ def test_run_does_not_start_again_after_a_row_that_it_could_see(db, work):
 
 
 def test_by_for_update_reads_the_newest_row_and_locks_a_free_value(place):
-    with place.connect() as db, db.begin(pessimistic=True) as txn:
-        ada = users.put(db, User(1, "ada"))
+    with place.connect() as db, db.begin(pessimistic=True, isolation="SI") as txn:
+        with as_rival():
+            ada = users.put(db, User(1, "ada"))
         assert users.by(txn, email="ada") is None
         assert users.by_for_update(txn, email="ada") == users.by_for_update(txn, id=1) == ada
         assert users.by_for_update(txn, email="bob") is None
@@ -309,6 +313,17 @@ def test_a_keyword_on_a_repeated_field_of_a_message_is_refused(db):
     assert files.select(files.c.dependency.contains("b")).allow_scan().count(db) == 1
 
 
+@pytest.mark.parametrize("given", ["a", 5])
+def test_a_keyword_with_one_element_is_refused_for_an_untyped_field_with_an_index_over_elements(db, given):
+    cls = dataclasses.make_dataclass("Post", [("id", int), ("tags", typing.Any)])
+    table = Table("post", cls, key="id", index=[Index("tags", each="tags")])
+    table.put_many(db, [cls(1, [given]), cls(2, None)])
+    with pytest.raises(RowError, match=r"A keyword means ==: for an element, write c\.tags\.contains"):
+        table.select(id=1, tags=given)
+    assert table.select(tags=[given]).allow_scan().values("id").all(db) == [1]
+    assert table.select(tags=None).allow_scan().values("id").all(db) == [2]
+
+
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("index", [[], [Index("colours", each="colours")]], ids=["bare", "indexed"])
 @pytest.mark.parametrize("wanted", [Colour.RED, "red"])
@@ -348,7 +363,7 @@ def test_a_partial_index_has_no_row_that_another_transaction_took_out(db):
     live = Index("email", where=lambda user: not user.deleted, name="live")
     table = Table("user", User, key="id", unique=[live])
     table.put(db, User(1, "ada"))
-    with db.begin(pessimistic=True) as txn:
+    with db.begin(pessimistic=True, isolation="SI") as txn:
         with as_rival():
             table.update(db, 1, deleted=True)
         table.update(txn, 1, tags=[])
@@ -465,7 +480,8 @@ def test_ten_times_the_terms_take_about_ten_times_the_work(db, name):
         assert documents.select(condition).allow_scan().count(db) == 1
 
     calls = []
-    for count in (20, 20, 200):
+    # Above 100 values a query tries a second access path, so both sizes of a list lie on one side of that.
+    for count in (110, 110, 1100) if name == "==" else (20, 20, 200):
         documents.put(db, Document(1, 0, list(range(count))))
         calls.append(calls_of(functools.partial(work, count)))
     assert calls[2] < 13 * calls[1]

@@ -135,7 +135,8 @@ def test_the_first_of_a_queue_does_not_conflict_with_an_append(db, kind):
     jobs.put(db, Job(1, 0, due=1))
     with db.begin(isolation="serializable") as txn:
         job = jobs.select(queue=0).order_by("due").first(txn)
-        jobs.put_many(db, [Job(id, 0, due=id // 2) for id in range(2, 9)])
+        with as_rival():
+            jobs.put_many(db, [Job(id, 0, due=id // 2) for id in range(2, 9)])
         jobs.delete(txn, job.id)
     assert jobs.select().count(db) == 7
 
@@ -266,8 +267,9 @@ def test_the_catalog_and_the_ids_add_no_conflict(db):
     with db.begin(isolation="serializable") as txn:
         jobs.insert(txn, Job(None, 0, due=1))
         assert jobs.select(due=1).count(txn) == 1
-        wider.insert(db, Job(None, 0, due=2))
-        jobs.drop_index(db, "size")
+        with as_rival():
+            wider.insert(db, Job(None, 0, due=2))
+            jobs.drop_index(db, "size")
     assert jobs.select().count(db) == 3
 
 

@@ -1,4 +1,4 @@
-"""A strict client's write of many rows relies on the rows that it has found missing."""
+"""A write of many rows relies on the rows that it has found missing."""
 
 import dataclasses
 
@@ -35,7 +35,7 @@ def test_a_row_that_is_copied_to_a_missing_key_meanwhile_is_written_too(method):
         assert not rivals
         return await items.select().values("price").all(db)
 
-    assert simulate(work, strict=True, interceptors=(before_commit,)) == ([6, 6] if method == "update_many" else [])
+    assert simulate(work, interceptors=(before_commit,)) == ([6, 6] if method == "update_many" else [])
 
 
 @dataclasses.dataclass
@@ -46,7 +46,7 @@ class Page:
 
 @pytest.mark.parametrize("length", [6900, 7500, 10_000])
 def test_a_missing_key_that_is_too_long_for_the_store_is_skipped(db, length):
-    pages, strict, missing = Table("page", Page, key="path"), db.with_options(strict=True), "x" * length
-    pages.put(strict, Page("/"))
-    assert pages.update_many(strict, {"/": {"views": 1}, missing: {"views": 1}}) == [Page("/", 1), None]
-    assert pages.delete_many(strict, ["/", missing]) == 1
+    pages, missing = Table("page", Page, key="path"), "x" * length
+    pages.put(db, Page("/"))
+    assert pages.update_many(db, {"/": {"views": 1}, missing: {"views": 1}}) == [Page("/", 1), None]
+    assert pages.delete_many(db, ["/", missing]) == 1

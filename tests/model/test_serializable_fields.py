@@ -17,7 +17,9 @@ from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.batch import multi_get
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.model.read_conflicts import conflict_of
+from tests.support.rivals import as_rival
 from tests.support.table_parts import row_key_of, row_value_of
+from tests.support.waivers import waived
 
 LATER = datetime.datetime(2200, 1, 1, tzinfo=datetime.UTC)
 IDS = range(4)
@@ -116,6 +118,7 @@ def race(db, kind, *, may_scan):
     assert outcomes == {False, True}
 
 
+@waived
 @pytest.mark.long(after=2)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_commit_fails_exactly_if_a_read_would_differ(db, kind):
@@ -245,6 +248,7 @@ def test_a_property_and_a_function_read_the_whole_row(db, by_function):
     assert conflicts(db, query.allow_scan().values("tax").all, lambda: shops.update(db, 1, sales=9))
 
 
+@waived
 @pytest.mark.parametrize("groups", [None, {"money": ["tax", "sales"]}])
 def test_an_upgrade_reads_the_whole_row(db, groups):
     old = Table("shop", Bare, key="id", groups=groups)
@@ -255,6 +259,7 @@ def test_an_upgrade_reads_the_whole_row(db, groups):
     assert shops.get(db, 1, fields=["tax"]) == {"tax": 9}
 
 
+@waived
 def test_a_row_that_needs_an_upgrade_again_has_changed(db):
     old = Table("shop", Bare, key="id")
     shops = Table("shop", Bare, key="id", version=1, upgrade={0: lambda row: row | {"tax": 9}})
@@ -330,7 +335,8 @@ def test_tasks_of_an_observed_transaction_read_fields(new_place):
             with pytikv.profile() as profile:
                 async with db.begin(isolation="serializable") as txn:
                     await asyncio.gather(shops.get(txn, 1, fields=["tax"]), shops.exists(txn, 1), txn.get(b"k"))
-                    await shops.update(db, 1, sales=1)
+                    with as_rival():
+                        await shops.update(db, 1, sales=1)
                     await shops.put(txn, Shop(2))
             assert "txn_batch_get" in str(profile)
             return await shops.get_many(db, [1, 2])

@@ -91,7 +91,7 @@ def test_elements_that_cannot_be_indexed(driver: Any) -> None:
         with pytest.raises(RowError, match="field 'parts' of table 'loose' is indexed by its elements"):
             driver.do(table.put(txn, Loose(1, parts=parts)))
     driver.do(table.put(txn, Loose(1, parts=[1, "1", None, 1])))
-    assert [row.id for row in driver.rows(table.select(parts="1").iter(txn))] == [1]
+    assert [row.id for row in driver.rows(table.select(table.c.parts.contains("1")).iter(txn))] == [1]
     driver.do(txn.rollback())
 
 
@@ -99,7 +99,12 @@ def test_elements_that_cannot_be_indexed(driver: Any) -> None:
 @each_value(
     pytest.mark.parametrize(
         "options",
-        [{"pipelined": True}, {"pessimistic": True, "fair_locking": True}, {"isolation": "RC"}, {"causal": True}],
+        [
+            {"pipelined": True, "isolation": "SI"},
+            {"pessimistic": True, "fair_locking": True},
+            {"isolation": "RC"},
+            {"causal": True},
+        ],
     ),
     every_driver,
 )

@@ -66,7 +66,7 @@ class OneLineCalls:
 
     async def _query(self, db, process, cell=None):
         operations = [self.history.invoke(process, Kind.GET, b"%d" % id) for id in self.ids]
-        found = {row.id: row async for row in self.table.query(db, self.table.c.id.in_(self.ids))}
+        found = {row.id: row async for row in self.table.select(self.table.c.id.in_(self.ids)).iter(db)}
         for id, operation in zip(self.ids, operations, strict=True):
             self.history.ok(operation, value_of(found.get(id)))
 

@@ -79,5 +79,5 @@ async def filled(db, kind, rows=ROWS, cities=CITIES):
     await users.put_many(db, [User(None, f"u{id}", id % cities) for id in range(1, rows + 1)])
     # The next block of ids is reserved now, and the first query compares the declaration with the catalog.
     await users.insert(db, User(None, None, cities))
-    assert await users.count(db, city=1)
+    assert await users.select(city=1).count(db)
     return users

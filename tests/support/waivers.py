@@ -8,6 +8,8 @@ WARNINGS = "declares upgrade=|can give wrong values|convert can miss rows"
 """The warnings that stand for these refusals. `test_waived_checks` asserts them."""
 
 ignores_waivers = pytest.mark.filterwarnings(f"ignore:table .*({WARNINGS}):UserWarning")
+ignores_wrong_entries = pytest.mark.filterwarnings("ignore:index .* has an entry that does not match:UserWarning")
+ignores_class_rules = pytest.mark.filterwarnings("ignore:table .* ignores rules of class:UserWarning")
 
 
 @pytest.fixture

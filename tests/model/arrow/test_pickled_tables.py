@@ -12,6 +12,7 @@ import cloudpickle
 
 from pytikv.model import Desc, Index, Sequence, Table, columns
 from tests.support.table_parts import row_value_of
+from tests.support.waivers import waived
 
 
 @dataclasses.dataclass
@@ -40,6 +41,7 @@ class Labelled(Table):
         self.label = label
 
 
+@waived
 def test_an_unpickled_table_has_every_option(db):
     layout = {"key": Desc("id"), "codec": "msgpack", "groups": {"apart": ["photo"]}, "shards": 2, "prefix": b"p"}
     options = layout | {"unique": iter(["title"]), "index": Index("title", "id"), "keys": "tuple", "version": 1}

@@ -139,7 +139,7 @@ from pytikv.model import Table
 db = pytikv.TransactionClient.connect("embedded://:memory:")
 table = Table("row", dataclasses.make_dataclass("Row", [("id", int)]), key="id")
 db.run(table.put_many, list(map(table.cls, range(1000))))
-slow = table.arrow(db.snapshot(), where=lambda row: row.id < 32 or sum(range(20_000)))
+slow = table.select(lambda row: row.id < 32 or sum(range(20_000))).allow_scan().arrow(db.snapshot())
 reader = pyarrow.dataset.Scanner.from_batches(pa.RecordBatchReader.from_stream(slow)).to_reader()
 reader.read_next_batch()
 """
@@ -159,7 +159,7 @@ from pytikv.model import Table
 def count():
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         db.run(table.put_many, [table.cls(number, "x" * 50_000) for number in range(100)])
-        streams[:] = [table.arrow(db.snapshot())]
+        streams[:] = [table.select().arrow(db.snapshot())]
         scanned = pyarrow.dataset.Scanner.from_batches(pa.RecordBatchReader.from_stream(streams[0])).to_table()
         call = pc.Expression._call("rows", [pc.field("x")])
         in_pool = pyarrow.dataset.dataset(pa.table({"x": [1]})).to_table({"n": call})

@@ -9,6 +9,7 @@ import pytest
 from pytikv import WrongType
 from pytikv.model import CheckViolation, Ref, RowError, SchemaError, Table, bulk, columns
 from tests.model.expressions.users import ANN, BOB, IS_LIVE, User, c
+from tests.model.rows.batch_writes import failing_batch
 
 CHECKS = {"credit": c.credit >= c.spent, "tags": c.tags.length() <= 2}
 IN_DEBT = User(9, "new", credit=-1)
@@ -50,14 +51,14 @@ def test_the_error_names_the_check_and_the_transaction_goes_on(db, users):
 
 
 def test_a_batch_keeps_the_put_before_a_refused_one(db, users):
-    with db.batch() as batch:
+    with failing_batch(db) as batch:
         batch.put(users, User(9, "fine"))
         batch.put(users, IN_DEBT)
     assert users.get(db, 9).email == "fine"
 
 
 def test_a_load_skips_the_rows_that_fail(db, users):
-    bulk.load(db, users, [User(8, "fine"), IN_DEBT, User(10, "fine")])
+    bulk.load(db, users, [User(8, "fine"), IN_DEBT, User(10, "fine")], max_errors=1)
     assert users.select().values("id").all(db) == [1, 3, 8, 10]
 
 

@@ -95,7 +95,7 @@ def test_bad_calls_change_nothing(db, jobs, changes, options, error, text):
 
 
 def test_a_pessimistic_transaction_finds_the_entries_that_its_row_keeps(db, jobs):
-    with db.begin(pessimistic=True) as txn:
+    with db.begin(pessimistic=True, isolation="SI") as txn:
         with as_rival():
             jobs.update(db, 1, rank=50, name="moved")
         with txn.savepoint() as savepoint:

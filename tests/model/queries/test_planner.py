@@ -81,7 +81,7 @@ def test_an_error_has_the_advice_that_helps():
         ({}, lambda t: t.select(twice=1), "must depend on the record alone"),
         ({}, lambda t: t.select().using("a"), "has no index 'a'; it has none"),
         ({}, lambda t: t.select(a=1).order_by("a"), "has no key or index that begins with a"),
-        ({}, lambda t: t.select(a=1).order_by("id"), re.escape("declare Index('a', 'id'), or call allow_scan()")),
+        ({}, lambda t: t.select(a=1).order_by("id"), re.escape("declare Index('a'), or call allow_scan()")),
         ({}, lambda t: t.select(a=1).order_by("b"), re.escape("declare Index('a', 'b'). To sort the matching")),
         (
             {},
@@ -103,7 +103,7 @@ def test_an_error_has_the_advice_that_helps():
             lambda t: t.select(t.c.tags.contains("x")).order_by("b"),
             re.escape("Index('tags', 'b', each='tags')"),
         ),
-        ({"index": [PARTIAL]}, lambda t: t.select().order_by("a"), "only a partial index with the order 'a'"),
+        ({"index": [PARTIAL]}, lambda t: t.select().order_by("a", "b"), "only a partial index with the order 'a'"),
         ({"index": [PARTIAL]}, lambda t: t.select(a=1).order_by("b"), "only a partial index with the order 'b'"),
         ({"index": [PARTIAL]}, lambda t: t.select(name="x").order_by("a"), re.escape("declare Index('name', 'a')")),
     ]:

@@ -90,7 +90,7 @@ def test_later_ranges_fetch_along_until_they_hold_enough(db, table, monkeypatch,
     for name, value in bounds.items():
         monkeypatch.setattr(ranges, name, value)
     requests = sizes_of(monkeypatch, "run")
-    assert len(table.select(table.c.kind.in_([0, 1, 2])).only("id").all(db)) == 150
+    assert len(list(table.select(table.c.kind.in_([0, 1, 2])).only("id").iter(db))) == 150
     assert requests[:2] == [3, together]
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from pytikv.model import Desc, Index, Table
 from tests.support.table_parts import encoded_row, inner_table, row_pairs_of
+from tests.support.waivers import ignores_wrong_entries, waived
 
 COMPARISONS = [operator.lt, operator.le, operator.gt, operator.ge, operator.eq, operator.ne]
 Cell = dataclasses.make_dataclass("Cell", [("id", int), ("a", int), ("b", int), ("tags", list[int])])
@@ -187,7 +188,8 @@ def from_zero(table, index, high):
     return table.select(value.contains_range(0, high) if index.each else (value >= 0) & (value < high))
 
 
-@pytest.mark.filterwarnings("ignore:.*has an entry that does not match its row")
+@waived
+@ignores_wrong_entries
 def test_a_stale_entry_counts_only_for_a_row_in_the_ranges_that_has_no_other(db, holding):
     db = db.with_options(strict=False)
     for index, wrap in [(Index("value"), int), (Index("value", each="value"), lambda number: [number])]:
@@ -204,7 +206,8 @@ def test_a_stale_entry_counts_only_for_a_row_in_the_ranges_that_has_no_other(db,
             assert ids(below(8).iter(db)) == [2, 3, 1]
 
 
-@pytest.mark.filterwarnings("ignore:.*has an entry that does not match its row")
+@waived
+@ignores_wrong_entries
 def test_a_stale_unique_entry_finds_no_row(db, holding):
     db = db.with_options(strict=False)
     table = holding(int, [1, 2], Index("value", unique=True, where=lambda row: row.value > 0))

@@ -17,6 +17,8 @@ from hypothesis import strategies as st
 
 from pytikv.model import Desc, Index, Table, UniqueViolation
 from tests.model.select.chains import all_pages
+from tests.support.rivals import as_rival
+from tests.support.waivers import accept_all
 
 # --- classes ---
 
@@ -261,14 +263,17 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
         for values in stored:
             old.write(txn, values["id"], values)
     new = Listed(Table("row", CLASSES[kind, has_hook], prefix=prefix, **declared))
+    accept_all(db, new.table)
     new.rows = {key: new.table.cls(**{name: getattr(row, name) for name in FIELDS}) for key, row in old.rows.items()}
     new.check(db.snapshot(), queries[0], is_snapshot=True)
     new.check(db.snapshot(), [], is_snapshot=True)
 
-    with db.begin(pessimistic=is_pessimistic) as txn:
+    # A serializable transaction would fail, because it reads rows that others have changed since its start.
+    with db.begin(pessimistic=is_pessimistic, isolation="SI" if is_pessimistic else "serializable") as txn:
         # A pessimistic transaction takes over what others have changed since its start, by writing these rows too.
         for key, values in others if is_pessimistic else ():
-            new.write(db, key, values)
+            with as_rival():
+                new.write(db, key, values)
             new.write(txn, key, {"note": "mine"})
         for key, values in own:
             new.write(txn, key, values)

@@ -225,7 +225,7 @@ def test_only_a_validator_gets_a_change_unconverted():
         assert list(map(type, changes.values())) == [str, int, kind]
 
 
-def test_each_ignored_change_is_reported():
+def test_each_ignored_change_is_refused():
     @dataclasses.dataclass
     class Row:
         size: int
@@ -235,6 +235,7 @@ def test_each_ignored_change_is_reported():
         def __post_init__(self):
             self.double = 2 * self.size
 
-    with pytest.warns(UserWarning, match="'double'.* is computed"):
-        changed = records_of(Row, "row").replace(Row(1), {"seen": 3, "double": 5})
+    with pytest.raises(RowError, match=r"'double'.* is computed"):
+        records_of(Row, "row").replace(Row(1), {"seen": 3, "double": 5})
+    changed = records_of(Row, "row").replace(Row(1), {"seen": 3})
     assert (changed.seen, changed.double) == (3, 2)

@@ -20,6 +20,7 @@ from pytikv.model import RowError, Sequence, Table
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
 from tests.support.cases import each_pair, each_value
+from tests.support.waivers import waived
 
 # Both are valid base64, so JSON can take each for the other.
 TEXT, BYTES = "abcd", b"abcd"
@@ -130,6 +131,7 @@ class State(enum.Enum):
     NEW = "new"
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("library", [dataclasses.make_dataclass, msgspec.defstruct])
 @pytest.mark.parametrize(("hint", "default"), [(decimal.Decimal, 0), (State, "new")])

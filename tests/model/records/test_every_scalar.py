@@ -116,7 +116,7 @@ def test_every_key_and_index(scalar, db):
         assert table.select(table.c.value >= rows[0].value).order_by("value").all(db) == rows
         assert table.check(db).is_sound
     if scalar.key_name:
-        assert table.select(many=rows[1].value).all(db) == [rows[1]]
+        assert table.select(table.c.many.contains(rows[1].value)).all(db) == [rows[1]]
         covered = table.select(value=rows[1].value).only("value", "maybe").iter(db)
         assert repr(list(covered)) == repr([{"value": rows[1].value, "maybe": rows[1].value}])
 

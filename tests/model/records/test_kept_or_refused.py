@@ -342,12 +342,12 @@ def test_the_hour_that_occurs_twice_keeps_its_instant(db, codec):
     assert [one.timestamp() for one in table.get(db.snapshot(), 1).value] == [one.timestamp() for one in moments]
 
 
-def test_a_subclass_of_the_tables_class_must_not_add_fields(db):
+def test_a_subclass_of_the_tables_class_is_refused(db):
     table = Table("dog", Dog, key="chip")
-    with pytest.raises(RowError, match=r"field 'weeks'.*would be lost"):
-        db.run(table.put, Puppy(chip="a"))
-    db.run(table.put, pydantic.create_model("Trained", __base__=Dog)(chip="a"))
-    assert table.get(db.snapshot(), "a") == Dog(chip="a")
+    for record in (Puppy(chip="a"), pydantic.create_model("Trained", __base__=Dog)(chip="a")):
+        with pytest.raises(RowError, match="as a Dog, so nothing was written"):
+            db.run(table.put, record)
+    assert table.get(db.snapshot(), "a") is None
 
 
 def test_locks_and_caches_are_not_data(db):
@@ -496,7 +496,7 @@ def test_a_nested_decimal_keeps_the_digits_of_a_json_number(db, tmp_path, name, 
 
 def test_a_row_that_pydantic_rejects_is_reported_with_its_field(db):
     table = Table("customer", Customer, key="id")
-    (error,) = load(db, table, [{"id": 1, "customerSince": "soon"}]).errors
+    (error,) = load(db, table, [{"id": 1, "customerSince": "soon"}], max_errors=1).errors
     assert error.reason.startswith("field 'since' of table 'customer'")
     assert "errors.pydantic.dev" not in error.reason
 

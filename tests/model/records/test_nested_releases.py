@@ -13,6 +13,7 @@ import pytest
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model import Index, Table, Upgrade, apply, plan
 from tests.support.cases import each_pair, each_value
+from tests.support.waivers import waived
 
 COMPUTED = ("ref", uuid.UUID, dataclasses.field(default_factory=uuid.uuid4))
 
@@ -63,6 +64,7 @@ def test_check_accepts_covering_entries_that_lack_a_member_like_their_rows(db, a
     assert new.check(db).problems == []
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     every_place,
@@ -79,6 +81,7 @@ def test_apply_stores_a_default_in_a_record_that_is_read_with_other_bytes(db, ar
     assert new.get(db, 1) == new.get(db, 1)
 
 
+@waived
 @pytest.mark.parametrize("is_set", [False, True], ids=["sorted list", "set"])
 def test_records_that_are_read_in_another_order_keep_their_own_members(db, is_set):
     kind = frozenset if is_set else list
@@ -99,6 +102,7 @@ CLASSES = {
 }
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES), pytest.mark.parametrize("changed", ["sku", "name"])
@@ -151,6 +155,7 @@ def setting(**members):
     return {"version": 1, "upgrade": {0: Upgrade(upgrade, changes=["lines"])}}
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("make", CLASSES.values(), ids=CLASSES),

@@ -17,6 +17,7 @@ from pytikv.model import RowError, Table
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.kinds import records_of
 from tests.support.table_parts import codec_of
+from tests.support.waivers import accept_all
 
 T = TypeVar("T")
 
@@ -134,6 +135,7 @@ def test_old_rows_of_a_pydantic_dataclass_get_its_defaults_and_validators(db, co
     before = dataclasses.make_dataclass("Before", [("id", int), ("name", str)])
     Table("row", before, key="id", codec=codec).put(db, before(1, " Ada "))
     table = Table("row", Checked, key="id", codec=codec)
+    accept_all(db, table)
     assert table.get(db, 1) == Checked(1, Name="ada")
     assert table.get(db, 1, fields=["name", "tags"]) == {"name": "ada", "tags": []}
     assert table.update(db, 1, name="BOB") == table.get(db, 1) == Checked(1, Name="bob")
@@ -151,7 +153,9 @@ def test_a_nested_pydantic_dataclass_gets_them_too(db, outer):
     inner = dataclasses.make_dataclass("Inner", [("name", str)])
     before = dataclass(list[inner])
     Table("row", before, key="id").put(db, before(1, [inner("Ada")]))
-    assert Table("row", outer(list[Inner]), key="id").get(db, 1).value == [Inner("ada", 3)]
+    table = Table("row", outer(list[Inner]), key="id")
+    accept_all(db, table)
+    assert table.get(db, 1).value == [Inner("ada", 3)]
 
 
 def test_an_address_of_any_version_is_compared_as_the_record_has_it(db):

@@ -117,7 +117,7 @@ CASES = {
 
 @pytest.fixture
 def db(new_place):
-    with new_place().connect(strict=True) as client:
+    with new_place().connect() as client:
         yield client
 
 
@@ -133,7 +133,7 @@ def test_a_rule_is_refused_until_the_table_matches_it(db, cls, line, matching):
 def test_a_unique_field_holds_or_is_refused_in_every_call(db):
     ignoring, plain = (
         Table("account", Account, key="id", index=["email"]),
-        db.with_options(strict=False, isolation="SI"),
+        db.with_options(strict=False),
     )
     with pytest.warns(UserWarning, match="ignores rules of class Account"):
         ignoring.put(plain, Account(id=1))
@@ -160,7 +160,7 @@ def test_a_unique_field_holds_or_is_refused_in_every_call(db):
 def test_a_relationship_does_not_read_as_empty(db):
     teams = Table("team", Team, key="id")
     with warnings.catch_warnings(action="ignore"):
-        teams.put(db.with_options(strict=False, isolation="SI"), Team(id=1))
+        teams.put(db.with_options(strict=False), Team(id=1))
     with pytest.raises(SchemaError, match="with_children"):
         teams.get(db, 1)
 
@@ -193,10 +193,10 @@ def test_ordinary_classes_are_welcome(db):
         tenant: str = Field(sa_column_kwargs={"server_default": "none"})
         hits: int = Field(default=0, index=True, sa_column_kwargs={"server_default": "0"})
 
-    orders = Table("strict_order", Order, key="id")
+    orders = Table("ruled_order", Order, key="id")
     orders.put(db, Order(id=1, email="A"))
     assert orders.update(db, 1, email="B").email == "b"
-    entries = Table("strict_entry", Entry, key=("tenant", "id"), ids=Sequence("strict_entry"))
+    entries = Table("ruled_entry", Entry, key=("tenant", "id"), ids=Sequence("ruled_entry"))
     assert entries.put(db, Entry(tenant="a")).id
 
 

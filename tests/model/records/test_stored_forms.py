@@ -166,8 +166,8 @@ def test_a_computed_field_is_recognized_in_a_record_that_cannot_be_copied():
         def __post_init__(self):
             self.double, self.lock = 2 * self.size, threading.Lock()
 
-    with pytest.warns(UserWarning, match="is computed by its class"):
-        assert records_of(Row, "row").replace(Row(1), {"double": 5}) == Row(1)
+    with pytest.raises(RowError, match="is computed by its class"):
+        records_of(Row, "row").replace(Row(1), {"double": 5})
 
 
 def test_parts_of_keys_that_do_not_fit():

@@ -11,6 +11,7 @@ from pydantic.alias_generators import to_camel
 
 from pytikv.model import RowError, Table, apply
 from tests.support.cases import each_value
+from tests.support.waivers import waived
 
 OLD, NEW = datetime(2020, 1, 1, tzinfo=UTC), datetime(2030, 1, 1, tzinfo=UTC)
 
@@ -57,6 +58,7 @@ def drawn_model(rng):
     )
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("seed", range(4)))
 def test_validators_change_no_other_field(db, codec, seed):
@@ -119,6 +121,7 @@ def test_a_field_follows_one_that_the_class_changes_in_place(db):
     assert table.update(db, 1, owner="bob") == table.get(db, 1) == Readers(1, "bob", ["ada"])
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("changes", [{}, {"price": 2}], ids=str)
 @pytest.mark.parametrize("is_model", [False, True])

@@ -19,6 +19,7 @@ from pytikv.errors import WrongType
 from pytikv.model import Index, RowError, Sequence, Table
 from pytikv.proto import metapb_pb2 as metapb
 from tests.support.cases import each_value
+from tests.support.waivers import ignores_class_rules, waived
 
 every_codec = pytest.mark.parametrize("codec", ["json", "msgpack"])
 MIDNIGHT = datetime(2026, 3, 1, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -62,7 +63,7 @@ def test_number_keys_come_back_in_ascending_order(db, codec, kind, number):
         found = [table.put(db, cls(id=1, value=wrap(dict.fromkeys(keys, 0)))).value, table.get(db, 1).value]
         found += [table.get(db, 1, fields=["value"])["value"], table.update(db, 1).value]
         found += [row.value for row in table.select().iter(db)]
-        found += [row["value"] for index in (None, "all") for row in table.select().using(index).only("value").iter(db)]
+        found += table.select().values("value").all(db) + table.select().using("all").values("value").all(db)
         assert [list(find(one)) for one in found] == [sorted(keys)] * 7, hint
         assert table.check(db).is_sound
 
@@ -156,6 +157,8 @@ class Charge(SQLModel, table=True):
     bill_id: int | None = Field(default=None, foreign_key="bill.id")
 
 
+@waived
+@ignores_class_rules
 @pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_a_relationship_without_its_foreign_key_warns(db):
     bills = Table("bill", Bill, key="id", ids=Sequence("bill"))
@@ -167,6 +170,8 @@ def test_a_relationship_without_its_foreign_key_warns(db):
     bills.put(db, Bill(id=8, payer=None, charges=[]))
 
 
+@waived
+@ignores_class_rules
 @pytest.mark.parametrize("where", [lambda bill: Bill.payer_id != 1, lambda bill: Bill.payer_id])
 @pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_where_must_not_return_an_sql_expression(db, where):
@@ -220,11 +225,11 @@ class Standard:
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("cls", [After, Before, PostInit, Standard])
-def test_an_update_warns_of_a_change_that_the_class_ignores(db, cls):
+def test_an_update_refuses_a_change_that_the_class_ignores(db, cls):
     table = Table("unpaid", cls, key="id")
     table.put(db, cls(id=1, total=5))
-    with pytest.warns(UserWarning, match="'balance'.* is computed"):
-        assert table.update(db, 1, balance=0).balance == 4
+    with pytest.raises(RowError, match=r"'balance'.* is computed"):
+        table.update(db, 1, balance=0)
     assert table.update(db, 1, state="NEW", seats=10, balance=4, total=7).balance == 6
     assert table.update(db, 1, total=9, balance=8).balance == 8
 

@@ -12,6 +12,7 @@ import pytest
 
 from pytikv.model import Index, Table
 from tests.support.cases import each_pair, each_value
+from tests.support.waivers import waived
 
 KINDS = ("dataclass", "struct", "pydantic")
 every_class_and_codec = pytest.mark.parametrize(
@@ -172,6 +173,7 @@ def test_an_index_covers_a_renamed_field_under_both_names(db):
     assert declared("phone").select(city="Oslo").only("phone").all(db.snapshot()) == [{"phone": "111"}]
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     every_class_and_codec,
@@ -197,6 +199,7 @@ def test_a_release_from_before_a_rename_unsets_the_new_name_too(db):
     assert new.get(db, 1).promo is msgspec.UNSET
 
 
+@waived
 def test_a_second_rename_keeps_the_first_name_current(db):
     second, third = (make_class("dataclass", id=(int, 0), **{name: (str, "")}) for name in "bc")
     db.run(Table("user", second, key="id", renamed={"a": "b"}).put, second(1, "x"))
@@ -204,6 +207,7 @@ def test_a_second_rename_keeps_the_first_name_current(db):
     assert Table("user", second, key="id", renamed={"a": "b"}).get(db.snapshot(), 1).b == "y"
 
 
+@waived
 def test_an_old_name_can_become_another_field(db):
     user = make_class("dataclass", id=(int, 0), email=(str, ""))
     later = make_class("dataclass", id=(int, 0), email=(str, ""), mail=(str, ""))
@@ -213,6 +217,7 @@ def test_an_old_name_can_become_another_field(db):
     assert Table("user", later, key="id").get(db.snapshot(), 1) == later(1, "b", "by post")
 
 
+@waived
 def test_a_default_does_not_replace_the_value_under_an_old_name(db):
     first = make_class("dataclass", id=(int, 0), mail=(str, ""))
     user = make_class("dataclass", id=(int, 0), email=(str, ""), visits=(int, 0))

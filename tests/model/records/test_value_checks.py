@@ -12,7 +12,7 @@ import pydantic
 import pytest
 from typing_extensions import TypedDict
 
-from pytikv.model import Index, QueryWarning, RowError, Table
+from pytikv.model import Index, RowError, Table
 from tests.support.record_kinds import KINDS, PYDANTIC_KINDS, record_class
 
 T = TypeVar("T")
@@ -175,8 +175,6 @@ def test_unrelated_code_does_not_let_an_update_drop_a_key(db, kind):
         table = filled(db, kind, hint, None, f"row{at}", tidy=lambda row: None)
         with pytest.raises(RowError, match="has no field 'stat'"):
             table.update(db, 1, value=given)
-        with pytest.warns(UserWarning, match="has no field 'stat'"):
-            assert table.update(db, 1, value=given).value is not None
 
 
 def test_an_update_may_have_keys_that_a_validator_or_another_class_reads(db):
@@ -218,12 +216,13 @@ def test_an_update_takes_a_dump_with_the_alias_of_a_computed_field(db):
     assert table.update(db, 1, value=Shown().model_dump(by_alias=True)).value == Shown()
 
 
-def test_a_keyword_deletes_the_rows_of_a_retired_value(db):
+def test_the_class_that_still_has_a_retired_value_deletes_its_rows(db):
     old, new = (Table("door", record_class("dataclass", id=(hint, "Open")), key="id") for hint in (str, State))
     old.put(db, old.cls(id="Ajar"))
     old.put(db, old.cls())
-    with pytest.warns(QueryWarning, match="the values are 'Open', 'Shut'"):
-        assert new.select(id="Ajar").delete_in_steps(db).changed == 1
+    with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
+        new.select(id="Ajar")
+    assert old.select(id="Ajar").delete_in_steps(db).changed == 1
     assert new.select().all(db) == [new.cls()]
 
 

@@ -1,10 +1,24 @@
-"""Writes one record through a batch, and raises its error as a single call would."""
+"""Batches whose items may fail."""
 
 from __future__ import annotations
 
+import contextlib
+
+import pytest
+
+from pytikv.errors import IncompleteWrite
+
+
+@contextlib.contextmanager
+def failing_batch(db, **options):
+    """Like `db.batch`, for a batch that must end with IncompleteWrite."""
+    with pytest.raises(IncompleteWrite), db.batch(**options) as batch:
+        yield batch
+
 
 def batch_put(db, table, record):
-    with db.batch() as batch:
+    """Write one record through a batch, and raise its error as a single call would."""
+    with contextlib.suppress(IncompleteWrite), db.batch() as batch:
         batch.put(table, record)
     for error in batch.result.errors.values():
         raise error

@@ -10,6 +10,7 @@ from pytikv.model import Index, RowError, Table
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.storage.tuples import encode
 from tests.support.table_parts import encoded_row, index_range_of, inner_table, layout_of
+from tests.support.waivers import waived
 
 
 @dataclasses.dataclass
@@ -26,6 +27,7 @@ def overwrite(db, key, value):
         txn.put(key, value)
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "options",

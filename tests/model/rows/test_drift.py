@@ -15,6 +15,7 @@ from pytikv.model.rows.new_rows import drift_of
 from tests.support.cases import each_value
 from tests.support.table_parts import inner_table, writer_of
 from tests.support.user_releases import release
+from tests.support.waivers import accept_all
 
 SEEN = datetime.datetime(2024, 5, 1, 12, 30, tzinfo=datetime.UTC)
 
@@ -70,7 +71,9 @@ def releases(request, db):
     indexes = [Index("email", unique=True), Index("tags", each="tags", covering=["email"]), "seen"]
     old = Table("user", before, key="id", index=indexes, version=1, **options)
     old.put(db, before(id=1, email="Ann"))
-    return old, Table("user", after, key="id", index=indexes, version=2, **options)
+    new = Table("user", after, key="id", index=indexes, version=2, **options)
+    accept_all(db, new)
+    return old, new
 
 
 def in_a_locking_transaction(db, new):
@@ -137,6 +140,7 @@ def test_a_new_index_suits_both_releases(db, kind):
     before, after, options = RELEASES[kind]
     old, new = Table("user", before, key="id", **options), Table("user", after, key="id", unique=["email"], **options)
     old.put_many(db, [before(id=1, email="Ann"), before(id=2, email="Bob")])
+    accept_all(db, new)
     new.build_index(db, "email")
     old.delete(db, 1)
     report = new.check(db)
@@ -163,6 +167,7 @@ def test_a_validator_of_a_nested_value(db):
 
     old, new = (Table("user", cls, key="id", index=["city"]) for cls in (Before, After))
     old.put_many(db, [Before(id=at, home=Address(city="Oslo")) for at in (1, 2)])
+    accept_all(db, new)
     new.put(db, new.get(db, 1))
     new.delete(db, 2)
     report = new.check(db)
@@ -198,6 +203,7 @@ def test_a_drift_has_the_fields_that_change_an_entry_alone_or_else_all_that_diff
 def test_an_update_of_a_drifted_row_keeps_its_version(db):
     Table("user", Plain, key="id", index=["email"]).put(db, Plain(1, "Ann"))
     new = Table("user", Initialized, key="id", index=["email"], version=1)
+    accept_all(db, new)
     new.update(db, 1, note="new")
     assert new.migrate(db).changed == 1
 
@@ -209,6 +215,7 @@ def test_a_drifted_row_without_entries_enters_a_partial_index(db):
 
     old, new = release(Plain), release(Initialized)
     old.put(db, old.cls(1, 0, Plain(1, "Ann")))
+    accept_all(db, new)
     new.update(db, 1, size=2)
     report = new.check(db)
     assert (report.entries, report.problems) == (1, [])

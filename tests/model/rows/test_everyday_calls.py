@@ -12,6 +12,7 @@ from pytikv.client.regions.features import Feature
 from pytikv.model import RowError, Table
 from pytikv.model.batch import multi_get
 from pytikv.model.patterns import Counter
+from tests.model.rows.batch_writes import failing_batch
 from tests.support.rivals import as_rival
 
 
@@ -99,7 +100,7 @@ def test_a_batch_indexes_a_record_as_it_was_at_put(db, exist):
 def test_a_batch_judges_the_expiry_of_a_record_as_it_was_at_put(db):
     visits, visit = Table("visit", Visit, key="id", unique=["city"], expires="until"), Visit(2, "Oslo")
     visits.put(db, Visit(1, "Oslo"))
-    with db.batch() as batch:
+    with failing_batch(db) as batch:
         batch.put(visits, visit)
         visit.until = datetime(2001, 1, 1, tzinfo=UTC)
     assert list(batch.result.errors) == [("visit", 2)]
@@ -136,7 +137,7 @@ def test_a_counter_has_one_value_whatever_its_shards(driver, tikv_has):
     assert do(few.value(db)) == do(many.value(db)) == 42
     kinds = [{}, {"pessimistic": True}]
     if tikv_has(Feature.PIPELINED):
-        kinds.append({"pipelined": True, "flush_keys": 1, "flush_bytes": 1})
+        kinds.append({"pipelined": True, "isolation": "SI", "flush_keys": 1, "flush_bytes": 1})
     for options in kinds:
         txn = driver.begin(**options)
         do(many.add(txn, 1))

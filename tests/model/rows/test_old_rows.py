@@ -18,7 +18,7 @@ import pytest
 
 import pytikv
 from pytikv.errors import InvalidArgument
-from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, Upgrade, plan
+from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, Upgrade, columns, plan
 from pytikv.model.batch import batch, multi_get
 from pytikv.model.bulk import load
 from pytikv.model.catalog.leases import Leases
@@ -26,8 +26,10 @@ from pytikv.model.storage import registry
 from pytikv.model.storage.layout import Layout
 from tests.support.cases import each_pair, each_value, only
 from tests.support.model_tables import make_table
+from tests.support.rivals import as_rival
 from tests.support.table_fixtures import every_driver
 from tests.support.table_parts import catalog_key_of, encoded_row, row_key_of
+from tests.support.waivers import waived
 
 _prefixes = itertools.count()
 
@@ -78,7 +80,7 @@ WAYS = {
 def every_way(driver, ways):
     for way in ways:
         prefix = b"%d/" % next(_prefixes)
-        partial = Index("city", where=lambda row: row.id > 0, name="partial")
+        partial = Index("city", where=columns(User).id > 0, name="partial")
         new = Table("user", User, key="id", index=[*INDEXES, partial], prefix=prefix)
         old = Table("user", User, key="id", version=1, prefix=prefix)
         write(driver, new.put_many, [User(1, "Oslo", "a", ["s"]), User(2, "Oslo", "b", [])])
@@ -86,12 +88,13 @@ def every_way(driver, ways):
         WAYS[way](driver, old)
         assert driver.rows(new.select().iter(driver.db.snapshot())) != before, way
         report = driver.do(new.check(driver.db))
-        assert (report.problems, report.skipped) == ([], ["partial"]), way
+        assert (report.problems, report.skipped) == ([], []), way
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @each_value(every_driver, pytest.mark.parametrize("way", WAYS))
-def test_every_write_maintains_or_marks_undeclared_indexes(driver, way):
+def test_every_write_maintains_undeclared_indexes(driver, way):
     every_way(driver, [way])
 
 
@@ -111,21 +114,17 @@ def test_an_undeclared_unique_index_is_enforced(db, keys):
     assert old.index_report(db)["email"].state == "undeclared"
 
 
-@pytest.mark.parametrize(
-    ("fields", "reason"),
-    [([], "has no field 'city'"), ([("city", int, 0)], "its types are text, and those in the writer's class integer")],
-)
-def test_a_class_that_cannot_compute_an_index_marks_it(db, caplog, fields, reason):
+@waived
+@pytest.mark.parametrize("fields", [[], [("city", int, 0)]])
+def test_a_class_that_cannot_compute_an_index_is_refused(db, fields):
     new, old = Table("user", User, key="id", index=["city"]), Table("user", record_class(*fields), key="id")
     db.run(new.put, ROME)
     assert db.run(old.delete, 7) is False
     assert new.index_report(db)["city"].state == "ready"
-    db.run(old.put, old.cls(2))
-    assert new.index_report(db)["city"].state == "outdated"
-    assert new.index_states(db) == {"city": "missing"}
-    assert reason in caplog.messages[-1]
-    with pytest.raises(SchemaError, match=reason):
-        new.select(city="Rome").first(db.snapshot())
+    with pytest.raises(SchemaError, match="nothing was written"):
+        db.run(old.put, old.cls(2))
+    assert new.index_states(db) == {"city": "ready"}
+    assert new.select(city="Rome").all(db) == [ROME]
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "protobuf"])
@@ -152,7 +151,8 @@ def test_another_field_is_not_taken_for_a_renamed_one(db):
         assert later.index_report(db)["one"].state == "ready"
 
 
-def test_a_query_checks_the_rows_that_it_reads(db, caplog):
+@waived
+def test_a_query_checks_the_rows_that_it_reads(db, recwarn):
     """A released version that does not declare the index leaves stale entries."""
     users = Table("user", User, key="id", index=["city"], unique=["email"])
     db.run(users.put, User(1, "Oslo", "a", []))
@@ -162,13 +162,13 @@ def test_a_query_checks_the_rows_that_it_reads(db, caplog):
     assert users.select(city="Oslo").all(snapshot) == users.select(city="Oslo").only("tags").all(snapshot) == []
     assert users.by(snapshot, email="a") is None
     assert users.select(users.c.city >= "A", users.c.city < "Z").all(snapshot) == [ROME]
-    assert len(caplog.messages) == 2
+    assert ["does not match its row" in str(one.message) for one in recwarn] == [True, True]
 
 
 def test_rows_that_change_during_a_query_are_no_sign_of_damage(db, caplog):
     users = Table("user", User, key="id", index=["city"])
     db.run(users.put, User(1, "Oslo", "a", []))
-    with db.begin(pessimistic=True) as txn:
+    with db.begin(pessimistic=True, isolation="SI") as txn:
         db.run(users.put, ROME)
         users.update(txn, 1, email="b")
         assert users.select(city="Oslo").all(txn) == []
@@ -249,14 +249,15 @@ def split_name(row):
     return row | {"zip": f"{row['zip']:05}"}
 
 
-UPGRADE = {3: lambda row: row | {"last": row["last"] + "!"}, 1: split_name}
+UPGRADES = {3: lambda row: row | {"last": row["last"] + "!"}, 1: split_name}
 
 
-def upgraded(db, *, upgrade=UPGRADE, index=(), **options):
+def upgraded(db, *, upgrade=UPGRADES, index=(), **options):
     db.run(Table("p", Before, key="id", unique=["email"], version=1, **options).put, Before(1, "Ada L", 1001, "a"))
     return Table("p", After, key="id", unique=["email"], index=index, version=5, upgrade=upgrade, **options)
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("options", [{}, {"codec": "msgpack", "compress": True}, {"groups": {"cold": ["zip"]}}])
 def test_no_read_sees_an_older_row(db, options):
@@ -280,6 +281,7 @@ def test_no_read_sees_an_older_row(db, options):
     assert not people.needs_migration(db)
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 @each_value(pytest.mark.parametrize("expires", [None, "until"]), pytest.mark.parametrize("seed", range(2)))
 def test_some_fields_equal_those_of_the_record_whichever_release_wrote_last(db, seed, expires):
@@ -318,6 +320,7 @@ def test_an_upgrade_that_needs_a_dropped_group_is_unsafe(db, notes, unsafe):
     assert [step.name for step in plan(db, [new]) if step.action == "unsafe" and "group" in step.reason] == unsafe
 
 
+@waived
 def test_a_message_is_upgraded(db):
     cls = make_table("protobuf", prefix=b"class").cls
 
@@ -332,6 +335,7 @@ def test_a_message_is_upgraded(db):
     assert table.get(db.snapshot(), 1).age == 6
 
 
+@waived
 def test_an_upgrade_changes_a_renamed_field(db):
     cls, renamed = record_class(("mobile", str)), {"phone": "mobile"}
     db.run(Table("p", cls, key="id", renamed=renamed).put, cls(1, "1"))
@@ -339,6 +343,7 @@ def test_an_upgrade_changes_a_renamed_field(db):
     assert table.get(db.snapshot(), 1) == db.run(table.update, 1) == cls(1, "+1")
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_an_index_that_an_upgrade_changes_waits_for_the_migration(db):
     cls = record_class(("price", int), ("city", str))
@@ -356,6 +361,7 @@ def test_an_index_that_an_upgrade_changes_waits_for_the_migration(db):
         assert new.select(price=300).count(db.snapshot()) == key
 
 
+@waived
 def test_a_build_ends_the_wait_for_a_migration_in_an_emptied_table(db):
     cls = record_class(("price", int))
     old = Table("item", cls, key="id", index=["price"])
@@ -367,12 +373,14 @@ def test_a_build_ends_the_wait_for_a_migration_in_an_emptied_table(db):
     assert new.select(price=0).count(db.snapshot()) == 0
 
 
+@waived
 def test_an_index_over_a_field_that_an_upgrade_adds(db):
     people = upgraded(db, index=["last"])
     people.build_index(db, "last")
     assert people.select(last="L!").first(db.snapshot()) == ADA
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @each_pair(
     pytest.mark.parametrize("options", [{}, {"groups": {"cold": ["zip"]}}]),
@@ -380,7 +388,7 @@ def test_an_index_over_a_field_that_an_upgrade_adds(db):
     pytest.mark.parametrize(("names", "scans"), [(["Ada L", "Bo M"], 0), (["Ada L", "Ada  L"], 1)]),
 )
 def test_an_index_is_searched_only_if_the_upgrade_changes_the_entry(db, monkeypatch, names, scans, unique, options):
-    before = record_class(("name", str), ("zip", int), label=property(lambda row: row.name))
+    before = record_class(("name", str, ""), ("zip", int, 0), label=property(lambda row: row.name))
     after = record_class(
         ("first", str), ("last", str), ("zip", str), label=property(lambda row: f"{row.first} {row.last}")
     )
@@ -397,6 +405,7 @@ def test_an_index_is_searched_only_if_the_upgrade_changes_the_entry(db, monkeypa
     assert people.check(db).is_sound
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("function", "says"),
@@ -430,6 +439,7 @@ def test_bad_upgrades_are_refused(options, says):
         Table("p", After, key="id", version=2, **options)
 
 
+@waived
 def test_convert_is_refused_if_it_would_miss_upgraded_rows(db):
     with pytest.raises(InvalidArgument, match="move the conversion into an upgrade"):
         upgraded(db, upgrade={4: split_name}).migrate(db, convert=lambda row: row)
@@ -459,9 +469,10 @@ def accounts(request, db):
     return new
 
 
+@waived
 @pytest.mark.long(on_tikv=True)
 def test_every_error_names_the_row(db, accounts):
-    later = Table("account", accounts.cls, key="id", index=["id"], version=1, groups=accounts.schema.groups)
+    later = Table("account", accounts.cls, key="id", index=["id", "label"], version=1, groups=accounts.schema.groups)
     for call in (
         lambda txn: accounts.get(txn, 47),
         lambda txn: accounts.get(txn, 47, fields=["plan"]),
@@ -473,14 +484,15 @@ def test_every_error_names_the_row(db, accounts):
         lambda txn: accounts.select().only("plan").all(txn),
         lambda txn: accounts.select().limit(5).using("plan").page(txn),
         lambda txn: accounts.update(txn, 47, email="c"),
-        lambda txn: later.migrate(db),
-        lambda txn: later.build_index(db, "id"),
+        lambda _: later.migrate(db),
+        lambda _: later.build_index(db, "id"),
     ):
         with pytest.raises(RowError, match=r"\(the row with the key 47\)$") as raised:
-            db.run(call)
+            db.run(as_rival()(call))
         assert (raised.value.key, raised.value.field) == (47, "plan")
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 def test_check_lists_the_row_and_keeps_its_entries(db, accounts):
     report = accounts.check(db, repair=True)
@@ -490,6 +502,7 @@ def test_check_lists_the_row_and_keeps_its_entries(db, accounts):
     assert accounts.select().using("label").count(db.snapshot()) == 2
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("way", ["put", "update", "delete", "delete_in_steps", "truncate"])
 def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
@@ -504,6 +517,7 @@ def test_the_row_is_replaced_or_deleted_with_its_entries(db, accounts, way):
     assert (report.problems, report.entries) == ([], 3 * report.rows)
 
 
+@waived
 @pytest.mark.long(after=1, on_tikv=True)
 def test_a_damaged_row_is_deleted_with_its_entries(db, accounts):
     db.run(lambda txn: txn.put(row_key_of(accounts, 47), b"\xff"))
@@ -527,12 +541,16 @@ def test_a_table_of_a_released_version(db, commit):
     assert users.index_states(db) == {"email": "ready", "city": "ready", "tags": "ready"}
     assert users.by(db.snapshot(), email="b") == User(2, "Oslo", "b", ["s", "t"])
     db.run(Table("user", User, key="id").put, ROME)
-    assert [users.select(city="Oslo").count(db.snapshot()), users.select(tags="t").count(db.snapshot())] == [1, 2]
+    assert [
+        users.select(city="Oslo").count(db.snapshot()),
+        users.select(users.c.tags.contains("t")).count(db.snapshot()),
+    ] == [1, 2]
     assert users.check(db).is_sound
     stored = json.loads(db.snapshot().get(catalog_key_of(users)))
     assert stored["indexes"] == {"email": "ready", "city": "ready", "tags": "ready"}
 
 
+@waived
 def test_an_upgrade_may_return_models_with_secrets(db):
     login = pydantic.create_model("Login", token=pydantic.SecretStr, seal=bytes)
     made = login(token="abc", seal=b"\xff")

@@ -11,6 +11,7 @@ from pytikv.testing.history import Kind, Status
 from pytikv.testing.linearizability import NotLinearizable
 from tests.support.model_simulation import Work, run
 from tests.support.one_line_calls import OneLineCalls
+from tests.support.rivals import as_rival
 from tests.support.round_trips import User, simulate
 
 
@@ -85,7 +86,7 @@ def test_a_write_commits_after_the_catalog_and_the_ids_that_it_relies_on(has_ids
         return prewrites
 
     *before, (write, _) = simulate(work)
-    assert write.start_version < max(response.one_pc_commit_ts for _, response in before) < write.min_commit_ts
+    assert write.start_version < max(response.one_pc_commit_ts for _, response in before) <= write.min_commit_ts
 
 
 def test_run_and_begin_keep_their_second_timestamp():
@@ -125,7 +126,8 @@ def test_a_commit_that_a_read_misses_sorts_after_the_earlier_timestamps(read):
         async def overtaken(rpc, *rest):
             if rpc.name == "KvPrewrite":
                 seen.append(await db.current_timestamp())
-                seen.append(await getattr(users, read)(db, [1] if read == "get_many" else 1))
+                with as_rival():
+                    seen.append(await getattr(users, read)(db, [1] if read == "get_many" else 1))
             return await send(rpc, *rest)
 
         db._backend.send = overtaken

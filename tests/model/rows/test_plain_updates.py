@@ -11,6 +11,7 @@ from pytikv.model import Index, Ref, Table
 from pytikv.model.rows.plain_updates import PlainUpdates
 from tests.support.stored_data import stored_data
 from tests.support.table_parts import codec_of, layout_of
+from tests.support.waivers import waived
 
 PAST, FUTURE = datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC)
 
@@ -99,7 +100,7 @@ def store_as(cls, db, table, rows):
             txn.put(layout.row_key(layout.encoded(row.id)), codec.encode(record))
 
 
-def outcome(place, name, job, strict):
+def outcome(place, name, job):
     """Run a job on rows of three releases, and return its result with the stored rows and entries."""
     options, cls = DECLARATIONS[name], ItemModel if name == "pydantic" else Item
     shelves = Table("shelf", Shelf, key="id")
@@ -120,17 +121,18 @@ def outcome(place, name, job, strict):
         store_as(OtherItem, db, table, rows[7::2])
         store_as(EarlierItem, db, table, rows[2::4])
         try:
-            result = JOBS[job](db.with_options(strict=strict), declare)
+            result = JOBS[job](db, declare)
         except TikvError as error:
             result = str(error)
         return result, stored_data(db, table)
 
 
+@waived
 @pytest.mark.own_server("it compares two ways of the client")
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", DECLARATIONS)
-@pytest.mark.parametrize(("job", "strict"), [*((job, False) for job in JOBS), ("migrate", True)])
-def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch, name, job, strict):
+@pytest.mark.parametrize("job", JOBS)
+def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch, name, job):
     verdicts, are_possible = [], PlainUpdates.are_possible
 
     def noting(self, duty):
@@ -138,7 +140,7 @@ def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch,
         return verdicts[-1]
 
     monkeypatch.setattr(PlainUpdates, "are_possible", noting)
-    quick = outcome(new_place(), name, job, strict)
+    quick = outcome(new_place(), name, job)
     assert any(verdicts)
     monkeypatch.setattr(PlainUpdates, "are_possible", lambda self, duty: False)
-    assert quick == outcome(new_place(), name, job, strict)
+    assert quick == outcome(new_place(), name, job)

@@ -43,7 +43,7 @@ def everyday_calls(db, users, seventh):
         "exists": lambda: users.exists(db, 5),
         "get_many": lambda: users.get_many(db, keys),
         "by": lambda: users.by(db, email="u5"),
-        "page by an index": lambda: users.select(c.email >= "u").limit(25).page(db),
+        "page by an index": lambda: users.select(c.email >= "u").order_by("email").limit(25).page(db),
         "query of keys": lambda: rows_of(users.select(c.id.in_(keys)).iter(db), 100),
         "query of unique values": lambda: rows_of(users.select(c.email.in_(emails)).iter(db), 100),
         "query of other values": lambda: rows_of(users.select(c.city.in_(cities)).iter(db), 40),
@@ -51,7 +51,7 @@ def everyday_calls(db, users, seventh):
         "count of keys": lambda: users.select(c.id.in_(keys)).count(db),
         "count of other values": lambda: users.select(c.city.in_(cities)).count(db),
         "page of keys": lambda: users.select(c.id.in_(keys)).limit(25).page(db),
-        "page of other values": lambda: users.select(c.city.in_(cities)).limit(25).page(db),
+        "page of other values": lambda: users.select(c.city.in_(cities)).using("city").limit(25).page(db),
         "insert": lambda: users.insert(db, User(None, "new", 1)),
         "insert_many": lambda: users.insert_many(db, [User(None, f"n{n}", 1) for n in range(10)]),
         "put": lambda: users.put(db, dataclasses.replace(seventh, email="seven", city=8)),
@@ -61,8 +61,8 @@ def everyday_calls(db, users, seventh):
         "three inserts in run": lambda: db.run(three_inserts),
         "pessimistic read and put": lambda: db.run(visit, pessimistic=True),
         "pessimistic update": lambda: db.run(lambda txn: users.update(txn, 4, email="four", city=3), pessimistic=True),
-        "backfill of keys": lambda: users.select(c.id.in_(range(1, 40))).backfill(db, lambda _: {"visits": 2}),
-        "delete_in_steps of other values": lambda: users.select(c.city.in_(range(50, 60))).delete_in_steps(db),
+        "update of keys": lambda: users.select(c.id.in_(range(1, 40))).update(db, visits=2),
+        "delete of other values": lambda: users.select(c.city.in_(range(50, 60))).delete(db),
     }
 
 
@@ -90,13 +90,13 @@ TRIPS = {
     "three inserts in run": 6,
     "pessimistic read and put": 4,
     "pessimistic update": 5,
-    "backfill of keys": 3,
-    "delete_in_steps of other values": 5,
+    "update of keys": 3,
+    "delete of other values": 5,
 }
-# A transaction's first lock goes alone, and `backfill` reads the groups only of the rows that it has found.
+# A transaction's first lock goes alone, and an update of keys reads the groups only of the rows that it has found.
 WITH_GROUPS = {"pessimistic read and put": 5, "pessimistic update": 6}
 EXCEPTIONS = {
-    "groups": WITH_GROUPS | {"backfill of keys": 4},
+    "groups": WITH_GROUPS | {"update of keys": 4},
     # Only the rows say whether they are expired.
     "expiry": {"count of other values": 3},
     "everything": WITH_GROUPS | {"count of other values": 3},
@@ -212,7 +212,7 @@ HOTEL_TRIPS = {
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
 @pytest.mark.parametrize("pause_s", [PAUSE_S, 0], ids=["after a pause", "busy"])
-def test_the_trips_of_related_tables_with_a_strict_client(is_managed, pause_s):
+def test_the_trips_of_related_tables(is_managed, pause_s):
     async def work(db, rt):
         calls = hotel_calls(db, await open_hotel(db, rt, is_managed=is_managed))
         # The first calls compare the declarations with the catalog.
@@ -222,7 +222,7 @@ def test_the_trips_of_related_tables_with_a_strict_client(is_managed, pause_s):
 
     # Only the catalog's trip is added to these. The second finds the taken key in it, and so saves a commit.
     without_a_read = {"insert": 3, "insert of a duplicate": 2} if pause_s else {}
-    assert simulate(work, strict=True) == HOTEL_TRIPS | without_a_read
+    assert simulate(work) == HOTEL_TRIPS | without_a_read
 
 
 @pytest.mark.long
@@ -234,7 +234,7 @@ def test_a_lease_that_is_about_to_end_costs_the_commit_no_trip(pause_s):
         await trips_of(rt, book(2), after_s=PAUSE_S)
         return await trips_of(rt, book(3), after_s=pause_s)
 
-    assert simulate(work, strict=True) == HOTEL_TRIPS["booking that reads ahead"]
+    assert simulate(work) == HOTEL_TRIPS["booking that reads ahead"]
 
 
 READS = {
@@ -287,7 +287,7 @@ def test_an_optimistic_transaction_fetches_no_row_twice(is_managed, isolation):
         }
         return {case: count for case, count in trips.items() if count}
 
-    assert simulate(work, strict=True) == {}
+    assert simulate(work) == {}
 
 
 @pytest.mark.long
@@ -301,7 +301,7 @@ def test_a_transaction_keeps_only_the_beginning_of_a_long_scan(monkeypatch, limi
             assert len(await guests.select(guests.c.id > 0).all(txn)) == 300
             return [await trips_of(rt, guests.get(txn, id)) for id in (kept, 300)]
 
-    assert simulate(work, strict=True) == [0, 1]
+    assert simulate(work) == [0, 1]
 
 
 @pytest.mark.long
@@ -382,9 +382,9 @@ def test_a_limit_spares_the_later_ranges_and_empty_ones_take_few_trips():
     async def work(db, rt):
         users = await filled(db, "plain", rows=2, cities=2)
         scans = counted_scans(db)
-        assert (await users.select(users.c.city.in_(range(1000))).first(db)).city == 0
+        assert (await users.select(users.c.city.in_(range(1000))).order_by("city").first(db)).city == 0
         assert scans == [1]
-        return await trips_of(rt, users.select(users.c.city.in_(range(-199, 1))).first(db))
+        return await trips_of(rt, users.select(users.c.city.in_(range(-199, 1))).order_by("city").first(db))
 
     assert simulate(work) <= 7
 

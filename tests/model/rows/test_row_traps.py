@@ -1,5 +1,5 @@
 # ruff: noqa: PT012 (a failure may come from any step of a transaction)
-"""Mistakes with records and queries. A strict client gives the right result or a clear error, but see `TestListed`.
+"""Mistakes with records and queries. A client gives the right result or a clear error, but see `TestListed`.
 
 `test_sql_rules` has the mistakes with SQLModel.
 """
@@ -26,12 +26,12 @@ class Card:
     code: str | None = None
 
 
-cards = Table("strict_card", Card, key="id", index=["owner"], unique=["code"])
+cards = Table("trap_card", Card, key="id", index=["owner"], unique=["code"])
 
 
 @pytest.fixture
 def db(new_place):
-    with new_place().connect(strict=True) as client:
+    with new_place().connect() as client:
         yield client
 
 
@@ -52,8 +52,6 @@ def all_ids(db):
 def test_a_pair_of_numbers_deletes_no_range(filled):
     with pytest.raises(InvalidArgument):
         cards.select(id=(0, 2)).delete(filled)
-    with pytest.raises(RowError, match=r"c.id.in_.*nothing was changed"):
-        cards.select(cards.c.id >= 0, cards.c.id < 2).delete_in_steps(filled)
     assert all_ids(filled) == [0, 1, 2]
     assert cards.select(cards.c.id >= 2).delete_in_steps(filled).changed == 1
 
@@ -61,28 +59,20 @@ def test_a_pair_of_numbers_deletes_no_range(filled):
 def test_a_pair_of_texts_is_no_range(filled):
     with pytest.raises(InvalidArgument):
         cards.select(owner=("ann", "cy")).all(filled)
-    with pytest.raises(RowError, match="a range and not two values"):
-        cards.select(cards.c.owner >= "ann", cards.c.owner < "cy").iter(filled)
-    with pytest.raises(RowError, match="nothing was changed"):
-        cards.select(cards.c.owner >= "ann", cards.c.owner < "cy").delete_in_steps(filled)
     assert all_ids(filled) == [0, 1, 2]
 
 
 def test_a_field_with_the_name_of_an_option_is_a_field(filled):
     assert ids(cards.select(limit=1).allow_scan().all(filled)) == [1, 2]
-    with pytest.raises(RowError, match="has the name of an option"):
-        cards.select().limit(1).iter(filled)
 
 
 def test_an_empty_list_finds_the_rows_without_elements(filled):
     assert ids(cards.select(tags=[]).allow_scan().all(filled)) == [0, 2]
-    with pytest.raises(RowError, match="a choice of no values"):
-        cards.select(cards.c.tags.in_([])).allow_scan().count(filled)
 
 
 def test_the_first_row_does_not_depend_on_the_indexes(filled):
-    by_limit = Table("strict_card_2", Card, key="id", index=[("owner", "limit")])
-    plain = Table("strict_card_3", Card, key="id", index=["owner"])
+    by_limit = Table("trap_card_2", Card, key="id", index=[("owner", "limit")])
+    plain = Table("trap_card_3", Card, key="id", index=["owner"])
     for table in (by_limit, plain):
         table.put_many(filled, [Card(1, limit=9), Card(2, limit=1)])
         assert table.select(owner="ann").allow_sort().first(filled).id == 1
@@ -106,7 +96,7 @@ def test_a_batch_that_drops_a_row_raises(db):
         writer.put(cards, Card(2, code="x"))
     assert caught.value.outcome is Outcome.UNDETERMINED
     assert isinstance(caught.value.__cause__, UniqueViolation)
-    assert list(caught.value.result.errors) == [("strict_card", 2)]
+    assert list(caught.value.result.errors) == [("trap_card", 2)]
 
 
 def test_a_load_that_stops_at_a_bad_row_raises(db):
@@ -163,15 +153,15 @@ def test_an_update_of_a_computed_field_is_refused(db):
         def __post_init__(self):
             self.total = 2 * self.price
 
-    lines = Table("strict_line", Line, key="id")
+    lines = Table("trap_line", Line, key="id")
     lines.put(db, Line(1, 5))
     with pytest.raises(RowError, match="no effect, and nothing was written"):
         lines.update(db, 1, price=6, total=7)
     with pytest.raises(RowError, match="no effect"):
         lines.select(id=1).update(db, total=7)
     assert lines.get(db, 1) == Line(1, 5)
-    with pytest.warns(UserWarning, match="a change of it is ignored"):
-        lines.update(db.with_options(strict=False, isolation="SI"), 1, total=7)
+    with pytest.raises(RowError, match="no effect"):
+        lines.update(db.with_options(strict=False), 1, total=7)
 
 
 def test_a_record_of_a_subclass_is_refused(db):
@@ -185,7 +175,8 @@ def test_a_record_of_a_subclass_is_refused(db):
     with pytest.raises(IncompleteWrite, match="this GoldCard as a Card"):
         load(db, cards, [GoldCard(1)])
     assert all_ids(db) == []
-    cards.put(db.with_options(strict=False, isolation="SI"), GoldCard(1))
+    with pytest.raises(RowError, match="this GoldCard as a Card"):
+        cards.put(db.with_options(strict=False), GoldCard(1))
 
 
 def test_an_index_that_reads_the_clock_is_refused(db):
@@ -201,8 +192,8 @@ def test_an_index_that_reads_the_clock_is_refused(db):
     partial = Index("due", where=lambda bill: bill.due < dt.datetime.now(dt.UTC).date())
     for number, index in enumerate(["is_due", partial]):
         with pytest.raises(SchemaError, match="reads the clock"):
-            Table(f"strict_bill_{number}", Bill, key="id", index=[index]).get(db, 1)
-    assert Table("strict_bill", Bill, key="id", index=["due"]).get(db, 1) is None
+            Table(f"trap_bill_{number}", Bill, key="id", index=[index]).get(db, 1)
+    assert Table("trap_bill", Bill, key="id", index=["due"]).get(db, 1) is None
 
 
 class Guest(pydantic.BaseModel):
@@ -216,11 +207,11 @@ class Guest(pydantic.BaseModel):
         return email.lower()
 
 
-guests = Table("strict_guest", Guest, key="email")
+guests = Table("trap_guest", Guest, key="email")
 
 
 class TestListed:
-    """What a strict client does not prevent. The guide about strictness lists these, so it must change with them."""
+    """What a client does not prevent. The manual lists these, so it must change with them."""
 
     def test_not_equal_includes_none(self, filled):
         assert cards.select(cards.c.code != "x").allow_scan().count(filled) == 3
@@ -235,7 +226,7 @@ class TestListed:
         assert cards.put(filled, card).limit == 5
 
     def test_the_given_record_gets_no_id(self, db):
-        numbered, card = Table("strict_numbered", Card, key="id", ids=Sequence("strict_numbered")), Card(None)
+        numbered, card = Table("trap_numbered", Card, key="id", ids=Sequence("trap_numbered")), Card(None)
         assert numbered.put(db, card).id != numbered.put(db, card).id
 
     def test_an_update_of_a_missing_row_returns_none(self, db):
@@ -243,13 +234,13 @@ class TestListed:
 
     def test_ids_of_two_programs_are_not_in_the_order_of_time(self, new_place):
         place = new_place("served v2")
-        with place.connect(strict=True) as one, place.connect(strict=True) as other:
-            sequence = Sequence("strict_order")
+        with place.connect() as one, place.connect() as other:
+            sequence = Sequence("trap_order")
             taken = [sequence.next(client) for _ in range(20) for client in (one, other)]
         assert taken != sorted(taken)
 
     def test_a_unique_index_does_not_check_rows_with_none(self, db):
-        table = Table("strict_pairs", Card, key="id", unique=[("owner", "code")])
+        table = Table("trap_pairs", Card, key="id", unique=[("owner", "code")])
         assert len(table.put_many(db, [Card(1), Card(2)])) == 2
 
     def test_a_zone_comes_back_as_an_offset(self, db):

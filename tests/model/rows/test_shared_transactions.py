@@ -1,4 +1,4 @@
-"""Tasks that share a transaction of a strict client lose no update, and commit no write of a failed savepoint."""
+"""Tasks that share a transaction lose no update, and commit no write of a failed savepoint."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def in_both_modes(test):
     """Run an async test with an optimistic and a pessimistic transaction."""
 
     async def run(place, arguments):
-        async with pytikv.AsyncTransactionClient.connect(place.url, strict=True, isolation="SI", **place.options) as db:
+        async with pytikv.AsyncTransactionClient.connect(place.url, isolation="SI", **place.options) as db:
             for pessimistic in (False, True):
                 async with db.begin() as txn:
                     await items.put(txn, Item(1))

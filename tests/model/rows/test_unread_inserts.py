@@ -81,7 +81,7 @@ def test_a_duplicate_does_not_wait_for_the_lock_on_what_it_repeats(player):
         return trips
 
     # The commit also asks whether the lock's holder is alive.
-    assert simulate(work, strict=True) <= 6
+    assert simulate(work) <= 6
 
 
 @pytest.mark.long
@@ -104,7 +104,7 @@ def test_a_stream_of_duplicates_does_not_starve_a_writer_of_the_row():
         await rt.gather(db.run(stay), insert_duplicates())
         return len(attempts)
 
-    assert simulate(work, strict=True) == 1
+    assert simulate(work) == 1
 
 
 @pytest.mark.long(after=4)
@@ -117,9 +117,7 @@ def test_a_duplicate_never_fails_the_only_writer_of_the_row(seed):
     async def work(db, rt):
         await players.put(db, Player(1, "stored"))
         keys = [key async for key, _ in db.snapshot().scan()]
-        async with await AsyncTransactionClient._open(
-            rt, "tikv://server:2379", {"api_version": 2, "strict": True}
-        ) as other:
+        async with await AsyncTransactionClient._open(rt, "tikv://server:2379", {"api_version": 2}) as other:
             for visit in range(3):
                 await players.get(other, 1)
                 # The other client does not know the new regions until a store refuses one of its requests.
@@ -133,7 +131,7 @@ def test_a_duplicate_never_fails_the_only_writer_of_the_row(seed):
                 await txn.commit()
         return await players.select().allow_scan().all(db)
 
-    assert simulate(work, strict=True) == [Player(1, "stored", team=2)]
+    assert simulate(work) == [Player(1, "stored", team=2)]
 
 
 def test_an_insert_succeeds_after_a_split_that_its_client_does_not_know():
@@ -146,7 +144,7 @@ def test_an_insert_succeeds_after_a_split_that_its_client_does_not_know():
         await players.insert(db, Player(2, "second"))
         return await players.by(db, name="second")
 
-    assert simulate(work, strict=True) == Player(2, "second")
+    assert simulate(work) == Player(2, "second")
 
 
 @pytest.mark.parametrize(
@@ -177,7 +175,7 @@ def test_an_insert_reads_first_only_with_a_given_key_and_several_requests(option
             "given key": await trips_of(rt, players.insert(db, Player(1001, "fourth"))),
         }
 
-    assert simulate(work, strict=True) == expected
+    assert simulate(work) == expected
 
 
 @pytest.mark.long
@@ -188,4 +186,4 @@ def test_an_insert_replaces_an_expired_row_after_a_read():
         await players.put(db, Player(1, "expired", until=PAST))
         return [await trips_of(rt, players.insert(db, Player(1, "expired", until=PAST))) for _ in range(3)]
 
-    assert simulate(work, strict=True) == [5, 5, 5]
+    assert simulate(work) == [5, 5, 5]

@@ -264,7 +264,7 @@ def test_tasks_that_share_a_transaction_lose_nothing():
     visits = visits_table(b"")
 
     async def main():
-        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:", strict=True) as db:
+        async with await pytikv.AsyncTransactionClient.connect("embedded://:memory:") as db:
             async with db.begin() as txn:
                 calls = [visits.upsert(txn, Visit(1, "/"), update={"n": visits.c.n + 1}) for _ in range(4)]
                 await asyncio.gather(*calls)

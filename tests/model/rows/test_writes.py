@@ -12,6 +12,7 @@ from pytikv.model.rows.new_rows import SURELY_STORABLE
 from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, logins
+from tests.support.rivals import as_rival
 from tests.support.table_parts import encoded_row, index_range_of, writer_of
 from tests.support.user_releases import CENTS, NAME, filled, release
 
@@ -29,9 +30,10 @@ def refusal(txn, table, *values):
 def test_a_taken_key_or_value_is_retryable_only_if_the_transaction_could_not_see_its_owner(db):
     table = release(NAME, CENTS, unique=[Index("name", covering=["cents"])])
     table.put_many(db, [table.cls(1, "kept"), table.cls(2, "changed"), table.cls(3, "moved")])
-    with db.begin(pessimistic=True) as txn:
+    with db.begin(pessimistic=True, isolation="SI") as txn:
         table.insert(txn, table.cls(5, "own"))
-        table.put_many(db, [table.cls(2, "changed", 7), table.cls(3, "new"), table.cls(4, "moved")])
+        with as_rival():
+            table.put_many(db, [table.cls(2, "changed", 7), table.cls(3, "new"), table.cls(4, "moved")])
         assert [key for key in range(1, 6) if refusal(txn, table, key, "free").retryable] == [4]
         names = ["kept", "changed", "moved", "new", "own"]
         assert [name for name in names if refusal(txn, table, 9, name).retryable] == ["moved", "new"]
@@ -40,17 +42,19 @@ def test_a_taken_key_or_value_is_retryable_only_if_the_transaction_could_not_see
 def test_a_changed_row_is_retryable_if_it_may_have_been_expired(db):
     table = logins()
     table.put_many(db, [Login(1), Login(2)])
-    with db.begin(pessimistic=True) as txn:
+    with db.begin(pessimistic=True, isolation="SI") as txn:
         table.get(txn, 1)
-        table.update(db, 2, user=1)
+        with as_rival():
+            table.update(db, 2, user=1)
         assert [refusal(txn, table, key).retryable for key in (1, 2)] == [False, True]
 
 
 def test_a_pessimistic_update_lets_queries_find_the_newer_entries_that_it_keeps(db):
     table = filled(db, release(NAME, CENTS, index=["name", "cents"]), 1)
-    with db.begin(pessimistic=True) as txn:
+    with db.begin(pessimistic=True, isolation="SI") as txn:
         table.get(txn, 0)
-        table.put(db, table.cls(1, "Ann", 1))
+        with as_rival():
+            table.put(db, table.cls(1, "Ann", 1))
         table.update(txn, 1, cents=2)
         assert [table.select(**query).count(txn) for query in ({"name": "Ann"}, {"cents": 1}, {"cents": 2})] == [
             1,
@@ -83,23 +87,27 @@ def test_a_batch_learns_whether_its_rows_have_removed_entries(db, index):
 
 
 def test_a_stale_entry_of_an_unbuilt_unique_index_is_replaced_and_a_right_one_is_not(db):
-    filled(db, release(NAME), 1)
+    # The deployed release maintains an index that the next one has announced, without declaring it.
+    deployed = filled(db, release(NAME), 1)
     table = release(NAME, unique=["name"])
     mine = entry_of(table, 1, "Ann")
     for stale in (b"\xff", entry_of(table, 0, "Ann").value, entry_of(table, 9, "Ann").value):
         table.delete(db, 1)
         write_pairs(db, {mine.key: stale})
-        table.insert(db, table.cls(1, "Ann"))
+        deployed.insert(db, deployed.cls(1, "Ann"))
         assert entries(db, table) == {mine.key: mine.value}
-    assert isinstance(refusal(db, table, 2, "Ann"), UniqueViolation)
+    assert isinstance(refusal(db, deployed, 2, "Ann"), UniqueViolation)
 
 
 def test_a_duplicate_does_not_overwrite_the_covering_entry_of_the_other_row(db):
-    filled(db, release(NAME, CENTS), 1)
+    deployed = filled(db, release(NAME, CENTS), 1)
     table = release(NAME, CENTS, unique=[Index("name", covering=["cents"])])
-    table.put(db, table.cls(1))
+    deployed.put(db, deployed.cls(1))
+    with pytest.raises(UniqueViolation):
+        table.build_index(db, "name")
     before = entries(db, table)
-    table.update(db, 0, cents=5)
+    for id in (0, 1):
+        table.update(db, id, cents=0)
     assert entries(db, table) == before
 
 

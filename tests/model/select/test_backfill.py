@@ -6,6 +6,7 @@ from pytikv import AsyncTransaction, InvalidArgument
 from pytikv.client.txn.for_tables.access import core_of
 from pytikv.model import Progress, UniqueViolation
 from tests.model.select.conftest import Item, items_table
+from tests.support.rivals import as_rival
 from tests.support.round_trips import simulate
 
 
@@ -85,7 +86,8 @@ def test_deleting_in_steps_spares_a_row_that_stops_matching(db, items, monkeypat
 
     async def change_first(txn, keys, **options):
         if waiting:
-            await items.update(core_of(db), waiting.pop(), stock=0)
+            with as_rival():
+                await items.update(core_of(db), waiting.pop(), stock=0)
         return await lock(txn, keys, **options)
 
     monkeypatch.setattr(AsyncTransaction, "batch_get_for_update", change_first)

@@ -1,4 +1,4 @@
-"""A user's text can look like a formatted column, so a strict client only warns of it too."""
+"""A user's text can look like a formatted column, so an update only warns of it."""
 
 from dataclasses import dataclass
 
@@ -22,7 +22,7 @@ UPDATES = [
 
 
 def test_all_clients_warn_without_the_text_and_store_it(new_place):
-    with new_place().connect(strict=True) as db:
+    with new_place().connect() as db:
         for update in UPDATES:
             users.put(db, User(1, "Ada"))
             with pytest.warns(UserWarning, match="in an f-string") as caught:
@@ -31,6 +31,6 @@ def test_all_clients_warn_without_the_text_and_store_it(new_place):
             assert users.get(db, 1).name == "c.name!"
             users.put(db, User(1, "Ada"))
             with pytest.warns(UserWarning, match="in an f-string"):
-                update(db.with_options(strict=False, isolation="SI"))
+                update(db.with_options(strict=False))
             assert users.get(db, 1).name == "c.name!"
         assert users.update(db, 1, name="eric.name, c.id").name == "eric.name, c.id"

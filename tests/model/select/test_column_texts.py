@@ -112,15 +112,15 @@ def test_names_and_texts_of_columns_serve_as_before(db, posts):
     assert {type(column.name) for column in c} == {str}
     names = [c[column.name].name for column in c]
     assert names == copy.deepcopy(names) == pickle.loads(pickle.dumps(names)) == list(vars(Post(1)))
-    assert posts.select().only(*names).all(db) == [vars(Post(1))]
+    assert posts.get(db, 1, fields=names) == vars(Post(1))
     assert (str(c.id), f"{c.author}", f"{c.author.name:>7}") == ("c.id", "c.author", " author")
     assert posts.update(db, 1, **{c.author.name: Author("Alan")}, text="an author").text == "an author"
     with pytest.warns(UserWarning, match="is only its name"):
         changed = posts.update(db, 1, text=f"sorted by {c.id} and {c.text}", tags=["a", f"{c.id}"])
     assert posts.get(db, 1) == changed
     assert (changed.text, changed.tags) == ("sorted by c.id and c.text", ["a", "c.id"])
-    with pytest.warns(UserWarning, match="the name of the column itself"):
-        assert posts.update(db, 1, text=c.author.name).text == "author"
+    with pytest.raises(RowError, match="the name of the column itself"):
+        posts.update(db, 1, text=c.author.name)
     assert posts.update(db, 1, text=c.id.name).text == "id"
     assert posts.update(db, 1, text="by " + c.author["name"]).text == "by Alan"
 

@@ -10,6 +10,7 @@ from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model import Desc, Index, RowError, Table, columns
 from pytikv.model.queries.planning import planner
 from pytikv.model.queries.running import executor, trial
+from tests.support.rivals import as_rival
 
 
 @dataclasses.dataclass
@@ -125,7 +126,8 @@ def test_a_serializable_transaction_prefers_the_selective_index_to_the_last_winn
     with db.begin(isolation="serializable") as txn:
         assert ids(tickets.select(owner=2, state="closed"), txn) == [7]
         txn.put(b"elsewhere", b"1")
-        tickets.put(db, Ticket(500, 11, "closed"))
+        with as_rival():
+            tickets.put(db, Ticket(500, 11, "closed"))
 
 
 def test_another_path_takes_over_if_the_last_winner_meets_a_row_that_its_class_refuses(db, tickets, prefix):

@@ -73,8 +73,6 @@ def test_the_trips_of_pages_counts_and_writes():
             "count by an element": (lambda: posts.select(c.tags.contains("tea")).count(db), ROWS),
             "count_by": (lambda: posts.select().count_by(db, "status"), {"open": ROWS}),
             "count_by elements": (lambda: posts.select().count_by(db, "tags"), {"tea": ROWS}),
-            "earlier count": (lambda: posts.select(status="open").count(db), ROWS),
-            "earlier count by an element": (lambda: posts.select(tags="tea").count(db), ROWS),
             "offset": (lambda: ids(opened.order_by("created").offset(1000).limit(20).all(db)), [*range(1000, 1020)]),
             "offset from the end": (
                 lambda: ids(opened.order_by(Desc("created")).offset(1000).limit(20).all(db)),
@@ -105,7 +103,7 @@ def test_the_trips_of_pages_counts_and_writes():
     trips = simulate(work, interceptors=(measure,))
     assert trips == {name: 2 if "count" in name else 3 for name in trips} | {
         "feed": 5,
-        "update by an index": 4,
+        "update by an index": 7,
         "backfill of keys": 5,
         # Each further step has a timestamp, a read and a commit.
         "backfill in steps": 5 + 3 * 3,

@@ -131,7 +131,7 @@ def test_what_has_refuses(db, new_prefix):
     with pytest.raises(pytikv.WrongType, match="takes a table or a query"):
         Has("order")
     with pytest.raises(pytikv.WrongType, match="only in select"):
-        customers.select(Has(orders)).count(db)
+        Has(orders).subjects()
     with pytest.raises(RowError, match="allow_scan"):
         customers.select(Has(orders.select(total=5))).all(db)
 

@@ -92,7 +92,6 @@ MISTAKES = [
     (lambda t, db: t.update(db, 1, stock=t.c.stock / 2), RowError, "'stock'"),
     (lambda t, db: t.update(db, 0, stock=1 // t.c.id), RowError, r"cannot be 1 // c.id in a row with id=0: .*zero"),
     (lambda t, db: t.update(db, 1, note=t.c.note + 1), RowError, r"'note' .* cannot be c.note \+ 1"),
-    (lambda t, db: t.select(id=1).backfill(db, lambda _: {"stock": t.c.stock + 1}), RowError, r"select\(...\).update"),
 ]
 
 

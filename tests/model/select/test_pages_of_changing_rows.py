@@ -63,8 +63,8 @@ def test_a_page_follows_a_row_whose_value_has_left_the_subquery(db, new_prefix):
 def test_rows_with_one_value_in_two_ranges_of_a_unique_index_are_both_returned(db, new_prefix):
     tickets = Table("ticket", Ticket, key=("state", "id"), unique=[("state", "day")], prefix=new_prefix())
     tickets.put_many(db, [Ticket(1, state, 7) for state in STATES])
-    first = tickets.select(state=STATES).limit(1).order_by("day").page(db)
-    second = tickets.select(state=STATES).limit(1).order_by("day").page(db, first.cursor)
+    first = tickets.select(tickets.c.state.in_(STATES)).allow_sort().limit(1).order_by("day").page(db)
+    second = tickets.select(tickets.c.state.in_(STATES)).allow_sort().limit(1).order_by("day").page(db, first.cursor)
     assert [row.state for row in first.rows + second.rows] == STATES
 
 

@@ -120,8 +120,8 @@ def test_a_write_with_a_limit_takes_the_last_rows(db, new_prefix, pessimistic):
 def test_a_cursor_serves_only_its_own_direction(db, new_prefix):
     query = filled(db, new_prefix(), keys="text").select().limit(2)
     with pytest.raises(CursorError, match="another query"):
-        query.reverse().select(query.page(db).cursor).page(db)
-    assert query.reverse().reverse().select().page(db) == query.page(db)
+        query.reverse().page(db, query.page(db).cursor)
+    assert query.reverse().reverse().page(db) == query.page(db)
     assert repr(query.reverse()) == "visit.select().reverse().limit(2)"
 
 

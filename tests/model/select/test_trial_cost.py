@@ -220,7 +220,7 @@ def test_an_inner_has_is_asked_about_few_rows_and_read_for_many():
             assert "of table 'line'" in await query.explain(db)
         assert (await traffic.of(customers.select().with_children(lost), db)).requests < 110
         assert (await traffic.of(customers.select(Has(lost), active=True), db)).requests < 10
-        assert (await sent.select().explain(db)).rows_read == 1999 + 300
+        assert (await sent.explain(db)).rows_read == 1999 + 300
 
     simulate(work, interceptors=(traffic,))
 

@@ -11,6 +11,7 @@ import pytest
 import pytikv
 from pytikv.model import Desc, RowError, Table, UniqueViolation
 from tests.model.select.conftest import Item, items_table, six_items
+from tests.support.rivals import as_rival
 from tests.support.round_trips import simulate
 from tests.support.table_parts import encoded_row
 from tests.support.txn_modes import every_mode
@@ -119,11 +120,12 @@ def test_a_pessimistic_transaction_judges_and_computes_from_the_locked_rows(db, 
     c = items.c
     items.update(db, 5, stock=0)
     with db.begin(pessimistic=True, isolation=isolation) as txn:
-        items.update(db, 0, stock=0)
-        items.update(db, 2, stock=10)
-        items.delete(db, 4)
-        items.update(db, 5, stock=1)
-        items.update(db, 3, shelf=7)
+        with as_rival():
+            items.update(db, 0, stock=0)
+            items.update(db, 2, stock=10)
+            items.delete(db, 4)
+            items.update(db, 5, stock=1)
+            items.update(db, 3, shelf=7)
         assert items.select(c.stock > 0, shelf=0).update(txn, stock=c.stock - 1) == 1
         assert items.select(c.stock > 0, id=5).update(txn, stock=c.stock - 1) == 1
         assert items.select(c.stock > 0, shelf=1).delete(txn) == 1
@@ -133,8 +135,9 @@ def test_a_pessimistic_transaction_judges_and_computes_from_the_locked_rows(db, 
 
 def test_with_a_limit_the_next_row_takes_the_place_of_one_that_no_longer_matches(db, items):
     waiting = items.select(note="", shelf=0).order_by(Desc("id")).limit(1)
-    with db.begin(pessimistic=True) as txn:
-        assert waiting.update(db, note="theirs") == 1
+    with db.begin(pessimistic=True, isolation="SI") as txn:
+        with as_rival():
+            assert waiting.update(db, note="theirs") == 1
         assert waiting.update(txn, note="mine") == 1
         # The last row is not locked.
         with db.begin(pessimistic=True) as other:
@@ -179,9 +182,10 @@ def test_racing_workers_claim_each_row_once_and_leave_none(options, by_subquery)
 @pytest.mark.parametrize("is_locked", [False, True])
 def test_a_subquery_does_not_judge_a_row_that_is_newer_than_itself(db, items, is_locked):
     query = items.select(items.c.id.in_(items.select(stock=3).limit(1).values("id")))
-    with db.begin(pessimistic=True) as late:
+    with db.begin(pessimistic=True, isolation="SI") as late:
         items.get(late, 5)
-        assert query.update(db, stock=1) == 1
+        with as_rival():
+            assert query.update(db, stock=1) == 1
         if is_locked:
             items.get_for_update(late, 0)
         with contextlib.suppress(pytikv.WriteConflict):
@@ -257,7 +261,7 @@ def test_a_task_cannot_overwrite_what_another_has_computed(new_place, new_prefix
             await items.select(id=0).update(txn, stock=item.stock + 10)
 
     async def main():
-        async with await pytikv.AsyncTransactionClient.connect(new_place().url, strict=True) as db:
+        async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
             await items.put_many(db, six_items())
             async with db.begin() as txn:
                 await asyncio.gather(sell(txn), restock(txn))

@@ -275,13 +275,17 @@ def test_a_range_of_elements_uses_the_index_only_if_they_sort_like_their_texts(d
     unique = [Index(field, each=field) for field in ("names", "codes", "levels")]
     doors = Table("door", Door, key="id", keys="text", unique=unique)
     front, back = doors.put_many(db, [Door(1, ["front", "main"], [10]), Door(2, ["back"], [3])])
-    assert doors.select(doors.c.names >= "c").all(db) == [front]
-    assert doors.select(doors.c.names.startswith("b")).all(db) == doors.select(codes=3).all(db) == [back]
-    assert doors.select(doors.c.codes >= 5, doors.c.codes < 20).allow_scan().all(db) == [front]
+    assert doors.select(doors.c.names.contains_range("c", None)).all(db) == [front]
+    assert (
+        doors.select(doors.c.names.contains_prefix("b")).all(db)
+        == doors.select(doors.c.codes.contains(3)).all(db)
+        == [back]
+    )
+    assert doors.select(doors.c.codes.contains_range(5, 20)).allow_scan().all(db) == [front]
     with pytest.raises(RowError, match="do not sort like codes"):
-        doors.select(doors.c.codes >= 5, doors.c.codes < 20).iter(db)
+        doors.select(doors.c.codes.contains_range(5, 20)).iter(db)
     with pytest.raises(RowError, match="do not sort like levels"):
-        doors.select(doors.c.levels >= Level.HIGH).iter(db)
+        doors.select(doors.c.levels.contains_range(Level.HIGH, None)).iter(db)
 
 
 @dataclass
@@ -293,11 +297,11 @@ class Lock:
 def test_a_range_of_ints_is_refused_for_elements_without_a_declared_type(db: Any) -> None:
     locks = Table("lock", Lock, key="id", keys="text", unique=[Index("codes", each="codes")])
     numbered, named = locks.put_many(db, [Lock(1, [10]), Lock(2, ["b"])])
-    assert locks.select(codes=10).all(db) == [numbered]
-    assert locks.select(locks.c.codes >= "a", locks.c.codes < "c").all(db) == [named]
+    assert locks.select(locks.c.codes.contains(10)).all(db) == [numbered]
+    assert locks.select(locks.c.codes.contains_range("a", "c")).all(db) == [named]
     for bounds in [(2, 30), (2, None), (None, 30), (Level.HIGH, None)]:
         with pytest.raises(RowError, match=r"do not sort like ints.*list\[int\]"):
-            locks.select(codes=bounds).all(db)
+            locks.select(locks.c.codes.contains_range(*bounds)).all(db)
 
 
 def test_a_named_index_finds_the_values_beside_none(db: Any) -> None:

@@ -105,8 +105,6 @@ class ValueType:
         classes: The possible classes of its values, or None if unknown.
         exact: The classes whose values go into keys as they are.
         choices: The values of a `Literal`, or None.
-        may_have_elements: Whether a value may be a list, a set or a dict.
-        is_enumerated: Whether it contains an enum or a `Literal`.
         key_classes: The classes that its values have in keys, without None. None if unknown.
         is_rounded: Whether its ints become floats in keys, so that different values can have one key.
         is_loose: Whether keys may not sort and compare like its values, because these have several classes.
@@ -125,8 +123,6 @@ class ValueType:
         self._keeps_ints = False
         self.exact = _exact_classes(classes or ())
         self.choices = _choices(self._arms)
-        self.may_have_elements = self.may_be(list, set, frozenset, dict)
-        self.is_enumerated = bool(self._enums) or any(typing.get_origin(arm) is typing.Literal for arm in self._arms)
         self.is_rounded = self._is_float and int in self._arms
         self.key_classes = _key_classes(classes)
         self.is_loose = self.key_classes is None or len(self.key_classes) > 1 or self.is_rounded

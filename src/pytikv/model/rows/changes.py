@@ -112,7 +112,6 @@ class Write(Generic[R]):
     """The timestamp by which rows expire, once it is needed."""
     is_pessimistic = False
     is_serializable = False
-    is_strict = True
 
     def __init__(
         self, kind: str, source: str, records: Sequence[R], options: Options, encoder: Encoder[R], duty: Duty

@@ -23,6 +23,7 @@ from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Subquery, related_to
 from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import is_repeated
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import NO_TABLE, Subject, ValueType
@@ -102,6 +103,9 @@ def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
         raise kind.subject.error(f"must be compared with a value in a keyword: write c.{field} == {value!r}")
     if isinstance(value, Subquery):
         raise kind.subject.error(f"cannot be a query. A keyword means ==: write c.{field}.in_(query)")
+    if _is_untyped_collection(types, field) and _is_single_value(value):
+        advice = f"for an element, write c.{field}.contains(value)"
+        raise kind.subject.error(f"is a collection, so it cannot be {shown(value)}. A keyword means ==: {advice}")
     try:
         condition = types.column(field) == value
         check_constants(types, condition)
@@ -110,6 +114,19 @@ def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
             raise RowError(f"{error}. A keyword means ==: {advice}", table=error.table, field=field) from None
         raise
     return condition
+
+
+def _is_untyped_collection(types: FieldTypes[R], field: str) -> bool:
+    """Return True if a field has no type that refuses a single value, but its index or its message shows elements."""
+    if types.of(field).classes is not None:
+        return False
+    descriptor = getattr(types.records.cls, "DESCRIPTOR", None)
+    message_fields = getattr(descriptor, "fields_by_name", {})
+    return field in types.by_element or (field in message_fields and is_repeated(message_fields[field]))
+
+
+def _is_single_value(value: object) -> bool:
+    return isinstance(value, (str, bytes)) or not (value is None or isinstance(value, Iterable))
 
 
 def _instead_of_keyword(kind: ValueType, value: object) -> str:

@@ -27,7 +27,7 @@ from pytikv.model.queries.running.index_scan import MAX_FETCHED, watched
 from pytikv.model.queries.running.observing import noted
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import SemiJoin
-from pytikv.model.rows.by_key import NewRow, Rows
+from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.participants import Pending
 from pytikv.model.storage.table_schema import IndexSchema
 
@@ -279,8 +279,3 @@ class Judge(Generic[R]):
             "the subquery was read: run the transaction again",
             key=self._rows.stored.places(key)[0],
         )
-
-
-def entries_in(plan: QueryPlan, row: NewRow[R]) -> list[bytes]:
-    """Return the keys of those entries of an updated row that lie in the ranges of a plan."""
-    return [entry.key for entry in row.entries if plan.holds(entry.key)]
