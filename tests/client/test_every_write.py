@@ -468,7 +468,8 @@ def run(name: str, write: Write, fault: Fault) -> Run:
 
 def check(done: Run, complete: Run, story: str) -> None:
     if not done.has_failed:
-        assert done.changed == complete.changed, f"{story}: it succeeded"
+        # A reader notes its release in the table's description only if it can.
+        assert done.changed ^ complete.changed <= {ROWS.schema.place.description_key}, f"{story}: it succeeded"
     if done.error is not None and done.error.outcome is Outcome.NOT_APPLIED:
         assert not done.changed, f"{story}: NOT_APPLIED after {done.error!r}"
     for item, error in done.errors_of_items.items():

@@ -109,10 +109,8 @@ def insert_twice(txn):
 
 
 def write_batch(db):
-    """Let the block of a batch fail after a failed flush, so that the batch can only log its errors."""
-    with contextlib.suppress(KeyError), db.batch(max_items=1) as batch:
+    with db.batch() as batch:
         batch.put(users, User("new", MARK))
-        raise KeyError
 
 
 FAILURES = {
@@ -159,7 +157,10 @@ def test_an_error_appears_with_its_class_table_and_field(db, written, exporter):
 def test_a_batch_that_only_logs_its_errors_shows_no_value(written):
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         users.put(db, User("first", MARK))
-        write_batch(db)
+        # The block's own error is raised, so the batch can only log its errors.
+        with contextlib.suppress(KeyError), db.batch(max_items=1) as batch:
+            batch.put(users, User("new", MARK))
+            raise KeyError
     assert "The first: UniqueViolation (table 'redacted_user', index 'email')" in written()
     assert MARK not in written()
 

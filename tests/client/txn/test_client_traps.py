@@ -14,6 +14,12 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.support.rivals import as_rival
 
 
+@pytest.fixture(autouse=True, params=["true", "false"], ids=["strict", "not strict"])
+def strict(request, monkeypatch):
+    """None of these checks depends on the option `strict`."""
+    monkeypatch.setenv("PYTIKV_STRICT", request.param)
+
+
 def run_async(place, work):
     async def main():
         async with pytikv.AsyncTransactionClient.connect(place.url, **place.options) as db:

@@ -16,7 +16,8 @@ batch have no order. Retryable failures are repeated, `_MAX_ATTEMPTS` times in a
 time of one call. Then they are noted in `result`, and the writer continues. An item that may have been applied is
 repeated only with `retry_lost_writes`, and its outcome stays UNDETERMINED unless the retry succeeds. If a flush is
 interrupted (KeyboardInterrupt, cancellation), items without a response are reported as unprocessed with an UNDETERMINED
-outcome. If the block ends with an exception, the collected items are not sent.
+outcome. The end of the block raises IncompleteWrite if any item has failed. If the block itself ends with an exception,
+the collected items are not sent.
 """
 
 from __future__ import annotations

@@ -268,7 +268,8 @@ class TxnOptions:
 
     pipelined: bool = field(default=False, metadata=_FLAG)
     """Whether writes are sent to the stores while the transaction runs, so that the transaction can be larger than
-    memory. Such a transaction must be optimistic, and cannot use savepoints, locks, `async_commit` or `one_pc`."""
+    memory. Such a transaction must be optimistic, and needs `isolation="SI"`, because it cannot check its reads. It
+    cannot use savepoints, locks, `async_commit` or `one_pc`."""
 
     max_entry_bytes: int = field(default=6 << 20, metadata=_kind(_count(1, 1 << 25)))
     """Largest size of a key with its value. `put` raises TransactionTooLarge above this limit. TiKV has a separate

@@ -107,16 +107,23 @@ async def test_a_caller_that_leaves_early_is_outside_the_transaction(sim):
     assert ends[1] == []
 
 
-@pytest.mark.filterwarnings("ignore:.*upgrade=")
+@pytest.mark.filterwarnings("ignore:table 'order' (declares upgrade=|has changed)")
 @in_simulation
-async def test_the_read_of_a_newer_row_does_not_change_the_put_of_another_call(sim):
-    db, old = await sim.connect(strict=False), Table("order", Order, key="id", version=1)
+async def test_the_read_of_an_older_row_does_not_change_the_put_of_another_call(sim):
+    """A put keeps the stored version only if its own call has read the row. The upgrade shows which version it has."""
+    db = await sim.connect(strict=False)
+    old, writer = (Table("order", Order, key="id", version=version) for version in (1, 2))
     new = Table("order", Order, key="id", version=2, upgrade={1: lambda row: row | {"guest": 100 * row["guest"]}})
-    await old.put(db, Order(1, id=1))
-    await new.put(db, Order(500, id=1))
+
+    async def read_and_put(txn):
+        await writer.get(txn, 2)
+        await writer.put(txn, Order(7, id=2))
+
+    await old.put_many(db, [Order(1, id=1), Order(1, id=2)])
     sales = GroupCommit(db)
-    await in_order(sim, sales.run(add_one), sales.run(old.get, 1), sales.run(old.put, Order(7, id=1)))
-    assert await new.get(db, 1) == Order(700, id=1)
+    calls = [sales.run(writer.get, 1), sales.run(writer.put, Order(7, id=1)), sales.run(read_and_put)]
+    await in_order(sim, sales.run(add_one), *calls)
+    assert await new.get_many(db, [1, 2]) == [Order(7, id=1), Order(700, id=2)]
 
 
 @in_simulation
