@@ -481,7 +481,7 @@ def test_ten_times_the_terms_take_about_ten_times_the_work(db, name):
 
     calls = []
     # Above 100 values a query tries a second access path, so both sizes of a list lie on one side of that.
-    for count in (110, 110, 1100) if name == "==" else (20, 20, 200):
+    for count in (110, 110, 1100) if name in ("==", "any element") else (20, 20, 200):
         documents.put(db, Document(1, 0, list(range(count))))
         calls.append(calls_of(functools.partial(work, count)))
     assert calls[2] < 13 * calls[1]

@@ -233,8 +233,7 @@ def values_of(table, snapshot):
 def test_old_rows_have_the_values_of_a_query(db, cls, both, options):
     db.run(Table("row", Old, key="id", **both).put_many, [Old(at, "old" * at) for at in range(0, 60, 5)])
     table = Table("row", cls, key="id", **both, **options)
-    if cls in (Shouting, Described):
-        accept_all(db, table)
+    accept_all(db, table)
     names = list(field_names_of(table))
     db.run(table.put_many, [cls(id=at, **{names[1]: "NEW"}) for at in range(60, 68)])
     snapshot = db.snapshot()

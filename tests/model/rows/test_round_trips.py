@@ -61,7 +61,8 @@ def everyday_calls(db, users, seventh):
         "three inserts in run": lambda: db.run(three_inserts),
         "pessimistic read and put": lambda: db.run(visit, pessimistic=True),
         "pessimistic update": lambda: db.run(lambda txn: users.update(txn, 4, email="four", city=3), pessimistic=True),
-        "update of keys": lambda: users.select(c.id.in_(range(1, 40))).update(db, visits=2),
+        "update of keys": lambda: users.select(c.id.in_(range(10, 49))).update(db, visits=2),
+        "update of keys, one of them missing": lambda: users.select(c.id.in_(range(1, 40))).update(db, visits=3),
         "delete of other values": lambda: users.select(c.city.in_(range(50, 60))).delete(db),
     }
 
@@ -91,15 +92,17 @@ TRIPS = {
     "pessimistic read and put": 4,
     "pessimistic update": 5,
     "update of keys": 3,
-    "delete of other values": 5,
+    # A serializable commit must also check the keys and ranges that it has only read.
+    "update of keys, one of them missing": 6,
+    "delete of other values": 7,
 }
-# A transaction's first lock goes alone, and an update of keys reads the groups only of the rows that it has found.
-WITH_GROUPS = {"pessimistic read and put": 5, "pessimistic update": 6}
+# A transaction's first lock goes alone, and a put keeps the fields of other releases in the groups.
+WITH_GROUPS = {"put": 4, "pessimistic read and put": 5, "pessimistic update": 6}
 EXCEPTIONS = {
-    "groups": WITH_GROUPS | {"update of keys": 4},
+    "groups": WITH_GROUPS,
     # Only the rows say whether they are expired.
     "expiry": {"count of other values": 3},
-    "everything": WITH_GROUPS | {"count of other values": 3},
+    "everything": WITH_GROUPS | {"count of other values": 3, "delete of other values": 8},
 }
 
 
