@@ -11,6 +11,7 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 import pytikv
 from pytikv.introspection.docstrings import field_docstrings
 from pytikv.settings.explain import GROUPS, first_sentence
+from pytikv.settings.strictness import Hazard
 
 HEAD = """\
 <!-- `make generate` writes this page from the fields of the classes that it names. Do not edit it. -->
@@ -19,6 +20,16 @@ HEAD = """\
 [Connect and configure](../howto/connect.md) explains where options can be given. `pytikv config show` prints those of a
 client with their present values. Names may have dashes instead of underscores, and times may have units, as in
 `rpc-timeout=5s`. In a TOML file, an option with fields is a table, such as `[tls]` or `[retry.kinds.tikvServerBusy]`.
+"""
+
+STRICT_CHECKS = """\
+## Checks that `strict` controls
+
+These checks raise errors by default. With `strict=False`, they give warnings, and the call continues. Every other check
+always raises.
+
+| check | a correct program that triggers it |
+|---|---|
 """
 
 SUMMARIZED = ("ClientConfig", "TxnOptions", "ReadOptions")
@@ -44,7 +55,11 @@ def files(package: Path) -> Iterator[tuple[Path, str]]:
     """Yield the page with its new text. The options are imported, so a copy of the package has no page."""
     if package.resolve() == Path(pytikv.__file__).resolve().parent:
         sections = [section(title, name, use) for title, (name, use) in SECTIONS.items()]
-        yield package.parent.parent / "docs" / "reference" / "config.md", "\n".join([HEAD, *sections])
+        yield package.parent.parent / "docs" / "reference" / "config.md", "\n".join([HEAD, *sections, strict_checks()])
+
+
+def strict_checks() -> str:
+    return STRICT_CHECKS + "".join(f"| {hazard.finding} | {hazard.correct_use} |\n" for hazard in Hazard)
 
 
 def section(title: str, name: str, use: str) -> str:
