@@ -1,8 +1,8 @@
 """The checks that `strict=False` turns from errors into warnings. No I/O.
 
-A *hazard* is a situation that usually gives wrong data, but in which a correct program can be too. The code that notices
-one builds the error and calls `report`. All other checks raise their errors directly, and nothing else depends on
-`strict`. `make generate` lists the hazards in the configuration reference.
+A *hazard* is a situation that usually gives wrong data, but that a correct program can cause too. The code that
+notices one builds the error and calls `report`. All other checks raise their errors directly, and nothing else depends
+on `strict`. `make generate` lists the hazards in the configuration reference.
 
 A table is declared without a client, so a hazard of a declaration is reported when a client first uses the table.
 """
@@ -41,7 +41,7 @@ class Hazard(enum.Enum):
     )
     SHARED_TEXT_KEYS = (
         "`check` finds that the indexes of two tables have the same text keys.",
-        "Another program has chosen this layout, and the values of the two indexes never collide.",
+        "One of the tables was moved to another prefix, and `check` must now repair the other.",
     )
     UNREVIEWED_CHANGE = (
         "The class of a table without migrations has changed in a way that can give wrong values.",

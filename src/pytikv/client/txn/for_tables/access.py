@@ -104,13 +104,6 @@ def for_deleting(db: AsyncTransactionClient) -> AsyncTransactionClient:
     return db.with_options(disk_full="almost_full")
 
 
-def is_strict(one: object) -> bool:
-    """Return the option `strict` of a client, or of a transaction's or snapshot's client. See `strictness`."""
-    if isinstance(one, (TransactionClient, Transaction, Snapshot)):
-        one = one._core
-    return isinstance(one, (AsyncTransactionClient, AsyncTransaction, AsyncSnapshot)) and one._backend.config.strict
-
-
 def own_store(backend: TxnBackend) -> object | None:
     """Return an object that identifies the embedded store, or None if other processes can use the store."""
     return backend.shared.get(OWN_STORE)
