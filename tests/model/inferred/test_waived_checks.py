@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from pytikv.errors import InvalidArgument
-from pytikv.model import RowError, SchemaError, Table, accept, apply, plan
+from pytikv.model import Migrations, RowError, SchemaError, Table, accept, apply, plan
 
 
 @dataclasses.dataclass
@@ -160,3 +160,25 @@ def test_changed_code_beside_an_upgrade_is_compared_with_the_upgraded_rows_until
         accept(db, [table], ["item"])
     accept(lenient, [table], ["item"])
     assert table.get(lenient, 9) == Quiet(9, 9, 900, "loud")
+
+
+@pytest.mark.parametrize("is_managed", [False, True])
+def test_an_ignored_rule_is_still_refused_after_a_view_has_waived_it(db, tmp_path, is_managed):
+    sqlmodel = pytest.importorskip("sqlmodel")
+
+    class Order(sqlmodel.SQLModel):
+        id: int = sqlmodel.Field(primary_key=True)
+        customer: int = sqlmodel.Field(default=0, foreign_key="elsewhere.id")
+
+    if is_managed:
+        plain = dataclasses.make_dataclass("Order", [("id", int), ("customer", int, 0)])
+        migrations = Migrations(tmp_path)
+        migrations.make([Table("order", plain, key="id")], "initial")
+        migrations.apply(db)
+    table, lenient = Table("order", Order, key="id"), db.with_options(strict=False)
+    with pytest.warns(UserWarning, match="ignores rules of class Order"):
+        table.put(lenient, Order(id=1))
+    table.put(lenient, Order(id=2))
+    for call in (lambda: table.put(db, Order(id=3)), lambda: table.get(db, 1)):
+        with pytest.raises(SchemaError, match=r"(?s)would ignore rules.*strict=False"):
+            call()

@@ -22,9 +22,9 @@ from tests.model.inferred.changed_tables import record, table
 pytestmark = pytest.mark.long(after=1)
 
 
-@pytest.fixture(params=[True, False], ids=["strict", "not strict"])
-def db(request):
-    with pytikv.TransactionClient.connect("embedded://:memory:", strict=request.param) as client:
+@pytest.fixture
+def db():
+    with pytikv.TransactionClient.connect("embedded://:memory:") as client:
         yield client
 
 

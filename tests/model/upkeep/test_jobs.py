@@ -16,7 +16,7 @@ from tests.support.cases import each_value
 from tests.support.stopped_jobs import stop_after
 from tests.support.table_parts import index_range_of, layout_of, row_key_of
 from tests.support.two_clients import simulated
-from tests.support.waivers import waived
+from tests.support.waivers import ignores_waivers
 
 _prefixes = itertools.count()
 
@@ -85,13 +85,14 @@ def test_a_duplicate_is_found_in_any_range(db, declare, other):
         declare(unique=["email"]).build_index(db, "email", jobs=4, batch=5)
 
 
-@waived
+@ignores_waivers
 @pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize(("first", "second"), [(4, 1), (1, 4), (4, 2)]),
     pytest.mark.parametrize("error", [InterruptedError, KeyboardInterrupt]),
 )
 def test_work_continues_with_any_number_of_jobs(db, declare, first, second, error):
+    db = db.with_options(strict=False)
     declare().put_many(db, PEOPLE)
     table = declare(index=["age"], version=1)
     with pytest.raises(error):
@@ -104,14 +105,16 @@ def test_work_continues_with_any_number_of_jobs(db, declare, first, second, erro
     assert table.check(db).problems == []
 
 
-@waived
+@ignores_waivers
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare, jobs):
+    db = db.with_options(strict=False)
     old, new = declare(version=1), declare(version=2)
     old.put_many(db, PEOPLE)
     with pytest.raises(InterruptedError):
         new.migrate(db, convert=older, batch=10, on_progress=stop_after(30))
+    old.delete(db, 1)  # a put would keep the version of the row
     old.put(db, PEOPLE[1])
     assert new.migrate(db, convert=older, jobs=jobs, batch=10) == Progress(100, 71, None)
     assert new.select().all(db.snapshot()) == list(map(older, PEOPLE))
@@ -134,8 +137,9 @@ def test_bad_options(db, declare, options, error, says):
             call(db, **options)
 
 
-@waived
+@ignores_waivers
 def test_rows_without_a_version_are_converted_by_one_job(db, declare):
+    db = db.with_options(strict=False)
     with pytest.raises(InvalidArgument, match="use convert with jobs=1"):
         declare(keys="text", version=1).migrate(db, convert=older, jobs=2)
 

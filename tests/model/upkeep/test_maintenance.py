@@ -19,7 +19,7 @@ from pytikv.model.storage.tuples import encode
 from pytikv.model.storage.walk import Progress
 from tests.support.cases import each_value
 from tests.support.table_parts import encoded_key_of, index_range_of, key_ranges_of, layout_of, row_key_of, row_value_of
-from tests.support.waivers import waived
+from tests.support.waivers import accept_all, ignores_waivers
 
 _prefixes = itertools.count()
 
@@ -197,19 +197,21 @@ CHANGES: dict[str, tuple[dict[str, Any], Any, dict[str, Any], str]] = {
 }
 
 
-@waived
+@ignores_waivers
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
 def test_an_index_that_is_declared_otherwise_is_built_again(
     db: pytikv.TransactionClient, prefix: bytes, change: str
 ) -> None:
     """The old entries would be wrong: a query would miss rows, and a unique index would accept duplicates."""
+    db = db.with_options(strict=False)
     before, cls, after, says = CHANGES[change]
     older = Table("person", Person, key="id", prefix=prefix, **before)
     with db.begin() as txn:
         older.put_many(txn, PEOPLE)
     del older
     table: Table[Any] = Table("person", cls, key="id", prefix=prefix, **after)
+    accept_all(db, table)
     with db.begin() as txn:
         with pytest.raises(SchemaError, match=f"is missing, because its declaration changed .*{says}.*build_index"):
             table.select().using("email").first(txn)
@@ -260,8 +262,10 @@ def test_rows_that_both_releases_wrote_before_the_build(db: pytikv.TransactionCl
         newer.insert(txn, Person(50, "n5", 1, []))
 
 
-@waived
+@ignores_waivers
 def test_changes_that_keep_the_entries(db: pytikv.TransactionClient, prefix: bytes) -> None:
+    db = db.with_options(strict=False)
+
     @dataclasses.dataclass
     class Renamed:
         id: int
@@ -280,9 +284,10 @@ def test_changes_that_keep_the_entries(db: pytikv.TransactionClient, prefix: byt
         assert [row.id for row in table.select(mail="e7").iter(txn)] == [7]
 
 
-@waived
+@ignores_waivers
 def test_a_field_gets_another_type_without_a_new_index(db: pytikv.TransactionClient, prefix: bytes) -> None:
     """First the class accepts both types, then the rows are migrated, then only the new type is left."""
+    db = db.with_options(strict=False)
     rows = [("id", int), ("code", str)], [("id", int), ("code", int | str)], [("id", int), ("code", int)]
     classes = [dataclasses.make_dataclass("Item", fields) for fields in rows]
 
@@ -436,9 +441,10 @@ def test_indexes_that_are_not_built_are_skipped(db: pytikv.TransactionClient, pr
 # --- migrate ----------------------------------------------------------------------------------------------------------
 
 
-@waived
+@ignores_waivers
 @pytest.mark.long(on_tikv=True)
 def test_migrate_rewrites_rows_of_other_versions(db: pytikv.TransactionClient, prefix: bytes) -> None:
+    db = db.with_options(strict=False)
     older = indexed(prefix, version=1)
     with db.begin() as txn:
         older.put_many(txn, PEOPLE)
@@ -469,8 +475,9 @@ def test_migrate_rewrites_rows_of_other_versions(db: pytikv.TransactionClient, p
     assert newer.check(db).problems == []
 
 
-@waived
+@ignores_waivers
 def test_migrate_does_not_move_rows(db: pytikv.TransactionClient, prefix: bytes) -> None:
+    db = db.with_options(strict=False)
     older = indexed(prefix, version=1)
     with db.begin() as txn:
         older.put_many(txn, PEOPLE)

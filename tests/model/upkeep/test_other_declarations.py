@@ -150,6 +150,7 @@ def test_an_undeclared_index_over_elements_that_no_key_can_hold_is_taken_out_of_
     old = release(ID, ("tags", list[str]), index=[Index("tags", each="tags")])
     old.put(db, old.cls(1, ["a"]))
     new = release(ID, ("tags", hint))
+    old.delete(db, 1)  # the new class cannot read this row
     accept_all(db, new)
     new.put(db, new.cls(2, tags))
     with pytest.raises(SchemaError, match="out of date"):

@@ -32,7 +32,7 @@ async def awaited(db):
 
 
 @pytest.mark.parametrize("function", ["plain", "awaited"])
-def test_a_function_gets_a_strict_client(folder, db, function):
+def test_a_function_fails_if_its_batch_leaves_out_a_row(folder, db, function):
     folder.write(1, USER % ', unique=["email"]').write(2, f'Run({function}, "user")', code=COPY)
     with pytest.raises(pytikv.IncompleteWrite):
         folder.apply(db)
@@ -40,7 +40,7 @@ def test_a_function_gets_a_strict_client(folder, db, function):
 
 
 @pytest.mark.parametrize("function", ["plain", "awaited"])
-def test_a_function_of_an_asyncio_caller_gets_a_strict_client(folder, function):
+def test_a_function_of_an_asyncio_caller_fails_if_its_batch_leaves_out_a_row(folder, function):
     folder.write(1, USER % ', unique=["email"]').write(2, f'Run({function}, "user")', code=COPY)
 
     async def apply():

@@ -70,7 +70,7 @@ def test_a_write_of_the_old_release_does_not_hide_the_interruption(folder, db):
     fill(db)
     new = users(version=1)
     interrupt(db, new, convert=to_cents)
-    users().put(lenient(db), User(5, "new", 5))
+    users().put(db, User(5, "new", 5))
     folder.make([new], "initial")
     assert_refused(folder, db, "keys 2, 3, 4, 5 .*migrate to version 1 is unfinished")
     new.migrate(lenient(db), convert=to_cents)

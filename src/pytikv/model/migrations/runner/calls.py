@@ -1,7 +1,7 @@
 """Drive a `Runner` for a blocking or an asyncio client, and call the functions of its `Run` steps.
 
 A file must work with both kinds of caller. So a plain function always gets a blocking client, and an `async` function
-an asyncio client. Both are strict, because a step that has left out rows would be recorded as done.
+an asyncio client. Both have `strict=True`, because a step that has missed rows would be recorded as done.
 """
 
 from __future__ import annotations
