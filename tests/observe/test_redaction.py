@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import errno
 import io
@@ -156,7 +157,10 @@ def test_an_error_appears_with_its_class_table_and_field(db, written, exporter):
 def test_a_batch_that_only_logs_its_errors_shows_no_value(written):
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         users.put(db, User("first", MARK))
-        write_batch(db)
+        # The block's own error is raised, so the batch can only log its errors.
+        with contextlib.suppress(KeyError), db.batch(max_items=1) as batch:
+            batch.put(users, User("new", MARK))
+            raise KeyError
     assert "The first: UniqueViolation (table 'redacted_user', index 'email')" in written()
     assert MARK not in written()
 
@@ -172,9 +176,11 @@ def test_the_first_row_of_a_file_without_a_header_is_not_logged(written, tmp_pat
 def test_the_keys_of_an_object_of_rows_are_not_logged(written, tmp_path, source):
     rows_by_key = {MARK: {"email": "a"}}
     (tmp_path / "users.json").write_text(json.dumps(rows_by_key))
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
-        report = bulk.load(db, users, tmp_path / "users.json" if source == "file" else [rows_by_key])
-    assert MARK in str(report.notes)
+    with (
+        pytikv.TransactionClient.connect("embedded://:memory:") as db,
+        pytest.raises(pytikv.IncompleteWrite, match=MARK),
+    ):
+        bulk.load(db, users, tmp_path / "users.json" if source == "file" else [rows_by_key])
     assert MARK not in written()
 
 

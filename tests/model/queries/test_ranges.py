@@ -78,6 +78,7 @@ def test_first_pages_are_shared_with_room_for_an_uneven_spread(db, table, monkey
         assert firsts == wanted, query
 
 
+@pytest.mark.usefixtures("own_scans")
 @pytest.mark.parametrize(
     ("bounds", "together"),
     [({}, 3), ({"_EARLY_PAIRS": 64}, 2), ({"_EARLY_PAIRS_OF_RANGE": 32}, 1), ({"LARGE_PAGE_BYTES": 100}, 1)],
@@ -89,7 +90,7 @@ def test_later_ranges_fetch_along_until_they_hold_enough(db, table, monkeypatch,
     for name, value in bounds.items():
         monkeypatch.setattr(ranges, name, value)
     requests = sizes_of(monkeypatch, "run")
-    assert len(table.select(table.c.kind.in_([0, 1, 2])).only("id").all(db)) == 150
+    assert len(list(table.select(table.c.kind.in_([0, 1, 2])).only("id").iter(db))) == 150
     assert requests[:2] == [3, together]
 
 

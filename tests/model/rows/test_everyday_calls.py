@@ -11,7 +11,8 @@ import pytikv
 from pytikv.client.regions.features import Feature
 from pytikv.model import RowError, Table
 from pytikv.model.batch import multi_get
-from pytikv.model.patterns import Adaptive, Counter, optimistic
+from pytikv.model.patterns import Counter
+from tests.model.rows.batch_writes import failing_batch
 from tests.support.rivals import as_rival
 
 
@@ -45,17 +46,14 @@ def test_run_refuses_an_option_that_is_a_field(driver, jobs):
         lambda: db.run(jobs.update, "a", attempts=0),
         lambda: db.run(jobs.update, "a", attempts=None),
         lambda: db.run(jobs.update, "a", priority="high"),
-        lambda: db.run(jobs.count, priority="high"),
-        lambda: db.run(jobs.first, attempts=2),
+        lambda: db.run(jobs.by, attempts=2),
         lambda: db.run(jobs.by, priority="high"),
-        lambda: optimistic(db, jobs.update, "a", attempts=3),
-        lambda: Adaptive(db).run(jobs.update, "a", keys=[b"a"]),
     ]
     for call in calls:
         with pytest.raises(pytikv.WrongType, match=r"is a field of the table, but run passes no keywords.*\(db, "):
             do(call())
     assert do(db.run(jobs.update, "a")) == do(db.run(jobs.update, "a", pessimistic=True)) == Job("a")
-    assert do(optimistic(db, jobs.update, "a")) == do(db.run(jobs.first, attempts=None)) == Job("a")
+    assert do(db.run(jobs.select().first, attempts=None)) == Job("a")
     assert do(jobs.update(db, "a", attempts=3)).attempts == 3
 
 
@@ -102,7 +100,7 @@ def test_a_batch_indexes_a_record_as_it_was_at_put(db, exist):
 def test_a_batch_judges_the_expiry_of_a_record_as_it_was_at_put(db):
     visits, visit = Table("visit", Visit, key="id", unique=["city"], expires="until"), Visit(2, "Oslo")
     visits.put(db, Visit(1, "Oslo"))
-    with db.batch() as batch:
+    with failing_batch(db) as batch:
         batch.put(visits, visit)
         visit.until = datetime(2001, 1, 1, tzinfo=UTC)
     assert list(batch.result.errors) == [("visit", 2)]
@@ -139,7 +137,7 @@ def test_a_counter_has_one_value_whatever_its_shards(driver, tikv_has):
     assert do(few.value(db)) == do(many.value(db)) == 42
     kinds = [{}, {"pessimistic": True}]
     if tikv_has(Feature.PIPELINED):
-        kinds.append({"pipelined": True, "flush_keys": 1, "flush_bytes": 1})
+        kinds.append({"pipelined": True, "isolation": "SI", "flush_keys": 1, "flush_bytes": 1})
     for options in kinds:
         txn = driver.begin(**options)
         do(many.add(txn, 1))

@@ -26,8 +26,6 @@ MISTAKES = [
     (lambda t, db: t.select(id=(0, 2)), RowError, r"means ==: write c.id.in_\(values\) .* c.id.between"),
     (lambda t, db: t.select(id=[0, 2]), RowError, r"c.id.in_\(values\)"),
     (lambda t, db: t.select(tags="new"), RowError, r"c.tags.contains\(value\)"),
-    (lambda t, db: t.select(note=Prefix("a")), RowError, r"means ==.*c.note.startswith"),
-    (lambda t, db: t.select(id=Not(1)), RowError, r"means ==.*c.id"),
     (lambda t, db: t.select(id=t.select().values("id")), RowError, r"write c.id.in_\(query\)"),
     (lambda t, db: t.select(id="1"), RowError, "contains int, so it cannot be '1'"),
     (lambda t, db: t.select(limit=1), RowError, "has no field 'limit'"),
@@ -94,7 +92,6 @@ MISTAKES = [
     (lambda t, db: t.update(db, 1, stock=t.c.stock / 2), RowError, "'stock'"),
     (lambda t, db: t.update(db, 0, stock=1 // t.c.id), RowError, r"cannot be 1 // c.id in a row with id=0: .*zero"),
     (lambda t, db: t.update(db, 1, note=t.c.note + 1), RowError, r"'note' .* cannot be c.note \+ 1"),
-    (lambda t, db: t.select(id=1).backfill(db, lambda _: {"stock": t.c.stock + 1}), RowError, r"select\(...\).update"),
 ]
 
 

@@ -101,15 +101,16 @@ def test_keys_of_several_parts(driver: Any) -> None:
     txn = driver.begin()
     assert driver.do(table.get(txn, (datetime.date(2026, 1, 31), "the_end"))) == event
     assert driver.do(table.by(txn, token=token)) == event
-    for conditions in (
-        {"level": Level.HIGH},
-        {"level": Level.HIGH, "done": (False, None)},
-        {"at": (at, at + datetime.timedelta(microseconds=1))},
-        {"day": (None, datetime.date(2026, 2, 1))},
-        {"day": datetime.date(2026, 1, 31), "name": Prefix("the_")},
-        {"day": datetime.date(2026, 1, 31), "name": ("t", "u")},
+    c = table.c
+    for query in (
+        table.select(level=Level.HIGH),
+        table.select(c.done >= False, level=Level.HIGH),
+        table.select(c.at >= at, c.at < at + datetime.timedelta(microseconds=1)),
+        table.select(c.day < datetime.date(2026, 2, 1)),
+        table.select(c.name.startswith("the_"), day=datetime.date(2026, 1, 31)),
+        table.select(c.name >= "t", c.name < "u", day=datetime.date(2026, 1, 31)),
     ):
-        assert driver.rows(table.query(txn, **conditions)) == [event], conditions
+        assert driver.rows(query.iter(txn)) == [event], query
     assert driver.rows(table.select(table.c.at < at).iter(txn)) == []
     assert layout_of(table).key_of_row(b"e/event_" + key) == (datetime.date(2026, 1, 31), "the_end")
     driver.do(txn.rollback())
@@ -196,7 +197,7 @@ def test_ranges_that_text_keys_do_not_support(driver: Any) -> None:
     table = users()
     save(driver, table, *(User(number, age=number, city="Rome") for number in (9, 10, 100)))
     txn = driver.begin()
-    with pytest.raises(RowError, match=r"do not sort like age.*scan=True"):
+    with pytest.raises(RowError, match=r"do not sort like age.*allow_scan"):
         driver.rows(table.select(table.c.age >= 9, table.c.age < 11).iter(txn))
     with pytest.raises(RowError, match="do not sort like id"):
         driver.rows(table.select(table.c.id >= 9).iter(txn))
@@ -274,13 +275,17 @@ def test_a_range_of_elements_uses_the_index_only_if_they_sort_like_their_texts(d
     unique = [Index(field, each=field) for field in ("names", "codes", "levels")]
     doors = Table("door", Door, key="id", keys="text", unique=unique)
     front, back = doors.put_many(db, [Door(1, ["front", "main"], [10]), Door(2, ["back"], [3])])
-    assert doors.select(doors.c.names >= "c").all(db) == [front]
-    assert doors.select(doors.c.names.startswith("b")).all(db) == doors.select(codes=3).all(db) == [back]
-    assert doors.select(doors.c.codes >= 5, doors.c.codes < 20).allow_scan().all(db) == [front]
+    assert doors.select(doors.c.names.contains_range("c", None)).all(db) == [front]
+    assert (
+        doors.select(doors.c.names.contains_prefix("b")).all(db)
+        == doors.select(doors.c.codes.contains(3)).all(db)
+        == [back]
+    )
+    assert doors.select(doors.c.codes.contains_range(5, 20)).allow_scan().all(db) == [front]
     with pytest.raises(RowError, match="do not sort like codes"):
-        doors.select(doors.c.codes >= 5, doors.c.codes < 20).iter(db)
+        doors.select(doors.c.codes.contains_range(5, 20)).iter(db)
     with pytest.raises(RowError, match="do not sort like levels"):
-        doors.select(doors.c.levels >= Level.HIGH).iter(db)
+        doors.select(doors.c.levels.contains_range(Level.HIGH, None)).iter(db)
 
 
 @dataclass
@@ -292,11 +297,11 @@ class Lock:
 def test_a_range_of_ints_is_refused_for_elements_without_a_declared_type(db: Any) -> None:
     locks = Table("lock", Lock, key="id", keys="text", unique=[Index("codes", each="codes")])
     numbered, named = locks.put_many(db, [Lock(1, [10]), Lock(2, ["b"])])
-    assert locks.select(codes=10).all(db) == [numbered]
-    assert locks.select(locks.c.codes >= "a", locks.c.codes < "c").all(db) == [named]
+    assert locks.select(locks.c.codes.contains(10)).all(db) == [numbered]
+    assert locks.select(locks.c.codes.contains_range("a", "c")).all(db) == [named]
     for bounds in [(2, 30), (2, None), (None, 30), (Level.HIGH, None)]:
         with pytest.raises(RowError, match=r"do not sort like ints.*list\[int\]"):
-            locks.select(codes=bounds).all(db)
+            locks.select(locks.c.codes.contains_range(*bounds)).all(db)
 
 
 def test_a_named_index_finds_the_values_beside_none(db: Any) -> None:

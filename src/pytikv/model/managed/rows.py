@@ -347,10 +347,10 @@ class BoundCatalog(Catalog):
         is_provisional = view.row.is_automatic and view.row.schema != self.declaration.digest
         return is_provisional and await super()._is_new(backend, view, moment)
 
-    def _wrong_entry(self, index: str) -> SchemaError:
+    def _wrong_entry(self, index: str) -> str:
         if not self.declaration.records.runs_code:
             return super()._wrong_entry(index)
-        return SchemaError(
+        return (
             f"index {index!r} of table {self._schema.name!r} has an entry that does not match its record, so queries "
             "may miss rows. If a validator changes the stored value, store its result with a Backfill. "
             "table.check(db) lists the rows"

@@ -23,7 +23,6 @@ from pytikv.client.txn.for_tables.parallel_reads import ParallelReads as Paralle
 from pytikv.client.txn.for_tables.parallel_reads import ReadsAhead as ReadsAhead
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.options import ReadOptions, txn_options
-from pytikv.client.txn.retries.arguments import NOT_GIVEN as NOT_GIVEN
 from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
 from pytikv.client.txn.retries.arguments import check_keywords as check_keywords
 from pytikv.client.txn.retries.attempts import Attempts
@@ -103,13 +102,6 @@ def backend_of(one: AsyncTransactionClient | Reader) -> TxnBackend:
 def for_deleting(db: AsyncTransactionClient) -> AsyncTransactionClient:
     """Return a view for a job that frees space. Stores accept its transactions when their disks are almost full."""
     return db.with_options(disk_full="almost_full")
-
-
-def is_strict(one: object) -> bool:
-    """Return the option `strict` of a client, or of a transaction's or snapshot's client. See `strictness`."""
-    if isinstance(one, (TransactionClient, Transaction, Snapshot)):
-        one = one._core
-    return isinstance(one, (AsyncTransactionClient, AsyncTransaction, AsyncSnapshot)) and one._backend.config.strict
 
 
 def own_store(backend: TxnBackend) -> object | None:
