@@ -30,8 +30,8 @@ MIGRATE_POSITION: Final = "migrate "
 
 ADOPT: Final = "run pytikv schema make initial and pytikv schema apply"
 _ADOPT_AS_STORED: Final = (
-    "run pytikv schema make initial with the class that wrote the table, make the change in a second migration, and "
-    "run pytikv schema apply"
+    "run pytikv schema make initial with the class that wrote the table, then schema apply and schema finish. After "
+    "that, schema make NAME writes the migration for the change"
 )
 _WRITE_IN_FULL: Final = "let a class that declares it write first, which stores the table's schema"
 

@@ -15,6 +15,7 @@ from pytikv.model.automatic import additions, earlier
 from pytikv.model.automatic.earlier import Past
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.row import MISSING, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
@@ -36,7 +37,8 @@ from pytikv.observe.redaction import free_of_values
 T = TypeVar("T")
 
 _TAKE_OVER: Final = (
-    "run pytikv schema make initial --from-store, then pytikv schema make NAME for the change, and pytikv schema apply"
+    "run pytikv schema make initial --from-store, then schema apply and schema finish. After that, schema make NAME "
+    "writes the migration for the change"
 )
 _AS_STORED: Final = "Declare the table as it is stored"
 
@@ -98,9 +100,13 @@ class FirstUse:
         `builds` names the index that the caller is about to build. Raises SchemaError.
         """
         snapshot = snapshot_at(backend, None)
-        row = CatalogRow.decode(await snapshot.get(self._place.catalog_key))
+        value = await snapshot.get(self._place.catalog_key)
+        row = CatalogRow.decode(value)
         with contextlib.suppress(_Overtaken):
-            if not row.schema:
+            if value is None:
+                wiped = Leases.of(backend, self._place.catalog_key).wiped_row()
+                await self._store_first(backend, snapshot, wiped or row)
+            elif not row.schema:
                 await self._store_first(backend, snapshot, row)
             elif row.is_automatic and (stored := await read_schema(snapshot, self._place)):
                 await self._store_additions(backend, stored, row, builds)

@@ -135,6 +135,8 @@ class Leases:
         """The unique indexes that were logged as not built."""
         self.linked: set[Hashable] = set()
         """The links and children for which writes were prepared."""
+        self.last_schema: tuple[str, object] = ("", None)
+        """The digest and the value of the stored schema that was read last. Other classes and cascades need it too."""
         self.bindings: Any = None
         """The rows of a managed table for those who have no class; see `managed.binding`."""
         self.ending_cascades: list[tuple[str, ...]] = []

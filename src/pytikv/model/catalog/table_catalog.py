@@ -117,11 +117,11 @@ class Catalog:
             return view
         await self._admit(backend)
         leases = Leases.of(backend, self.key)
-        if self.identity in leases.introduced:
-            view = leases.cached(moment) or await leases.view(backend, moment)
-            if view.value is not None and await self.rules.fits(backend, view):
-                self._fitting = (weakref.ref(backend), leases, view)
-                return view
+        view = leases.cached(moment) or await leases.view(backend, moment)
+        if await self.rules.fits(backend, view):
+            leases.introduced.add(self.identity)
+            self._fitting = (weakref.ref(backend), leases, view)
+            return view
         return await self.load(backend)
 
     async def load(self, backend: TxnBackend) -> View:

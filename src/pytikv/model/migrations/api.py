@@ -71,11 +71,12 @@ class Migrations:
         drops: Iterable[str] = (),
         values: Mapping[str, object] | None = None,
         empty: bool = False,
+        from_store: TransactionClient | None = None,
     ) -> Path | None:
         """Compare tables with the files, and write the next file. Return its path, or None if nothing has changed.
 
-        It needs no store. Pass the tables of all services. Raises SchemaError for a change that a migration cannot
-        make, and for one that needs an answer in these arguments:
+        Only `from_store` needs a store. Pass the tables of all services. Raises SchemaError for a change that a
+        migration cannot make, and for one that needs an answer in these arguments:
 
         Args:
             tables: The declared tables.
@@ -86,10 +87,14 @@ class Migrations:
                 value in the rows that the new release inserts.
             empty: Write a file without steps: for your own steps, or so that `apply` insists on the
                 backfills of the files before it.
+            from_store: A blocking client. The file then only creates the tables that the folder lacks, with the
+                schemas that their first writes have stored. A second call writes the changes of the classes.
         """
         from pytikv.model.migrations.make import make
 
-        return make(self.folder, tables, name, renames=renames, drops=drops, values=values, empty=empty)
+        return make(
+            self.folder, tables, name, renames=renames, drops=drops, values=values, empty=empty, from_store=from_store
+        )
 
     def squash(self, file: str) -> Path:
         """Write one file that stands for the migrations up to `file`, such as "0040_orders", and return its path.

@@ -1,4 +1,4 @@
-"""Compare declared tables with a folder of migrations, and write the next file. It needs no store."""
+"""Compare declared tables with a folder of migrations, and write the next file. Only `from_store` needs a store."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.migrations.drafting.answers import Answers
@@ -16,9 +17,11 @@ from pytikv.model.migrations.drafting.differences import differences
 from pytikv.model.migrations.drafting.draft import Draft, file_text
 from pytikv.model.migrations.files import Migration, load, log_warnings, migration_of, read_text, replay, save
 from pytikv.model.migrations.steps.data import OWN_FILE
+from pytikv.model.migrations.stored_schemas import automatic_schemas
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
 from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.storage.dispatch import in_transaction
 from pytikv.model.table import ReflectedTable, Table
 
 logger: Final = logging.getLogger("pytikv")
@@ -33,10 +36,11 @@ def make(
     drops: Iterable[str] = (),
     values: Mapping[str, object] | None = None,
     empty: bool = False,
+    from_store: TransactionClient | None = None,
 ) -> Path | None:
     """Write the next migration and return its path, or None if nothing has changed; see `Migrations.make`."""
     check_migration_name(name)
-    maker = Maker(folder, tables)
+    maker = Maker(folder, tables, from_store)
     draft = maker.draft(Answers(renames, drops, values))
     if empty:
         require_no_changes(draft)
@@ -75,23 +79,47 @@ def _declared_table(table: object) -> Table[Any]:
     return table
 
 
-class Maker:
-    """Makes the next migration of a folder, which need not exist yet."""
+def _as_stored(db: TransactionClient, tables: list[Table[Any]]) -> list[StoredSchema]:
+    """Return the automatic schemas of some tables, and the declared schemas of those that have none."""
+    if not isinstance(db, TransactionClient):
+        raise WrongType(f"from_store must be a blocking TransactionClient, not {type(db).__name__}")
+    stored = in_transaction(db, automatic_schemas, [table.schema.place for table in tables])
+    # The schema of an earlier version's table allows unknown members only until an adoption has searched for them.
+    with_extras = {table.schema.place for table in tables if table.rows.records.has_extras}
+    schemas = [one.replace(has_extras=one.has_extras and place in with_extras) for place, one in stored.items()]
+    return schemas + [schema_of(table) for table in tables if table.schema.place not in stored]
 
-    def __init__(self, folder: str | os.PathLike[str], tables: Iterable[object] | Table[Any]) -> None:
+
+class Maker:
+    """Makes the next migration of a folder, which need not exist yet.
+
+    With `from_store`, the migration only creates the tables that the folder lacks. Those that have an automatic schema
+    in that store get this schema, and not that of their classes.
+    """
+
+    def __init__(
+        self,
+        folder: str | os.PathLike[str],
+        tables: Iterable[object] | Table[Any],
+        from_store: TransactionClient | None = None,
+    ) -> None:
         given = list(map(_declared_table, tables if isinstance(tables, Iterable) else [tables]))
         self._folder = Path(folder)
         self._migrations = load(folder) if self._folder.exists() else ()
         self._schemas = replay(self._migrations)
         log_warnings(self._migrations)
-        self._declared = [schema_of(table) for table in given]
+        self._given = {table.name for table in given}
+        if from_store is None:
+            self._declared = [schema_of(table) for table in given]
+        else:
+            self._declared = _as_stored(from_store, [table for table in given if table.name not in self._schemas])
         for schema in self._declared:
             _check_part_names(schema)
 
     @property
     def undeclared(self) -> list[str]:
         """The tables of the folder that were not given."""
-        return sorted(self._schemas.keys() - {one.name for one in self._declared})
+        return sorted(self._schemas.keys() - self._given)
 
     @property
     def reminder(self) -> str:

@@ -124,6 +124,7 @@ class Cascade:
     async def _search(self, table: ParentTable, referrer: Referrer, keys: Sequence[tuple[Any, ...]]) -> _Search:
         place = referrer.link.child
         if referrer.is_managed:
+            await self._restore_wiped_schema(table, place)
             rows = await table.managed_rows(self._txn, place)
             # The fields may have been renamed since the link was stored.
             present = referrer.link.among((await rows.catalog.duty(self._txn)).links) or referrer.link
@@ -135,6 +136,12 @@ class Cascade:
             return _Search(table, referrer, None, keys)
         await self._require_index(child.rows, referrer.index)
         return _Search(table, referrer, child.rows, keys)
+
+    async def _restore_wiped_schema(self, table: ParentTable, place: Place) -> None:
+        """Store the schema of a child again if a test suite has deleted it with all other keys."""
+        is_wiped = Leases.of(backend_of(self._txn), place.catalog_key).latest.value is None
+        if is_wiped and (child := table.children.get(place) or declared_at(place)):
+            await child.rows.bindings.for_writing(self._txn)
 
     async def _require_index(self, rows: Rows[Any], index: str | None) -> None:
         """Raise SchemaError if an upgrade changes the index. Its entries then do not tell which parent a row has."""

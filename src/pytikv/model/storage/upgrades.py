@@ -119,7 +119,7 @@ class Upgrades:
         if stored <= self.lost:
             raise self._records.error(
                 f"has a stored row of version {stored}, which needs upgrade[{self.lost}] of an earlier release: "
-                "declare that function again, and run pytikv table apply"
+                "add that function to upgrade= again"
             )
         row: Any = codec.decode(values) if is_message else plain_fields(codec, self._records, values)
         for version, function in self._functions:

@@ -7,10 +7,11 @@ an earlier version.
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import functools
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal
 
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -31,8 +32,9 @@ from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
 from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
-from pytikv.model.migrations.runner.scans import Scan, shared_rows
+from pytikv.model.migrations.runner.scans import RowTest, Scan, shared_rows
 from pytikv.model.migrations.runner.tasks import Kind, Task
+from pytikv.model.migrations.runner.upgrading import RowUpgrade
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.fields import AlterField, DropField, SetMissing
@@ -43,7 +45,7 @@ from pytikv.model.schemas.fit import fit, in_names_of
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
-from pytikv.model.storage.upgrades import plain_fields
+from pytikv.model.storage.upgrades import UpgradeFunction, plain_fields
 from pytikv.model.storage.walk import Found, Pace
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.table_job import TableJob
@@ -52,6 +54,9 @@ logger: Final = logging.getLogger("pytikv")
 
 Demand = Literal["nothing", "readable", "types", "rules"]
 """How well values must fit a schema: not at all, so that a Backfill can read them, its types, or also its checks."""
+
+Functions = Mapping[int, UpgradeFunction]
+"""The `upgrade` of a `CreateTable`."""
 
 _REPAIRS: Final = (Backfill, Run, AlterField, SetMissing, DropField)
 
@@ -74,37 +79,77 @@ def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
 
 async def check_adoption(
     db: AsyncTransactionClient, step: CreateTable, repair: MigrationStep | None, pace: Pace, *, is_last: bool
-) -> None:
-    """Raise SchemaError unless a step can take over the stored table of its name. `is_last`: no file follows."""
+) -> bool:
+    """Raise SchemaError unless a step can take over the stored table of its name. `is_last`: no file follows.
+
+    Return True if some rows first need its `upgrade`. The checks then apply to the converted rows.
+    """
     schema = step.schema
     past = await read_past(await db.snapshot(), schema)
     refusal = f"{step.migration} cannot adopt table {schema.name!r}, which is unchanged"
-    reason = "; ".join(_differences(schema, past))
-    # These rows get their own error, because the advice to rewrite them would lose the conversion.
-    if not reason and (unconverted := await _unconverted_rows(db, schema, past, pace)):
-        raise SchemaError(f"{refusal}: {unconverted}")
-    reason = reason or await _faults_of_rows(db, schema, past, repair, pace)
-    reason = reason or await _CodedIndexes(db, shared_rows(schema), pace, None).difference(past.row)
-    if not reason:
-        _warn_of_new_fields(schema, past.description)
-        return
     advice = (
         "The file must describe the table as it is, for all its services. Leave changes to a later file, and make "
         "this one with the deployed classes. If it has those, and only some older rows differ, rewrite these rows first"
     )
-    if past.schema is not None:
+    reason = "; ".join(_differences(schema, past, step.upgrade))
+    if reason and past.schema is not None:
         advice = "Write the file again with pytikv schema make initial --from-store, and leave changes to a later one"
+    upgrade = step.upgrade if not reason and await _has_due_rows(db, step, past, pace) else {}
+    # These rows get their own error, because the advice to rewrite them would lose the conversion.
+    if not reason and (unconverted := await _unconverted_rows(db, schema, past, upgrade, pace)):
+        raise SchemaError(f"{refusal}: {unconverted}")
+    reason = reason or await _faults_of_rows(db, schema, past, upgrade, repair, pace)
+    # An upgrade builds all indexes again.
+    if not reason and not upgrade:
+        reason = await _CodedIndexes(db, shared_rows(schema), pace, None).difference(past.row)
+    if not reason:
+        _warn_of_new_fields(schema, past.description)
+        return bool(upgrade)
     if not is_last:
         advice += ". If this is a test store that a later release has written before any `apply`, use a new store"
     raise SchemaError(f"{refusal}: {reason}. {advice}")
 
 
-async def _unconverted_rows(db: AsyncTransactionClient, schema: StoredSchema, past: Past, pace: Pace) -> str:
-    """Describe the rows that await a conversion, or return an empty string."""
-    test = functools.partial(PendingConversions, schema, past.row, past.description)
-    if not test().are_expected:
+async def _scan(db: AsyncTransactionClient, schema: StoredSchema, make_test: Callable[[], RowTest], pace: Pace) -> str:
+    return await Scan(db, schema, make_test, pace, None).faults_in([prefix_range(schema.place.rows_head)])
+
+
+async def _has_due_rows(db: AsyncTransactionClient, step: CreateTable, past: Past, pace: Pace) -> bool:
+    test = functools.partial(_is_not_due, step.schema, step.upgrade, past)
+    return bool(step.upgrade and await _scan(db, step.schema, test, pace))
+
+
+def _is_not_due(schema: StoredSchema, functions: Functions, past: Past) -> RowTest:
+    upgrade = RowUpgrade(schema, functions, past)
+
+    def test(row: StoredRow) -> None:
+        if upgrade.is_due(row):
+            raise RowError("it needs an upgrade")
+
+    return test
+
+
+def _after_upgrade(
+    schema: StoredSchema, functions: Functions, past: Past, make_test: Callable[[Past], RowTest]
+) -> RowTest:
+    """Return a test of the rows as some functions would store them."""
+    if not functions:
+        return make_test(past)
+    upgrade = RowUpgrade(schema, functions, past)
+    # With text keys, the upgrade does what is left of a `migrate`.
+    work = {} if schema.place.is_text else past.row.work
+    test = make_test(past._replace(row=dataclasses.replace(past.row, work=work)))
+    return lambda row: test(upgrade.converted(row))
+
+
+async def _unconverted_rows(
+    db: AsyncTransactionClient, schema: StoredSchema, past: Past, upgrade: Functions, pace: Pace
+) -> str:
+    """Describe the rows that still await a conversion after `upgrade`, or return an empty string."""
+    test = functools.partial(PendingConversions, schema)
+    if not upgrade and not test(past).are_expected:
         return ""
-    return await Scan(db, schema, test, pace, None).faults_in([prefix_range(schema.place.rows_head)])
+    return await _scan(db, schema, functools.partial(_after_upgrade, schema, upgrade, past, test), pace)
 
 
 def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> None:
@@ -123,18 +168,24 @@ def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> 
 
 
 async def _faults_of_rows(
-    db: AsyncTransactionClient, schema: StoredSchema, past: Past, repair: MigrationStep | None, pace: Pace
+    db: AsyncTransactionClient,
+    schema: StoredSchema,
+    past: Past,
+    upgrade: Functions,
+    repair: MigrationStep | None,
+    pace: Pace,
 ) -> str:
     """Describe the rows that prevent an adoption. Warn of those that only have to be corrected until `finish`."""
     now = (await db.current_timestamp()).datetime
 
     async def faults(demand: Demand) -> str:
-        test = functools.partial(EarlierRows, schema, past, demand, now)
-        return await Scan(db, schema, test, pace, None).faults_in([prefix_range(schema.place.rows_head)])
+        test = functools.partial(EarlierRows, schema, demand=demand, now=now)
+        return await _scan(db, schema, functools.partial(_after_upgrade, schema, upgrade, past, test), pace)
 
     # A table whose rows all fit is read only once.
     reason = await faults("rules")
-    least = _least_demand(schema, past.description, repair)
+    # A row that a function leaves unreadable would have lost its old values.
+    least = "types" if upgrade else _least_demand(schema, past.description, repair)
     if not reason or (least == "types" and not schema.checks):
         return reason
     if reason := await faults(least):
@@ -179,7 +230,7 @@ def _knows_required_fields(described: Description, schema: StoredSchema) -> bool
 # --- the catalog row and the description ------------------------------------------------------------------------------
 
 
-def _differences(schema: StoredSchema, past: Past) -> Iterator[str]:
+def _differences(schema: StoredSchema, past: Past, upgrade: Functions) -> Iterator[str]:
     row, described, automatic = past
     if automatic is not None:
         yield from _of_automatic_schema(schema, automatic)
@@ -187,7 +238,10 @@ def _differences(schema: StoredSchema, past: Past) -> Iterator[str]:
     yield from _of_links(schema, row)
     written = set(row.stored_memory.get("undescribed", {}).get(TOP, ()))
     if described is not None:
-        written.update(field.identity for field in described.fields.values())
+        # The functions may remove or convert any field of an older class. The rows show what they leave.
+        if described.version > max(upgrade, default=-1):
+            written.update(field.identity for field in described.fields.values())
+            yield from type_conflicts(schema, described)
         yield from _of_description(schema, described)
     reserved = {one.stored_name for one in schema.dropped} if schema.codec == "protobuf" else set[str]()
     for name in sorted(written - names_in(schema.record) - schema.tag.keys() - reserved):
@@ -232,7 +286,6 @@ def _of_description(schema: StoredSchema, described: Description) -> Iterator[st
     if described.version > schema.version:
         yield f"it leaves out version={described.version}"
     yield from (f"it leaves out {option}" for option in omitted_options(schema, described))
-    yield from type_conflicts(schema, described)
 
 
 def _of_automatic_schema(schema: StoredSchema, stored: StoredSchema) -> Iterator[str]:
@@ -276,7 +329,7 @@ class EarlierRows:
         self._now = now
         self._knows_key = bool(row.rows)
         self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
-        self._check_converted = PendingConversions(schema, row, described)
+        self._check_converted = PendingConversions(schema, past)
         self._defaults = EarlierDefaults(schema, past)
         self._nested: list[Field] = []
         # Only a description tells whether nested records may have members that are no fields.

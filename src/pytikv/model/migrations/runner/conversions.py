@@ -7,20 +7,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from pytikv.model.automatic.earlier import MIGRATE_POSITION, migrated_version, upgraded_version
-from pytikv.model.catalog.row import READY, CatalogRow, marked_version
-from pytikv.model.description.value import Description
+from pytikv.model.automatic.earlier import MIGRATE_POSITION, Past, migrated_version, upgraded_version
+from pytikv.model.catalog.row import READY, marked_version
 from pytikv.model.errors import RowError
 from pytikv.model.migrations.runner.scans import shared_rows
 from pytikv.model.records.framing import Framing
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.stored_rows import StoredRow
 
-_APPLY_UPGRADE: Final = "First run pytikv table apply with the release that has this function"
-_CONTINUE_MIGRATE: Final = (
-    'First call table.migrate(db.with_options(strict=False, isolation="serializable"), convert=...) with the class of '
-    "that version and the same convert. If it had no convert, call table.migrate(db)"
-)
 _PUT_CONVERTED: Final = "The table has migrations by now, so convert each such row yourself, and store it with put"
 
 
@@ -30,7 +24,8 @@ class PendingConversions:
     The catalog does not record whether a `migrate` had `convert`, so each unfinished one counts as a conversion.
     """
 
-    def __init__(self, schema: StoredSchema, row: CatalogRow, described: Description | None) -> None:
+    def __init__(self, schema: StoredSchema, past: Past) -> None:
+        row, described, _ = past
         self._version = schema.version
         self._codec = shared_rows(schema).codec
         self._is_adopted = bool(row.schema)
@@ -56,11 +51,15 @@ class PendingConversions:
         # The codec of a managed table hides the stored version.
         version = Framing.version_of(self._codec, row.values[0])
         if version < self._upgraded:
-            raise self._error(f"it needs an upgrade function to reach version {self._upgraded}", _APPLY_UPGRADE)
+            raise self._error(f"it needs an upgrade function to reach version {self._upgraded}", self._upgraded)
         if version < self._migrated:
-            raise self._error(f"the migrate to version {self._migrated} is unfinished", _CONTINUE_MIGRATE)
+            raise self._error(f"the migrate to version {self._migrated} is unfinished", self._migrated)
         if self._position is not None and row.row_key > self._position:
-            raise self._error(f"the migrate to version {self._version} is unfinished", _CONTINUE_MIGRATE)
+            raise self._error(f"the migrate to version {self._version} is unfinished", self._version)
 
-    def _error(self, reason: str, advice: str) -> RowError:
+    def _error(self, reason: str, version: int) -> RowError:
+        advice = (
+            f"Give CreateTable the conversion as upgrade={{{version - 1}: function}}, or lambda row: row if there was "
+            "none, and run pytikv schema apply --stopped"
+        )
         return RowError(f"{reason}. {_PUT_CONVERTED if self._is_adopted else advice}")

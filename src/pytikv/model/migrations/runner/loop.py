@@ -19,7 +19,7 @@ from pytikv.model.catalog import leases
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.managed.binding import program_tables
 from pytikv.model.migrations.runner import effects, stopped_runs
-from pytikv.model.migrations.runner.adoption import check_adoption, first_repair
+from pytikv.model.migrations.runner.adoption import check_adoption, first_repair, read_past
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for, within_step
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import parent_of
@@ -34,6 +34,7 @@ from pytikv.model.migrations.runner.status import StepStatus, steps_of
 from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop, stopped_by_finish, warn_of_classes
 from pytikv.model.migrations.runner.store import StateChanged, commit, folder_and_state, read_state, write_state
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
+from pytikv.model.migrations.runner.upgrading import RowUpgrade, upgrade_rows
 from pytikv.model.migrations.runner.work import NO_ROWS, Work
 from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.rules import AddIndex
@@ -196,12 +197,25 @@ class Runner:
         return False
 
     async def _check_adoptions(self, state: State, tasks: Sequence[Task]) -> None:
+        upgrading: list[CreateTable] = []
         for task in tasks:
             is_due = task.kind is Kind.ADOPT and task not in self._adoptable
             if is_due and isinstance(task.step, CreateTable) and task.place in state.existing:
                 is_last, repair = task.step.migration == self._folder.names[-1], first_repair(task, tasks)
-                await check_adoption(self._db, task.step, repair, self._options.pace, is_last=is_last)
+                if await check_adoption(self._db, task.step, repair, self._options.pace, is_last=is_last):
+                    upgrading.append(task.step)
                 self._adoptable.add(task)
+        # No row changes until all tables are known to be adoptable.
+        for step in upgrading:
+            if self._options.command != "stopped":
+                raise SchemaError(
+                    f"{step.migration} must upgrade rows of table {step.table!r}, which is unchanged, while no program "
+                    "uses it: stop them, and run pytikv schema apply --stopped"
+                )
+            if not self._options.dry_run:
+                past = await read_past(await self._db.snapshot(), step.schema)
+                upgrade = RowUpgrade(step.schema, step.upgrade, past)
+                await upgrade_rows(self._db, step.schema, upgrade, self._options.pace)
 
     async def _check_conversions(self, state: State) -> None:
         """Compare the rows before this call's first change, since a further data step would give them new checksums."""

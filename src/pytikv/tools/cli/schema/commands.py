@@ -51,6 +51,7 @@ class AnswerFlags:
 @command(
     "pytikv schema make add_cents --tables shop.tables --folder shop/migrations",
     "pytikv schema make tidy --rename user.mail=email --drop user.fax",
+    "pytikv schema make initial --from-store",
     "pytikv schema make --check",
 )
 def make(
@@ -60,12 +61,19 @@ def make(
     check: Annotated[bool, typer.Option("--check", help="Write nothing, and exit with 1 if a file is due.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="List the steps, and write nothing.")] = False,
     empty: Annotated[bool, typer.Option("--empty", help="Write a file without steps.")] = False,
+    from_store: Annotated[
+        bool, typer.Option("--from-store", help="Create the tables as their first writes have stored them.")
+    ] = False,
     answers: AnswerFlags = AnswerFlags(),
+    url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Compare the classes with the migration files, and write the next file for review. No store is used.
+    """Compare the classes with the migration files, and write the next file for review.
 
     It never guesses a rename or a drop: it asks in a terminal, and otherwise names the option to add.
+
+    Only --from-store uses the store. It writes the first migration of tables whose classes have changed since their
+    first write. Then run make again for the changes.
     """
     from pytikv.model import SchemaError
     from pytikv.model.migrations.make import Maker, check_migration_name, require_no_changes
@@ -75,7 +83,9 @@ def make(
     elif not check and not dry_run:
         raise Failure("the migration needs a name", advice="for example: pytikv schema make add_cents", code=USAGE)
     try:
-        maker = Maker(folder_of(folder), _tables(tables))
+        declared = _tables(tables)
+        with transaction_client(url, reads=True) if from_store else contextlib.nullcontext() as db:
+            maker = Maker(folder_of(folder), declared, db)
         draft = _draft(maker, answers, asks=confirmation.can_ask() and not check and not as_json)
         if empty:
             require_no_changes(draft)

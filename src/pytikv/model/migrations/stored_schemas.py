@@ -1,0 +1,21 @@
+"""Read the automatic schemas from which `make --from-store` writes a first migration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pytikv.client.txn.for_tables.access import Reader
+from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.catalog.stored_schema import read_schema
+from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.storage.place import Place
+
+
+async def automatic_schemas(reader: Reader, places: Iterable[Place]) -> dict[Place, StoredSchema]:
+    """Return the stored schemas of those tables that have one and that no migration owns."""
+    found = {}
+    for place in dict.fromkeys(places):
+        is_automatic = CatalogRow.decode(await reader.get(place.catalog_key)).is_automatic
+        if is_automatic and (schema := await read_schema(reader, place)):
+            found[place] = schema
+    return found

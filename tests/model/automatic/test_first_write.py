@@ -1,0 +1,215 @@
+"""The first write stores a table's schema. Later classes may add to it, and other changes need a migration."""
+
+import dataclasses
+import datetime
+import json
+import uuid
+
+import pytest
+
+from pytikv.model import CheckViolation, Index, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation, columns
+from tests.model.automatic.tables import dicts, pairs, record, table
+from tests.support.messages import message
+
+TEXT, NUMBER = (str, ""), (int, 0)
+
+
+def catalog(db, one):
+    return json.loads(db.snapshot().get(one.schema.place.catalog_key))
+
+
+def test_reads_of_a_new_table_write_nothing(db):
+    one = table(name=TEXT, city=TEXT, options={"unique": ["name"], "index": ["city"]})
+    before = pairs(db)
+    assert (one.get(db, 1), one.by(db, name="a"), one.select(city="b").all(db)) == (None, None, [])
+    assert one.index_states(db) == {"name": "ready", "city": "ready"}
+    assert one.check(db).is_sound
+    assert pairs(db) == before
+
+
+def test_a_transaction_may_read_a_new_table_by_an_index_and_then_write_it(db):
+    one = table(name=TEXT, options={"unique": ["name"]})
+    with db.begin(isolation="serializable") as txn:
+        assert one.by(txn, name="a") is None
+        one.insert(txn, one.cls(1, "a"))
+    assert one.by(db, name="a").id == 1
+    assert catalog(db, one)["automatic"]
+
+
+def test_the_rules_of_the_first_class_bind_a_script_without_them(db):
+    cls = record(id=(int, 0), credit=NUMBER)
+    full = Table("t", cls, key="id", ids=Sequence("ids"), checks={"credit": columns(cls).credit >= 0})
+    full.insert(db, cls())
+    script = Table("t", cls, key="id")
+    with pytest.raises(CheckViolation):
+        script.put(db, cls(5, -1))
+    with pytest.raises(RowError, match="ids"):
+        script.put(db, cls())
+    assert script.select().count(db) == 1
+
+
+def test_a_sweep_stores_the_schema_of_a_new_table(db):
+    one = table(until=(datetime.datetime | None, None), options={"expires": "until"})
+    assert one.sweep(db).changed == 0
+    assert catalog(db, one)["automatic"]
+
+
+def test_a_child_that_is_declared_late_aborts_no_transaction(db):
+    parents = table("parent")
+    parents.put(db, parents.cls(1))
+    children = table("child", parent=int, options={"index": ["parent"], "refs": {"parent": Ref(parents, "cascade")}})
+    with db.begin() as txn:
+        parents.put(txn, parents.cls(2))
+        children.put(txn, children.cls(1, 2))
+    parents.delete(db, 2)
+    assert children.get(db, 1) is None
+
+
+def test_a_new_field_is_read_without_a_write_and_survives_the_old_class(db):
+    old, new = table(name=TEXT), table(name=TEXT, city=(str, "Oslo"))
+    old.put(db, old.cls(1, "a"))
+    before = pairs(db)
+    assert new.get(db, 1).city == "Oslo"
+    assert pairs(db) == before
+    new.update(db, 1, city="Rome")
+    old.put(db, old.cls(1, "b"))
+    assert dicts(db, new) == [{"id": 1, "name": "b", "city": "Rome"}]
+    assert "new_fields" not in catalog(db, new)
+
+
+def test_a_nested_record_may_gain_a_field(db):
+    homes = record("Home", city=str), record("Home", city=str, floor=(int, 1))
+    old, new = (table(home=home) for home in homes)
+    old.put(db, old.cls(1, homes[0]("Oslo")))
+    assert new.get(db, 1).home.floor == 1
+    new.update(db, 1, home=homes[1]("Oslo", 7))
+    old.put(db, old.cls(1, homes[0]("Rome")))
+    assert new.get(db, 1).home == homes[1]("Rome", 7)
+
+
+@pytest.mark.parametrize("keys", ["tuple", "text"])
+def test_a_message_may_gain_a_field_but_not_another_name_for_a_number(db, keys):
+    def release(fields):
+        return Table("t", message(f"int64 id = 1; {fields}"), key="id", keys=keys)
+
+    old, new = release("int64 credit = 2"), release("int64 credit = 2; string city = 3")
+    old.put(db, old.cls(id=1, credit=5))
+    new.update(db, 1, city="Oslo")
+    old.put(db, old.cls(id=1, credit=6))
+    assert new.get(db, 1) == new.cls(id=1, credit=6, city="Oslo")
+    with pytest.raises(SchemaError, match="--from-store"):
+        release("int64 age = 2; string city = 3").get(db, 1)
+
+
+def test_a_new_index_waits_for_its_build_and_can_be_dropped(db):
+    old, new = table(city=TEXT), table(city=TEXT, options={"index": ["city"]})
+    old.put(db, old.cls(1, "Oslo"))
+    new.put(db, new.cls(2, "Oslo"))
+    with pytest.raises(SchemaError, match=r"table.build_index\(db, 'city'\)"):
+        new.select(city="Oslo").using("city").all(db)
+    new.build_index(db, "city")
+    old.put(db, old.cls(3, "Oslo"))
+    assert new.select(city="Oslo").using("city").count(db) == 3
+    assert old.index_report(db)["city"].state == "undeclared"
+    assert old.drop_index(db, "city").changed == 3
+    assert old.drop_index(db, "city").changed == 0
+    assert new.index_states(db) == {"city": "missing"}
+    assert new.build_index(db, "city").changed == 3
+
+
+def test_a_new_unique_index_checks_no_write_until_it_is_built(db):
+    old, new = table(name=TEXT), table(name=TEXT, options={"unique": ["name"]})
+    old.put_many(db, [old.cls(1, "a"), old.cls(2, "a")])
+    before = pairs(db)
+    with pytest.raises(SchemaError, match=r"table.build_index\(db, 'name'\)"):
+        new.put(db, new.cls(3, "a"))
+    assert pairs(db) == before
+    with pytest.raises(UniqueViolation):
+        new.build_index(db, "name")
+    with pytest.raises(SchemaError, match=r"table.build_index\(db, 'name'\)"):
+        new.put(db, new.cls(3, "a"))
+    new.delete(db, 2)
+    new.build_index(db, "name")
+    with pytest.raises(UniqueViolation):
+        old.put(db, old.cls(3, "a"))
+
+
+def test_an_index_with_code_leaves_the_rows_readable(db):
+    old = table(name=TEXT, options={"index": ["name"]})
+    old.put(db, old.cls(1, "a"))
+    coded = table(name=TEXT, options={"index": [Index("name", where=lambda row: row.id > 1)]})
+    assert coded.get(db, 1).name == "a"
+    with pytest.raises(SchemaError, match="index 'name'"):
+        coded.select(name="a").using("name").all(db)
+    with pytest.raises(SchemaError, match="has a function as its condition: write one such as"):
+        coded.put(db, coded.cls(2))
+
+
+def checked():
+    cls = record(id=int, name=TEXT, credit=NUMBER)
+    return Table("t", cls, key="id", checks={"credit": columns(cls).credit >= 0})
+
+
+def computed():
+    return table(name=TEXT, credit=NUMBER, token=(uuid.UUID, dataclasses.field(default_factory=uuid.uuid4)))
+
+
+CHANGES = {
+    "rename": (lambda: table(title=TEXT, credit=NUMBER), {"renames": {"t.name": "title"}}, {"title": "a"}),
+    "smaller class": (lambda: table(name=TEXT, city=TEXT), {"drops": ["t.credit"]}, {"name": "a", "city": ""}),
+    "required": (lambda: table(age=int, name=TEXT, credit=NUMBER), {"values": {"t.age": 7}}, {"age": 7}),
+    "computed": (computed, {"values": {"t.token": uuid.UUID(int=1)}}, {"token": uuid.UUID(int=1)}),
+    "check": (checked, {}, {"credit": 5}),
+    "revision": (lambda: table(name=TEXT, credit=NUMBER, rev=NUMBER, options={"revision": "rev"}), {}, {"name": "a"}),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_any_other_change_is_refused_with_advice_that_works(db, migrations, change):
+    old = table(name=TEXT, credit=NUMBER)
+    old.put(db, old.cls(1, "a", 5))
+    declare, answers, expected = CHANGES[change]
+    new, before = declare(), pairs(db)
+    for call in (new.get, new.delete):
+        with pytest.raises(SchemaError, match="migration: run pytikv schema make initial --from-store") as refusal:
+            call(db, 1)
+    assert str(refusal.value).count("run pytikv") == 1
+    assert pairs(db) == before
+
+    migrations.make([new], "initial", from_store=db)
+    migrations.apply(db)
+    migrations.finish(db)
+    old.put(db, old.get(db, 1))
+    migrations.make([new], "change", **answers)
+    migrations.apply(db)
+    assert dicts(db, new)[0].items() >= expected.items()
+    new.put(db, new.get(db, 1))
+    migrations.finish(db)
+    assert new.check(db).is_sound
+
+
+def test_a_migration_that_owns_the_table_ends_additions(db, migrations):
+    old, new = table(name=TEXT), table(name=TEXT, city=TEXT, options={"index": ["city"]})
+    old.put(db, old.cls(1))
+    assert new.get(db, 1).city == ""
+    migrations.make([old], "initial")
+    migrations.apply(db)
+    with pytest.raises(SchemaError, match="is not in its schema"):
+        new.put(db, new.cls(2))
+    with pytest.raises(SchemaError, match="managed by migrations"):
+        new.build_index(db, "city")
+
+
+def test_a_first_migration_must_keep_the_stored_defaults_and_rules(db, migrations):
+    first = table()
+    first.put(db, first.cls(1))
+    second = table(tier=(str, "free"), rev=NUMBER)
+    second.put(db, second.cls(2))
+    for declared, reason in [(table(tier=(str, "gold"), rev=NUMBER), "needs missing='free'"), (first, "--from-store")]:
+        path = migrations.make([declared], "initial")
+        with pytest.raises(SchemaError, match=reason):
+            migrations.apply(db)
+        path.unlink()
+    migrations.make([first], "initial", from_store=db)
+    migrations.apply(db, stopped=True)
+    assert second.get(db, 1).tier == "free"
