@@ -23,7 +23,6 @@ from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.types import Type, inner_types, is_nullable, is_record, kind_of, map_records, record_name
 from pytikv.model.schemas.wire_types import PROTOBUF, WIDER, value_arm, wire_type_of
 
-_PACKAGE: Final = "pytikv.stored"
 _Proto: Final = descriptor_pb2.FieldDescriptorProto
 
 
@@ -65,7 +64,7 @@ class _File:
     """Builds one file of proto3. `scope` has the type names of the enclosing messages by their record names."""
 
     def __init__(self, is_wide: bool) -> None:
-        self.proto = descriptor_pb2.FileDescriptorProto(name="pytikv/stored.proto", package=_PACKAGE, syntax="proto3")
+        self.proto = descriptor_pb2.FileDescriptorProto(name="pytikv/stored.proto", syntax="proto3")
         self.imports: dict[str, descriptor_pb2.FileDescriptorProto] = {}
         self._is_wide = is_wide
 
@@ -77,7 +76,7 @@ class _File:
 
     def add_message(self, record: Record, scope: Mapping[str, str]) -> str:
         message = self._new_message(record.name or "Row")
-        type_name = f".{_PACKAGE}.{message.name}"
+        type_name = f".{message.name}"
         scope = {**scope, record.name: type_name}
         # A oneof's name could be that of a field in a later release.
         oneofs = list(dict.fromkeys(field.oneof for field in record.fields.values() if field.oneof))
@@ -107,7 +106,7 @@ class _File:
             part = entry.field.add(name=name, number=number, label=_Proto.LABEL_OPTIONAL)
             self._set_type(part, inner[number - 1], scope)
         proto.type = _Proto.TYPE_MESSAGE
-        proto.type_name = f".{_PACKAGE}.{message.name}.{entry.name}"
+        proto.type_name = f".{message.name}.{entry.name}"
 
     def _set_type(self, proto: Any, arm: Type, scope: Mapping[str, str]) -> None:
         if kind_of(arm) == "record":
@@ -142,4 +141,4 @@ class _File:
         # The first member must be zero.
         for name, number in sorted(arm[MEMBERS].items(), key=lambda member: member[1] != 0):
             enum.value.add(name=name, number=number)
-        return f".{_PACKAGE}.{holder.name}.{enum.name}"
+        return f".{holder.name}.{enum.name}"

@@ -136,7 +136,8 @@ def field_of_term(root: Path, term: Term, *, is_text: bool) -> Field | None:
 
 def _stored_member(path: Path, name: str) -> Path | None:
     views = filter(None, map(view_of, arms_but_none(path.hint)))
-    if any(property_of(view.cls, name) for view in views):
+    # The protobuf runtime in pure Python makes each field a property.
+    if any(view.kind != "protobuf" and property_of(view.cls, name) for view in views):
         return None
     return path.attribute(name) or path.item(name)
 

@@ -123,9 +123,10 @@ class DictBody(Body[Row]):
 def row_of_message(cls: Any, body: bytes) -> Row:
     """Decode a protobuf message. If the class lacks some of its fields, the row also has its bytes."""
     message = cls.FromString(body)
-    size = message.ByteSize()
     message.DiscardUnknownFields()
-    if message.ByteSize() < size:
+    # The runtime in pure Python would not compute the size of one message again.
+    size = message.ByteSize()
+    if size < len(body) and size < cls.FromString(body).ByteSize():
         return dict_of(message) | {BODY: body}
     return dict_of(message)
 

@@ -7,7 +7,6 @@ proto2 are left to the class, as validators are.
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import importlib
 import itertools
@@ -30,7 +29,6 @@ from pytikv.model.schemas.types import (
     kind_of,
     map_records,
     record_name,
-    union,
     with_inner_types,
 )
 from pytikv.model.schemas.wire_types import (
@@ -97,14 +95,24 @@ def message_fields(descriptor: Any) -> dict[str, Field]:
 
     Messages that contain each other would need too many records. The deepest ones are then described as bytes.
     """
-    for depth in _DEPTHS:
-        with contextlib.suppress(_TooManyRecordsError):
-            return _Translator(depth).fields(descriptor, ())
-    return _Translator(0).fields(descriptor, ())
+    depth = next((depth for depth in _DEPTHS if _has_few_records(descriptor, depth)), 0)
+    return _Translator(depth).fields(descriptor, ())
 
 
-class _TooManyRecordsError(Exception):
-    pass
+def _has_few_records(descriptor: Any, depth: int) -> bool:
+    surplus = itertools.islice(_nested_messages(descriptor, (), depth), MAX_RECORDS, None)
+    return next(surplus, None) is None
+
+
+def _nested_messages(message: Any, around: tuple[str, ...], depth: int) -> Iterator[str]:
+    """Yield the name of each message that `_Translator` would make a record of. This is much cheaper."""
+    for field in message.fields if len(around) < depth else ():
+        inner = field.message_type
+        if inner is not None and inner.GetOptions().map_entry:
+            inner = inner.fields_by_number[2].message_type
+        if inner is not None and inner.full_name not in around and not is_well_known(inner.full_name):
+            yield inner.full_name
+            yield from _nested_messages(inner, (*around, inner.full_name), depth)
 
 
 class _Translator:
@@ -113,7 +121,6 @@ class _Translator:
     def __init__(self, depth: int) -> None:
         self._depth = depth
         self._full_names: dict[str, str] = {}
-        self._records = 0
 
     def fields(self, message: Any, around: tuple[str, ...]) -> dict[str, Field]:
         return by_name(self._field(field, around) for field in message.fields)
@@ -130,7 +137,7 @@ class _Translator:
         element = self._element(field, around)
         if is_repeated(field):
             return {"type": "array", "items": element}
-        return union([element, NULL]) if field.has_presence else element
+        return {"anyOf": [element, NULL]} if field.has_presence else element
 
     def _element(self, field: Any, around: tuple[str, ...]) -> Type:
         wire_type = _WIRE_TYPES[field.type]
@@ -153,9 +160,6 @@ class _Translator:
             name += "_"
         if message.full_name in around:
             return {"$ref": name}
-        self._records += 1
-        if self._records > MAX_RECORDS:
-            raise _TooManyRecordsError
         return Record(name, self.fields(message, (*around, message.full_name))).type
 
 

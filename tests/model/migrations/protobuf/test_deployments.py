@@ -59,6 +59,7 @@ def test_a_drop_deletes_the_values_at_any_depth_and_keeps_all_other_bytes(db, re
     assert old.get(db, 1).fax == "secret"
 
     releases.finish()
+    stale = new.cls.FromString(stale.SerializeToString())
     stale.DiscardUnknownFields()
     assert releases.stored(new, 1) == stale.SerializeToString() + foreign
     with pytest.raises(SchemaError, match="reserved since 'fax' was dropped"):
