@@ -39,6 +39,10 @@ class Hazard(enum.Enum):
         "An index entry does not match its row, so queries may miss rows.",
         "A service must keep answering until `check(repair=True)` has run.",
     )
+    CHANGED_BY_VALIDATOR = (
+        "A validator changes the key or the index entries of a stored row, so queries may miss it.",
+        "A service must keep answering until the backfill has stored the changed values.",
+    )
     SHARED_TEXT_KEYS = (
         "`check` finds that the indexes of two tables have the same text keys.",
         "One of the tables was moved to another prefix, and `check` must now repair the other.",

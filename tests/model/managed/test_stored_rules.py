@@ -83,10 +83,10 @@ def test_entries_come_from_stored_values_and_not_from_a_validator(db):
     lowering = users(model, {"unique": ["email"]}, email=Annotated[str, pydantic.AfterValidator(str.lower)], n=int)
     assert lowering.update(db, 1, n=1).email == "a"
     assert whole.by(db, email="A").n == 1
-    assert [(one.row, "reads with 'a'" in one.reason) for one in lowering.check(db).problems] == [(1, True)]
-    with pytest.raises(SchemaError, match="validator"):
+    assert [(one.row, "index 'email'" in one.reason) for one in lowering.check(db).problems] == [(1, True)]
+    with pytest.raises(RowError, match="validator"):
         lowering.by(db, email="A")
-    lowering.put(db, lowering.get(db, 1))
+    lowering.put(db, lowering.cls(id=1, email="A", n=1))
     assert (whole.by(db, email="a").n, lowering.check(db).problems) == (1, [])
 
 

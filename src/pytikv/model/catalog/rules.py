@@ -78,7 +78,7 @@ class Rules(Protocol):
 
 
 class RecordChecks(Protocol):
-    """Compares records with their stored values, for a class whose changed code nobody has reviewed."""
+    """Compares records with their stored values, for a class that runs code when it is read."""
 
     def are_due(self, backend: TxnBackend) -> bool:
         """Tell whether the reads of a client need the checks."""

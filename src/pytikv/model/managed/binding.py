@@ -97,6 +97,8 @@ def _with_references(rows: BoundRows[R], children: Mapping[Place, Relations]) ->
 class _StructRows(BoundRows[Any]):
     """The rows of a generated struct."""
 
+    _has_program_class = False
+
     @cached_property
     def _constraints(self) -> Constraints:
         return Constraints(self.stored_schema, self.records.fields)

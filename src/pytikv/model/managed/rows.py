@@ -21,8 +21,9 @@ from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.rules import Rules
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import SchemaChanged, Transitions
-from pytikv.model.errors import SchemaError
+from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.managed import codec
+from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.managed.encoders import codec_of, encoder_of, layout_of
 from pytikv.model.managed.messages import MessageCodec, message_hooks, wider_fields
@@ -35,6 +36,7 @@ from pytikv.model.managed.participants import (
     OmittedStamps,
     Validation,
 )
+from pytikv.model.managed.validators import ValidatorCheck
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
@@ -69,6 +71,8 @@ class BoundRows(Rows[R]):
         keeps_updated: Whether updates leave the time of the last write as it is.
     """
 
+    _has_program_class = True
+
     def __init__(
         self,
         records: Records[R],
@@ -99,6 +103,12 @@ class BoundRows(Rows[R]):
         self.layout, self.schema = layout, layout.schema
         for participant in self._participants(declared, fit, KeptUpdated if keeps_updated else Updated):
             self.writer.add(participant)
+        self._validators: ValidatorCheck | None = None
+        if self._has_program_class and records.runs_code and isinstance(codec, ManagedCodec):
+            catalog.record_checks = self._validators = ValidatorCheck(encoder, codec, layout, declared, schema, fit)
+
+    def validator_error(self, row: StoredRow, record: R) -> RowError | None:
+        return None if self._validators is None else self._validators.error_for(row.row_key, row.values[0], record)
 
     def await_schema(self, in_store: StoredSchema) -> None:
         """Make these rows provisional: they can read a table that still has the schema `in_store`."""

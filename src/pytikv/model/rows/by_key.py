@@ -228,6 +228,10 @@ class Rows(Generic[R]):
         if (checks := self.catalog.record_checks) is not None:
             checks.require(backend, row_key, values, record)
 
+    def validator_error(self, row: StoredRow, record: R) -> RowError | None:
+        """Return an error if validators have changed the key or entries of a row; see `managed.validators`."""
+        return None
+
     def _if_alive(
         self, txn: Reader, row_key: bytes, values: Sequence[bytes], expiry: Expiry, now: datetime.datetime
     ) -> R | None:

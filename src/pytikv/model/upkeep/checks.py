@@ -55,7 +55,7 @@ from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, 
 from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.orphans import orphans_among
 from pytikv.model.upkeep.table_job import TableJob
-from pytikv.observe.redaction import containing, free_of_values, quoting
+from pytikv.observe.redaction import free_of_values
 from pytikv.settings import strictness
 
 KEPT_PROBLEMS: Final = 100
@@ -145,31 +145,6 @@ class Findings:
     digests: dict[str, list[int]] = dataclasses.field(default_factory=dict)
     """The digests of the correct entries, by the name of their index."""
     doubts_all: bool = False
-
-
-def record_with_stored_key(rows: Rows[Any], row: StoredRow) -> Any:
-    """Return the record of a whole row. Raises RowError if the class rejects the row, or changes its key."""
-    record = rows.stored.record(row.row_key, row.values)
-    key = rows.layout.key_of(record)
-    if rows.layout.encoded_key(key) != row.encoded_key and not rows.layout.is_former_key(row.key, key):
-        other_key = quoting(f"the key {shown(given_key(key))}", "another key")
-        error = rows.records.error(
-            f"has a row that {rows.records.cls.__name__} reads with {other_key}, so a put would "
-            "add a second row: take the validator off the key, and normalize new keys before you make their records"
-        )
-        raise free_of_values(containing(error, other_key))
-    return record
-
-
-def _require_stored_entries(rows: Rows[Any], row: StoredRow, stored: Sequence[Entry]) -> None:
-    """Raise RowError if a class reads a row with other indexed values than it stores. Its queries would miss it."""
-    keys = {entry.key for entry in stored}
-    for entry in rows.layout.entries(record_with_stored_key(rows, row), row.encoded_key, row.key):
-        if entry.key not in keys:
-            raise rows.records.error(
-                f"has a row that {rows.records.cls.__name__} reads with {shown(given_key(entry.values))} in index "
-                f"{entry.index_name!r}, but that stores another value: store what the class reads, with a Backfill"
-            )
 
 
 async def under_one_schema(table: str, run: Callable[[], Awaitable[CheckReport]]) -> CheckReport:
@@ -356,7 +331,7 @@ class Check(TableJob):
             try:
                 record = stored.record_of(row)
                 self._rows.check_record(backend_of(txn), row.row_key, row.values, record)
-                self._require_fit_to_class(row, record)
+                self._require_fit_to_class(row)
                 entries = layout.entries(record, row.encoded_key, row.key, names)
                 if self._may_misplace and layout.is_former_key(row.key, layout.key_of(record)):
                     reason = "its key has a number of another class than the field declares"
@@ -378,15 +353,13 @@ class Check(TableJob):
         problems += [Problem("orphan", "", one.row.row_key, None, given_key(one.row.key), str(one)) for one in orphans]
         await self._find_wrong_entries(txn, wanted, findings)
 
-    def _require_fit_to_class(self, row: StoredRow, record: Any) -> None:
+    def _require_fit_to_class(self, row: StoredRow) -> None:
         """Raise RowError if the caller's class cannot use a row that fits the stored schema."""
         own = self._of_class
         if own is None:
             return
-        if own.records.runs_code:
-            _require_stored_entries(own, row, self._layout.entries(record, row.encoded_key, row.key))
-        else:
-            own.stored.record(row.row_key, row.values)
+        if (error := own.validator_error(row, own.stored.record(row.row_key, row.values))) is not None:
+            raise error
 
     async def _find_wrong_entries(self, txn: Reader, wanted: Sequence[Entry], findings: Findings) -> None:
         """Add a problem for each missing or wrong entry, and a digest for each correct one."""

@@ -109,7 +109,8 @@ class RecordChange(Generic[R]):
         stored = [value for place in self._places if (value := values[place]) is not None]
         try:
             record = self._rows.stored.record(self._row_key, stored)
-            if self._backend is not None:
+            # The backfill that repairs a row has the unrepaired one as its old record, which no query can miss.
+            if self._backend is not None and values is self._new:
                 self._rows.check_record(self._backend, self._row_key, stored, record)
         except RowError as error:
             raise self._located(error, name) from error.__cause__

@@ -31,7 +31,7 @@ def said(caplog, monkeypatch):
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("last", [0, 20])
 def test_a_validator_that_changes_indexed_values(folder, db, said, last, monkeypatch):
-    monkeypatch.setattr("pytikv.model.migrations.runner.stops._PAGE_ROWS", 3)
+    monkeypatch.setattr("pytikv.model.migrations.runner.samples._PAGE_ROWS", 3)
     folder.write(1, USER % ', unique=["email"]').apply(db)
     users().put_many(db, [User(id, "Ann" if id == last else str(id)) for id in range(21)])
     Lowering = model("User", id=int, email=Lowered)
@@ -79,7 +79,7 @@ def test_a_validator_that_changes_the_key(folder, db, said, options):
     with pytest.raises(RowError, match=r"name.* from 'Ann' to 'ann'"):
         new.update(db, "Ann", age=1)
 
-    new.insert(db, new.get(db, "Ann"))
+    new.insert(db, new.cls(name="Ann"))
     new.delete(db, "Ann")
     assert (said(folder.apply, db), new.check(db).problems) == ("", [])
 

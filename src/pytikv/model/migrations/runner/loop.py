@@ -28,10 +28,11 @@ from pytikv.model.migrations.runner.dependence import ending_cascades
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.losses import refuse_repeated_drops
 from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
+from pytikv.model.migrations.runner.samples import refuse_changing_validators, warn_of_classes
 from pytikv.model.migrations.runner.stale_rows import checksums_for, record_rows, refuse_stale_conversions
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
-from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop, stopped_by_finish, warn_of_classes
+from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop, stopped_by_finish
 from pytikv.model.migrations.runner.store import StateChanged, commit, folder_and_state, read_state, write_state
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.runner.upgrading import RowUpgrade, upgrade_rows
@@ -112,6 +113,7 @@ class Runner:
             refuse_repeated_drops(self._folder, state, tasks)
             refuse_past_expiry(self._folder, state, (await self._db.current_timestamp()).datetime)
             await refuse_without_stop(self._db, self._folder, state, options.pace)
+            await refuse_changing_validators(self._db, self._folder, state, tasks)
         for text in warnings_for(self._folder, state, tasks, options.command):
             logger.warning("%s", text)
         if options.command == "finish":

@@ -6,17 +6,13 @@ import datetime
 import functools
 import logging
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
-from pytikv._support.interrupts import pass_interrupt
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader
-from pytikv.errors import TikvError
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.managed.binding import program_tables
 from pytikv.model.managed.constraints import Constraints
-from pytikv.model.managed.rows import BoundRows
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.dependence import schemas_after
 from pytikv.model.migrations.runner.planning import pending_tasks
@@ -25,17 +21,14 @@ from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.fields import AlterField
 from pytikv.model.references.declaration import AnyTable
-from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.expiry import is_expired, time_of
+from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
-from pytikv.model.storage.walk import Pace, read_batch
-from pytikv.model.upkeep.checks import record_with_stored_key
-from pytikv.observe.redaction import redacted_error
+from pytikv.model.storage.walk import Pace
 
 _STOP = "stop all programs that use the tables, and run apply with --stopped (stopped=True)"
 
@@ -124,16 +117,13 @@ class _ReadableRows:
 
 
 # --- declarations -----------------------------------------------------------------------------------------------------
-# Compare the tables that this program declares with the files and the rows, for what no file can show.
+# Compare the tables that this program declares with the files, for what no file can show.
 #
 # The program need not be the release that is deployed, and may have unrelated tables. So these are only warnings.
 
 logger: Final = logging.getLogger("pytikv")
 
 PREFIX_ADVICE: Final = "let CreateTable take its prefix from the same setting as the table"
-_SAMPLE_ROWS: Final = 1000
-_SAMPLE_BYTES: Final = 256 << 10
-_PAGE_ROWS: Final = 100
 
 
 def misfit(table: AnyTable, schemas: Mapping[Place, StoredSchema]) -> str:
@@ -179,74 +169,3 @@ def warn_of_prefixes(migrated: Iterable[Place]) -> None:
     """A prefix may come from the environment. The files would then migrate tables that this program does not use."""
     for text in other_prefixes(migrated, [table.schema.place for table in program_tables()]):
         logger.warning("%s, so they do not reach it: %s", text, PREFIX_ADVICE)
-
-
-async def warn_of_classes(db: AsyncTransactionClient, migrated: Collection[Place], narrowed: Collection[Place]) -> None:
-    """Warn of each class that rejects one of the first rows of its table, or changes how that is found.
-
-    That takes code of its own, or a narrower type that waits for `finish`, as in the `narrowed` tables.
-    """
-    for rows in [table.rows for table in program_tables()]:
-        if rows.schema.place not in (migrated if rows.records.runs_code else narrowed):
-            continue
-        try:
-            await _compare_first_rows(db, rows)
-        except SchemaError:
-            # The class is of another release, and its own calls say so.
-            continue
-        except TikvError as error:
-            logger.warning("the class of table %r was not tried on its rows: %s", rows.schema.name, error)
-
-
-async def _compare_first_rows(db: AsyncTransactionClient, declared: Rows[Any]) -> None:
-    snapshot = await db.snapshot()
-    rows = await declared.on(snapshot)
-    if not isinstance(rows, BoundRows):
-        return
-    for row in await _first_rows(snapshot, rows):
-        text = _misreading(rows, row)
-        # No read returns an expired row, and no Backfill corrects it.
-        if text and not await rows.expired(snapshot.batch_get, [row], await time_of(snapshot)):
-            logger.warning("%s. table.check(db) tests all rows", text)
-            return
-
-
-async def _first_rows(snapshot: Reader, rows: Rows[Any]) -> list[StoredRow]:
-    """Return a small sample, because each replica may read it at its start."""
-    sample: list[StoredRow] = []
-    count, size_bytes = 1, 0
-    while count > 0:
-        found = await read_batch(snapshot, rows.layout.ranges(None), sample[-1].row_key if sample else None, count)
-        page = await rows.stored.whole(snapshot.batch_get, [rows.stored.at(*pair) for pair in found])
-        sample += page
-        if len(page) < count:
-            break
-        size_bytes += sum(len(row.row_key) + sum(map(len, row.values)) for row in page)
-        wanted = min(_SAMPLE_ROWS, len(sample) * _SAMPLE_BYTES // size_bytes)
-        count = min(_PAGE_ROWS, wanted - len(sample))
-    return sample
-
-
-def _misreading(rows: Rows[Any], row: StoredRow) -> str:
-    """Describe how a class rejects a row, or changes its key or an indexed value. Otherwise return an empty text."""
-    encoder = rows.writer.encoder
-    try:
-        wanted = rows.layout.entries(record_with_stored_key(rows, row), row.encoded_key, row.key)
-        if not wanted:
-            return ""
-        plain = encoder.entry_rows.as_stored(encoder.for_entries(row))
-        stored = {entry.key for entry in encoder.entry_layout.entries(plain, row.encoded_key, row.key)}
-    except Exception as error:  # a validator may raise anything
-        pass_interrupt()
-        cls = rows.records.cls.__name__
-        return f"{cls} does not fit a stored row of table {rows.schema.name!r}: {redacted_error(error)}"
-    return next((_missed(rows, entry.index_name) for entry in wanted if entry.key not in stored), "")
-
-
-def _missed(rows: Rows[Any], index: str) -> str:
-    return (
-        f"queries by the index {index!r} of table {rows.schema.name!r} miss a row, "
-        f"because {rows.records.cls.__name__} changes the stored value when it reads it. Store that change with a "
-        "Backfill. The old release would then miss the row, so stop it and use apply --stopped. If it already finds "
-        "both values, as by an index on lower(), list the Backfill in both `before` and `after` instead"
-    )
