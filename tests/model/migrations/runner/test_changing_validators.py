@@ -100,11 +100,15 @@ def test_a_changed_key_is_refused_until_the_validator_is_removed(folder, db, low
     assert folder.apply(db)
 
 
-def test_the_first_migration_of_a_table_that_has_rows(folder, db, monkeypatch):
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_the_first_migration_of_a_table_that_has_rows(folder, db, monkeypatch, is_stopped):
     monkeypatch.setattr("pytikv.model.references.relations._declared", weakref.WeakValueDictionary())
     users(unique=["email"]).put(db, User(1, "Ann"))
     new = Table("user", model("User", id=int, email=Lowered), key="id", unique=["email"])
     with pytest.raises(SchemaError, match="Backfill"):
         folder.write(1, USER % ', unique=["email"]').apply(db)
-    folder.write(2, BACKFILL, "", LOWER).deploy(db)
+    if is_stopped:
+        folder.write(2, BACKFILL, "", LOWER).apply(db, stopped=True)
+    else:
+        folder.write(1, USER % ', unique=["email"]' + f", {BACKFILL}", "", LOWER).deploy(db)
     assert new.by(db, email="ann").id == 1

@@ -81,8 +81,8 @@ def _repaired_tables(folder: Folder, state: State, pending: Sequence[Task]) -> s
 
 def _may_repair(task: Task) -> bool:
     if isinstance(task.step, CreateTable):
-        # An adoption converts the rows of older versions.
-        return task.kind is Kind.ADOPT and task.step.schema.version > 0
+        # The adoption converts the rows of older versions.
+        return bool(task.step.upgrade)
     return task.is_data or isinstance(task.step, DropTable)
 
 
