@@ -184,7 +184,7 @@ def test_a_smaller_class_writes_once_the_full_one_has(db_0_6):
 
 
 def test_a_rename_that_is_not_declared_reads_no_blanks(db_0_6):
-    with pytest.raises(SchemaError, match="declare renamed={'mail': 'email'}"):
+    with pytest.raises(SchemaError, match=r"declare renamed={'mail': 'email'}"):
         old.renamed().get(db_0_6, 1)
     with pytest.raises(SchemaError, match="may have renamed it"):
         table("half", title=TEXT).get(db_0_6, 1)

@@ -184,3 +184,16 @@ def test_other_tables_can_refer_to_a_protobuf_table(run, module):
     assert made.code == 0
     assert 'Reference("up", "value")' in (module.parent / "steps/0002_city.py").read_text()
     assert [run("schema", *words).code for words in (["make", "--check"], ["apply"], ["finish"])] == [0, 0, 0]
+
+
+def test_from_store_writes_the_schema_whose_class_is_gone(run, module):
+    (module.with_name("steps") / "0001_initial.py").unlink()
+    declare(module, "mail: str")
+    module.with_name("rows.jsonl").write_text('{"id": 1, "mail": "a@b"}\n')
+    assert run("table", "import", "guests.py:table0", "rows.jsonl").code == 0
+    declare(module, "email: str")
+    assert "create the table guest" in run("schema", "make", "initial", "--from-store").out
+    for command in ("apply", "finish --yes", "make email --rename guest.mail=email", "apply"):
+        done = run("schema", *command.split())
+        assert done.code == 0, done.err
+    assert run("schema", "make", "--check").code == 0

@@ -373,7 +373,8 @@ class _Guard(LeasedCondition):
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
-        if view.value is None and self._view.row.is_automatic:
+        is_wiped = self._view.row.is_automatic and not view.row.schema and not view.row.description
+        if is_wiped and self.duty.live.issuperset(view.row.index_states):
             # A test suite has deleted all keys. The next write stores the schema again.
             self._view = view._replace(row=self._view.row)
             return
