@@ -16,12 +16,12 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.ignored_rules import IgnoredRules
-from pytikv.model.catalog.leases import View, lease, share
+from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.rules import Rules
-from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.description.stored_form import decode
 from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.stored_rows import StoredRows
@@ -88,12 +88,11 @@ class _UnstoredRules(Rules):
         if compared == view.value:
             return reason
         place = self._declaration.schema.place
-        key = (place.description_key, view.value)
-        described = await share(backend, key, lambda: read_stored(snapshot_at(backend, view.until - lease()), place))
+        value = await Leases.of(backend, place.catalog_key).value_at(backend, view, place.description_key)
         await import_for_call(backend.rt, "pytikv.model.automatic.earlier", "pytikv.model.schemas.declared")
         from pytikv.model.automatic.earlier import Past, misreads
 
-        past = Past(view.row, described.description if described else None)
+        past = Past(view.row, None if value is None else decode(value, place).description)
         reason = next(misreads(self._declaration, self._schema, past), "")
         self._verdict = (view.value, reason)
         return reason

@@ -77,6 +77,16 @@ def test_of_classes_that_write_first_at_once_each_is_stored_or_refused(seed):
     with_programs(len(classes), work)
 
 
+def test_a_new_program_reads_the_schema_with_the_catalog_row():
+    async def work(rt, writer, reader):
+        one = table(name=TEXT)
+        await one.put(writer, one.cls(1, "a"))
+        # The region, a timestamp for the snapshot and one for the lease, the catalog row, and the row.
+        assert await trips_of(rt, table(name=TEXT).get(reader, 1)) == 5
+
+    with_programs(2, work)
+
+
 def test_a_new_table_waits_for_no_lease():
     async def work(rt, db):
         one, began = table(name=TEXT, options={"unique": ["name"]}), rt.now()

@@ -190,7 +190,7 @@ def test_from_store_writes_the_schema_whose_class_is_gone(run, module):
     (module.with_name("steps") / "0001_initial.py").unlink()
     declare(module, "mail: str")
     module.with_name("rows.jsonl").write_text('{"id": 1, "mail": "a@b"}\n')
-    assert run("table", "import", "guests.py:table0", "rows.jsonl").code == 0
+    assert run("table", "load", "guest", "rows.jsonl").code == 0
     declare(module, "email: str")
     assert "create the table guest" in run("schema", "make", "initial", "--from-store").out
     for command in ("apply", "finish --yes", "make email --rename guest.mail=email", "apply"):

@@ -17,7 +17,7 @@ from pytikv.model.catalog import groups
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
-from pytikv.model.catalog.row import MISSING, CatalogRow
+from pytikv.model.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.stored_schema import read_schema, write_schema
 from pytikv.model.catalog.transitions import SchemaChanged, Transitions, claim, is_empty
@@ -115,8 +115,10 @@ class FirstUse:
         # A refused class must leave no trace, so it is tried before the steps that prepare the catalog row.
         is_new = (await self._first_schema(snapshot, row))[1] is None
         transitions = _Unchanged(self._declaration, backend, "")
-        await transitions.introduce()
-        if self._relations.outgoing:
+        has_parents = bool(self._relations.outgoing)
+        if has_parents or not is_new:
+            await transitions.introduce()
+        if has_parents:
             await Linking(self._declaration, backend, transitions).introduce(warns=False)
         if not is_new and self._declaration.groups:
             await transitions.add_groups()
@@ -125,7 +127,8 @@ class FirstUse:
     async def _write_first(self, txn: AsyncTransaction, row: CatalogRow) -> None:
         schema, past = await self._first_schema(txn, row)
         if past is None:
-            _forget_undeclared(row, self._declaration)
+            await claim(txn, self._declaration.schema, self._declaration.forms.keys() - row.indexes.keys())
+            _start_anew(row, self._declaration)
         else:
             row.new_fields = earlier.added_names(schema, past)
         _note_groups(row, self._declaration)
@@ -206,10 +209,13 @@ def _with_advice(error: SchemaError) -> SchemaError:
     return free_of_values(SchemaError(f"{reason}. This change needs a migration: {_TAKE_OVER}"))
 
 
-def _forget_undeclared(row: CatalogRow, declaration: Declaration) -> None:
-    """Clear the catalog row of a new table of what other classes have noted in it without writing the table."""
+def _start_anew(row: CatalogRow, declaration: Declaration) -> None:
+    """Give a new table the indexes and references of a class. Other classes may have noted theirs without writing."""
     for name in row.indexes.keys() - declaration.forms.keys():
         row.forget(name)
+    for name in declaration.forms:
+        if declaration.state(row, name) != READY:
+            row.reset(name, READY)
     row.rows, row.forms, row.renamed = declaration.rows, dict(declaration.forms), dict(declaration.renamed)
     row.links = [link for link in declaration.declared_links(row) if link.among(row.links)]
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 import contextlib
 import math
 import weakref
-from collections.abc import Callable, Coroutine, Hashable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.current import end_of_call
@@ -135,6 +135,10 @@ class Leases:
         """The unique indexes that were logged as not built."""
         self.linked: set[Hashable] = set()
         """The links and children for which writes were prepared."""
+        self.read_beside: Sequence[bytes] = ()
+        """Further keys for the first read of the row, which saves a new process a round trip; see `value_at`."""
+        self._beside: tuple[int, Mapping[bytes, bytes | None]] = (0, {})
+        """`until` of the view with which these keys were read, and their values."""
         self.last_schema: tuple[str, object] = ("", None)
         """The digest and the value of the stored schema that was read last. Other classes and cascades need it too."""
         self.bindings: Any = None
@@ -186,6 +190,14 @@ class Leases:
             return view
         moment = await read_ts(txn)
         return self.cached(moment) or await self.view(backend, moment, timestamp_from_pd(txn))
+
+    async def value_at(self, backend: TxnBackend, view: View, key: bytes) -> bytes | None:
+        """Return the value that a key had when a view was read. Concurrent callers share one read."""
+        until, values = self._beside
+        if until == view.until and key in values:
+            return values[key]
+        snapshot = snapshot_at(backend, view.until - lease())
+        return await share(backend, (key, view.value), lambda: snapshot.get(key))
 
     def is_due(self, moment: int) -> bool:
         """Tell whether a call with this timestamp should renew the view."""
@@ -316,7 +328,11 @@ async def _read(backend: TxnBackend, tables: Sequence[Leases], own: tuple[int, f
     if not is_fresh or not all(leases._has_aged(ts) for leases in tables):
         began_s = backend.rt.now()
         ts = await now_ts(backend)
-    found = await snapshot_at(backend, ts).batch_get([leases._key for leases in tables])
+    beside = {leases: leases.read_beside for leases in tables if not leases.latest.until}
+    keys = [*(leases._key for leases in tables), *(key for further in beside.values() for key in further)]
+    found = await snapshot_at(backend, ts).batch_get(keys)
+    for leases, further in beside.items():
+        leases._beside = (ts + lease(), {key: found.get(key) for key in further})
     views = []
     for leases, (replaced, generation) in zip(tables, before, strict=True):
         value = found.get(leases._key)

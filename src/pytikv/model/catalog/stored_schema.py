@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import cast
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import Reader, snapshot_at
+from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.leases import Leases, View, lease, share
+from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.errors import SchemaError
 from pytikv.model.schemas.schema import StoredSchema
@@ -34,12 +34,12 @@ async def write_schema(txn: AsyncTransaction, row: CatalogRow, schema: StoredSch
 
 async def schema_in(backend: TxnBackend, place: Place, view: View) -> StoredSchema:
     """Return the schema that a view of a managed table's row names. Concurrent callers share one read."""
-    snapshot, digest = snapshot_at(backend, view.until - lease()), view.row.schema
-    leases = Leases.of(backend, place.catalog_key)
+    leases, digest = Leases.of(backend, place.catalog_key), view.row.schema
     last_digest, last = leases.last_schema
     if last_digest == digest:
         return cast("StoredSchema", last)
-    schema = await share(backend, (place.schema_key, digest), lambda: read_schema(snapshot, place))
+    value = await leases.value_at(backend, view, place.schema_key)
+    schema = None if value is None else decode(value, place)
     if schema is None or digest_of(schema) != digest:
         raise SchemaError(
             f"table {place.name!r} does not have the schema that its catalog names: if it is being restored or "

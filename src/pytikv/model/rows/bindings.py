@@ -67,6 +67,7 @@ class Bindings(Generic[T]):
     def __init__(self, place: Place, bind: Callable[[StoredSchema | None], T]) -> None:
         self._place = place
         self._key = place.catalog_key
+        self._beside = (place.schema_key, place.description_key)
         self._bind = bind
         self._by_digest: dict[str, T] = {}
         leases = Leases(b"")
@@ -96,6 +97,7 @@ class Bindings(Generic[T]):
             return rows
         backend = backend_of(txn)
         leases = Leases.of(backend, self._key)
+        leases.read_beside = self._beside
         view = await leases.view_for(txn)
         try:
             rows = await self._bound(backend, view)

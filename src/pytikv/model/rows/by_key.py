@@ -188,7 +188,7 @@ class Rows(Generic[R]):
         rows = bindings.known(txn)
         if rows is None and (last := await bindings.outdated(txn)) is not None:
             await bindings.renew_beside(txn, read_ahead(txn, last.places(last.encoded_if_valid([key]))))
-        if bindings.has_schemas and (bound := rows or await bindings.on(txn)) is not self:
+        if (bound := rows or await bindings.on(txn)) is not self:
             return await bound.get(txn, key)
         encoded = self.layout.encoded(key) if self._former_keys is None else (await self._encoded(txn, [key]))[0]
         if self.schema.groups or self._is_reflected:
@@ -476,7 +476,7 @@ class Rows(Generic[R]):
         row_key = self.layout.row_key((await self._encoded(txn, [key]))[0])
         if await self.bindings.outdated(txn) is not None:
             await self.bindings.renew_beside(txn, read_ahead(txn, [row_key]))
-        if self.bindings.has_schemas and (bound := await self.on(txn)) is not self:
+        if (bound := await self.on(txn)) is not self:
             return await bound.exists(txn, key)
         read: Read = txn.batch_get
         if is_serializable(txn):
