@@ -32,7 +32,14 @@ from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.released_rows import SAMPLES
-from tests.support.table_parts import catalog_key_of, encoded_row, record_access_of, row_pairs_of, row_value_of
+from tests.support.table_parts import (
+    catalog_key_of,
+    encoded_row,
+    record_access_of,
+    row_key_of,
+    row_pairs_of,
+    row_value_of,
+)
 from tests.support.user_releases import NAME, edit_catalog, filled, release
 from tests.support.waivers import accept_all, waived
 
@@ -235,8 +242,12 @@ def test_messages_are_read_by_their_descriptor(db, keys, tmp_path):
     export(db, reflected, tmp_path / "regions.parquet")
     assert parquet.read_table(tmp_path / "regions.parquet")["start_key"].to_pylist() == [b"\xff"]
 
-    db.run(lambda txn: txn.delete(Place("region", b"", is_text=keys == "text").description_key))
-    bare = Table.reflect(db, "region")
+    # The first release stored only the rows and a catalog row.
+    first = Table("region", metapb_pb2.Region, key="id", keys=keys, prefix=b"first")
+    with db.begin() as txn:
+        txn.put(first.schema.place.catalog_key, b'{"indexes": {}}')
+        txn.put(row_key_of(first, 7), (b"" if keys == "text" else b"\x03\x00") + region.SerializeToString())
+    bare = Table.reflect(db, "region", prefix=b"first")
     assert [metapb_pb2.Region.FromString(row["@protobuf"]) for row in bare.select().iter(db)] == [region]
     assert "its protobuf message" in bare.missing
 

@@ -246,12 +246,41 @@ def _as_json(message: Any, text: str, form: Form) -> str:
     return json.dumps(text)
 
 
+def _with_time_strings(message: Any, members: Any) -> Any:
+    """Convert each Timestamp and Duration that a reflected table has exported as a dict to protobuf's JSON."""
+    if not isinstance(members, dict):
+        return members
+    if message.DESCRIPTOR.full_name in ("google.protobuf.Timestamp", "google.protobuf.Duration"):
+        try:
+            return type(message)(**members).ToJsonString()
+        except TypeError:
+            return members  # the parser reports it
+    found = dict(members)
+    for name, value in members.items():
+        field = message.DESCRIPTOR.fields_by_name.get(name)
+        if field is None or field.message_type is None:
+            continue
+        held = getattr(message, name)
+        if field.message_type.GetOptions().map_entry:
+            entry = held.GetEntryClass()()
+            if isinstance(value, dict) and hasattr(entry.value, "ListFields"):
+                found[name] = {key: _with_time_strings(entry.value, one) for key, one in value.items()}
+        elif isinstance(value, list) and hasattr(held, "add"):
+            found[name] = [_with_time_strings(held.add(), one) for one in value]
+        elif hasattr(held, "ListFields"):
+            found[name] = _with_time_strings(held, value)
+    return found
+
+
 def message_part(cls: Any, name: str, whole: str) -> Any:
     """Return the value of a protobuf field from its JSON."""
     from google.protobuf import json_format
 
+    text = f'{{"{name}": {whole}}}'
+    if '"nanos"' in whole:
+        text = json.dumps(_with_time_strings(cls(), json.loads(text)))
     try:
-        return getattr(json_format.Parse(f'{{"{name}": {whole}}}', cls()), name)
+        return getattr(json_format.Parse(text, cls()), name)
     except json_format.ParseError as error:
         raise ValueError(f"write it as JSON: {error}") from None
 

@@ -5,6 +5,8 @@ import json
 import pytest
 
 from pytikv.model import CheckViolation, Index, Ref, ReferenceViolation, RowError, SchemaError, Table, UniqueViolation
+from pytikv.model.bulk import load
+from pytikv.model.export import export
 from tests.support.messages import message
 
 
@@ -219,6 +221,20 @@ def test_reflection_needs_no_class_and_shows_present_names(db, releases):
     releases.deploy(new, renames={"user.mail": "email"})
     reflected = Table.reflect(db, "user")
     assert reflected.by(db, email="x") == {"id": 1, "email": "x", "part": {"a": "y"}, "level": 1}
+
+
+@pytest.mark.parametrize("suffix", ["jsonl", "csv"])
+def test_an_export_without_the_class_loads_back(db, tuples, tmp_path, suffix):
+    time, wait = "google.protobuf.Timestamp", "google.protobuf.Duration"
+    fields = f"{time} at = 2; repeated Part parts = 3; map<string, {wait}> waits = 4"
+    users = tuples.deploy(tuples.table(fields, Part=f"{time} at = 1; bytes data = 2"))
+    row = users.cls(id=1, at={"seconds": 5, "nanos": 7}, parts=[{"at": {}, "data": b"\xff"}, {}])
+    row.waits["a"].seconds = -3
+    users.put(db, row)
+    export(db, Table.reflect(db, "user"), tmp_path / f"rows.{suffix}")
+    users.delete(db, 1)
+    load(db, users, tmp_path / f"rows.{suffix}")
+    assert users.get(db, 1) == row
 
 
 # --- adoption ---------------------------------------------------------------------------------------------------------
