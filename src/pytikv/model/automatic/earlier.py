@@ -270,7 +270,11 @@ def fields_for(schema: StoredSchema, described: Description) -> dict[str, Field]
 
 def retired_names(row: CatalogRow) -> dict[str, list[str]]:
     """Return the stored names of the fields that earlier classes had and later ones removed, for each record."""
-    return dict(row.stored_memory.get("retired", {}))
+    found: dict[str, list[str]] = {}
+    for record, names in row.stored_memory.get("retired", {}).items():
+        # A schema names a protobuf message without its package.
+        found.setdefault(record.rpartition(".")[2], []).extend(names)
+    return found
 
 
 def _written_fields(past: Past) -> set[FieldName]:

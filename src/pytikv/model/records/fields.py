@@ -209,6 +209,12 @@ def is_repeated(field: Any) -> bool:
     return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
 
 
+def has_repeated(cls: type, name: str) -> bool:
+    """Return True if a class is a protobuf message whose field of this name is a list or a map."""
+    fields = getattr(getattr(cls, "DESCRIPTOR", None), "fields_by_name", {})
+    return name in fields and is_repeated(fields[name])
+
+
 def message_values(message: Any) -> dict[str, Any]:
     """Return the fields of a protobuf message by name. One that is not set is None."""
     return {

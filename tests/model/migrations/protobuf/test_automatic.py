@@ -5,7 +5,7 @@ import pickle
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from pytikv.model import CheckViolation, SchemaError, Table
+from pytikv.model import CheckViolation, Index, SchemaError, Table
 from pytikv.model.managed.binding import rows_of
 from pytikv.model.schemas.declared import schema_of
 from tests.support.messages import Proto, message
@@ -86,3 +86,12 @@ def test_groups_and_extensions_of_proto2_survive_other_writers(db, tuples):
 def test_the_rows_of_a_schema_reach_the_workers_of_a_job(tuples):
     schema = schema_of(tuples.table("string name = 2", index=["name"]))
     assert pickle.loads(pickle.dumps(rows_of(schema))).stored_schema == schema
+
+
+@pytest.mark.parametrize("index", [[], [Index("tags", each="tags")]], ids=["scan", "index"])
+def test_the_elements_of_a_repeated_field_are_searched_with_and_without_an_index(db, tuples, index):
+    users = tuples.table("repeated string tags = 2", index=index)
+    users.put_many(db, [users.cls(id=1, tags=["green", "red"]), users.cls(id=2, tags=["blue"])])
+    tags = users.c.tags
+    for condition in (tags.contains("red"), tags.contains_prefix("gr"), tags.contains_range("c", "h")):
+        assert users.select(condition).allow_scan().values("id").all(db) == [1]

@@ -23,7 +23,7 @@ from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Subquery, related_to
 from pytikv.model.records.classes import Records
-from pytikv.model.records.fields import is_repeated
+from pytikv.model.records.fields import has_repeated
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import NO_TABLE, Subject, ValueType
@@ -120,9 +120,7 @@ def _is_untyped_collection(types: FieldTypes[R], field: str) -> bool:
     """Return True if a field has no type that refuses a single value, but its index or its message shows elements."""
     if types.of(field).classes is not None:
         return False
-    descriptor = getattr(types.records.cls, "DESCRIPTOR", None)
-    message_fields = getattr(descriptor, "fields_by_name", {})
-    return field in types.by_element or (field in message_fields and is_repeated(message_fields[field]))
+    return field in types.by_element or has_repeated(types.records.cls, field)
 
 
 def _is_single_value(value: object) -> bool:

@@ -32,6 +32,7 @@ from pytikv.model.queries.language.leaves import (
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.subqueries import Subquery, in_query
 from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import has_repeated
 from pytikv.model.records.paths import Path, hint_of
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import FUNCTIONS, Term
@@ -547,7 +548,7 @@ class FieldTypes(Generic[R]):
         kind, field = self.of(name), self.records.part(name)
         assert field is not None
         path = Path(kind.subject, hint_of(self.records.cls, field))
-        if has_elements(kind) or name in self.by_element:
+        if has_elements(kind) or name in self.by_element or has_repeated(self.records.cls, name):
             return Column(kind, self.of_element(name), path)
         return Column(kind, None, path)
 
