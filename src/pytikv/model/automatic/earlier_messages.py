@@ -17,7 +17,10 @@ from pytikv.model.schemas.text import type_text
 
 
 def message_differences(schema: StoredSchema, described: Description) -> Iterator[str]:
-    """Yield the reasons why a schema would read the described message in another way."""
+    """Yield the reasons why a schema would read the described message in another way.
+
+    Names are not compared. Earlier versions let a class rename a field, and kept the old name in the description.
+    """
     if described.descriptor and schema.codec == described.codec:
         cls: Any = message_class(described.message, described.descriptor)
         yield from _of_record(Record("", message_fields(cls.DESCRIPTOR)), schema.record, "")
@@ -30,9 +33,7 @@ def _of_record(earlier: Record, record: Record, prefix: str) -> Iterator[str]:
         yield f"the fields {reason}"
     for field, old in pairs:
         path = prefix + field.name
-        if field.name != old.name:
-            yield f"the number {field.number} of {path!r} belongs to {old.name!r} in the store"
-        elif reason := type_conflict(old, field.type):
+        if reason := type_conflict(old, field.type):
             yield f"the field {path!r} has the type {type_text(old.type)} in the store, and {reason}"
         else:
             for inner in zip(records_in(old.type), records_in(field.type), strict=False):

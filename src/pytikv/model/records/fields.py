@@ -215,6 +215,14 @@ def has_repeated(cls: type, name: str) -> bool:
     return name in fields and is_repeated(fields[name])
 
 
+def repeated_scalar(cls: type, name: str) -> type | None:
+    """Return the class of the elements of a repeated protobuf field, unless they are messages."""
+    message: Any = cls
+    if not has_repeated(cls, name) or message.DESCRIPTOR.fields_by_name[name].message_type is not None:
+        return None
+    return protobuf_class(message.DESCRIPTOR.fields_by_name[name])
+
+
 def message_values(message: Any) -> dict[str, Any]:
     """Return the fields of a protobuf message by name. One that is not set is None."""
     return {

@@ -6,7 +6,11 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import CheckViolation, Index, SchemaError, Table
+from pytikv.model.automatic.earlier_messages import message_differences
+from pytikv.model.description.message_types import described
+from pytikv.model.description.value import Description
 from pytikv.model.managed.binding import rows_of
+from pytikv.model.records.fields import view_of
 from pytikv.model.schemas.declared import schema_of
 from tests.support.messages import Proto, message
 
@@ -95,3 +99,17 @@ def test_the_elements_of_a_repeated_field_are_searched_with_and_without_an_index
     tags = users.c.tags
     for condition in (tags.contains("red"), tags.contains_prefix("gr"), tags.contains_range("c", "h")):
         assert users.select(condition).allow_scan().values("id").all(db) == [1]
+
+
+def test_an_index_over_repeated_numbers_takes_ints_and_floats(db, tuples):
+    users = tuples.table("repeated double marks = 2", index=[Index("marks", each="marks")])
+    users.put_many(db, [users.cls(id=1, marks=[2, 2.5]), users.cls(id=2, marks=[7])])
+    for condition in (users.c.marks.contains(2), users.c.marks.contains(2.0), users.c.marks.contains_range(1, 2.25)):
+        assert users.select(condition).values("id").all(db) == [1]
+
+
+def test_the_description_of_an_earlier_version_may_have_the_former_name_of_a_number(tuples):
+    earlier = tuples.table("string mail = 2; int64 n = 3")
+    description = Description(name="user", key=(), codec="protobuf", **described(view_of(earlier.cls), {}))
+    assert not list(message_differences(schema_of(tuples.table("string email = 2; int64 n = 3")), description))
+    assert list(message_differences(schema_of(tuples.table("string mail = 2; sint64 n = 3")), description))

@@ -32,7 +32,7 @@ from pytikv.model.queries.language.leaves import (
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.subqueries import Subquery, in_query
 from pytikv.model.records.classes import Records
-from pytikv.model.records.fields import has_repeated
+from pytikv.model.records.fields import classes_of, has_repeated, repeated_scalar
 from pytikv.model.records.paths import Path, hint_of
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import FUNCTIONS, Term
@@ -529,8 +529,14 @@ class FieldTypes(Generic[R]):
     def of_element(self, name: str) -> ValueType:
         """Return the type of the elements of a field."""
         if name not in self._elements:
-            self._elements[name] = self.of(name).element(is_computed=name not in self.records.fields)
+            self._elements[name] = self._new_element(name)
         return self._elements[name]
+
+    def _new_element(self, name: str) -> ValueType:
+        records = self.records
+        if scalar := repeated_scalar(records.cls, name):
+            return ValueType(Subject(records.table, records.cls, name), scalar, classes_of(scalar))
+        return self.of(name).element(is_computed=name not in records.fields)
 
     def searched(self, name: str) -> ValueType:
         """Return the type of the values that an index has for a field."""
