@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+import pytikv
+from pytikv.backup import restore
 from pytikv.model import Index, SchemaError, Table, UniqueViolation, columns
 from tests.model.automatic import sample_0_6 as old
 from tests.model.automatic.tables import dicts, pairs, record, table
@@ -168,6 +170,15 @@ def test_a_put_keeps_members_that_no_class_is_known_to_have(db):
     one = table(name=TEXT, options={"keys": "text"})
     one.put(db, one.cls(1, "b"))
     assert json.loads(db.snapshot().get(b"t_1")) == {"id": 1, "name": "b", "fax": 5}
+
+
+def test_a_backup_of_format_1_replaces_a_table_that_has_a_schema(tmp_path):
+    url, users = f"embedded://{tmp_path}/data", table("user", email=str, options={"unique": ["email"]})
+    with pytikv.TransactionClient.connect(url) as db:
+        users.put(db, users.cls(99, "new"))
+        restore(ROOT / "tests/backup/format-1-table", db, tables=["user"], replace=True)
+        assert read(db, users) == [users.cls(key, f"{key}@example.org") for key in range(1, 21)]
+        assert_opens(db, users)
 
 
 # --- classes that must wait -------------------------------------------------------------------------------------------

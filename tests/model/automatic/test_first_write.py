@@ -150,8 +150,8 @@ def checked():
     return Table("t", cls, key="id", checks={"credit": columns(cls).credit >= 0})
 
 
-def computed():
-    return table(name=TEXT, credit=NUMBER, token=(uuid.UUID, dataclasses.field(default_factory=uuid.uuid4)))
+def computed(hint=uuid.UUID):
+    return table(name=TEXT, credit=NUMBER, token=(hint, dataclasses.field(default_factory=uuid.uuid4)))
 
 
 CHANGES = {
@@ -159,6 +159,7 @@ CHANGES = {
     "smaller class": (lambda: table(name=TEXT, city=TEXT), {"drops": ["t.credit"]}, {"name": "a", "city": ""}),
     "required": (lambda: table(age=int, name=TEXT, credit=NUMBER), {"values": {"t.age": 7}}, {"age": 7}),
     "computed": (computed, {"values": {"t.token": uuid.UUID(int=1)}}, {"token": uuid.UUID(int=1)}),
+    "computed or None": (lambda: computed(uuid.UUID | None), {}, {"token": None}),
     "check": (checked, {}, {"credit": 5}),
     "revision": (lambda: table(name=TEXT, credit=NUMBER, rev=NUMBER, options={"revision": "rev"}), {}, {"name": "a"}),
 }

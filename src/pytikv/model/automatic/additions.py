@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from pytikv.model.automatic.earlier import has_computed_default
 from pytikv.model.description.matching import TOP
 from pytikv.model.errors import SchemaError
 from pytikv.model.schemas import rules
@@ -48,7 +49,7 @@ def changed_fields(stored: StoredSchema, schema: StoredSchema) -> list[str]:
 def _added_fields(stored: StoredSchema, declared: StoredSchema) -> dict[str, list[Field]]:
     """Return the fields that only the class has, by the stored name of their record."""
     try:
-        fit(_only_fields(declared), stored)
+        fit(without_rules(declared), stored)
     except SchemaError as error:
         misfit = error
     else:
@@ -56,13 +57,16 @@ def _added_fields(stored: StoredSchema, declared: StoredSchema) -> dict[str, lis
     try:
         # A renamed field looks like one that is omitted and one that is added, and would read its default. So only a
         # class with all stored fields may add any: the stored schema must fit as a view of that class.
-        view = fit(_only_fields(stored), declared)
+        view = fit(without_rules(stored), declared)
     except SchemaError:
         raise misfit from None
-    return {record.declared.name: record.omitted for record in _records(view.record, []) if record.omitted}
+    added = {record.declared.name: record.omitted for record in _records(view.record, []) if record.omitted}
+    # Only the declared fields know their kind of default.
+    return added | {TOP: [declared.fields[field.name] for field in view.record.omitted]}
 
 
-def _only_fields(schema: StoredSchema) -> StoredSchema:
+def without_rules(schema: StoredSchema) -> StoredSchema:
+    """Return a schema without its indexes and constraints, so that `fit` compares only the fields and the key."""
     return schema.replace(indexes={}, checks={}, refs=(), revision=None, updated=None, expires=None, ids=None)
 
 
@@ -76,7 +80,7 @@ def _records(record: RecordFit, seen: list[RecordFit]) -> Iterator[RecordFit]:
 
 
 def _needs_migration(field: Field, earlier_names: Collection[str]) -> str:
-    if field.is_required:
+    if field.is_required or has_computed_default(field):
         return "has no constant default for the stored rows"
     if field.older_stored_names:
         return "has an old name in renamed="

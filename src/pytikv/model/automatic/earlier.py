@@ -72,7 +72,8 @@ def misreads(declaration: Declaration, own: StoredSchema | None, past: Past) -> 
     if declaration.upgrades_to <= past.description.version:
         yield from (f"{text}: {_ADOPT_AS_STORED}" for text in type_conflicts(own, past.description))
         yield from _of_names(own, past, past.description)
-        yield from _of_defaults(own, past, past.description)
+        # A class that requires a field raises an error for a row without it, which is no wrong value.
+        yield from (text for field, text in _changed_defaults(own, past) if field.missing or field.default)
 
 
 def type_conflicts(schema: StoredSchema, described: Description) -> Iterator[str]:
@@ -102,20 +103,33 @@ def _of_names(own: StoredSchema, past: Past, described: Description) -> Iterator
         )
 
 
-def _of_defaults(own: StoredSchema, past: Past, described: Description) -> Iterator[str]:
-    if own.codec == "protobuf":
-        return  # a message has protobuf's own defaults
+def _changed_defaults(own: StoredSchema, past: Past) -> Iterator[tuple[Field, str]]:
+    """Yield the fields that rows may lack, and for which the class has another constant default than they had."""
+    for field, old in _fields_that_rows_may_lack(own, past):
+        if old.default and old.default != field.missing:
+            text = (
+                f"the default of the field {field.name!r} has changed, and rows may lack that field: run pytikv schema "
+                f"make initial, give the field missing={old.default[0]!r} in that file, and run pytikv schema apply"
+            )
+            yield field, text
+
+
+def _fields_that_rows_may_lack(own: StoredSchema, past: Past) -> Iterator[tuple[Field, FieldDescription]]:
+    """Yield each such field with its earlier description."""
+    # A message has protobuf's own defaults.
+    if own.codec == "protobuf" or past.description is None:
+        return
     earlier = earlier_fields(past, own.place)
     for record, field in schema_fields(own):
         name = next((one for one in ((record, name) for name in field.stored_names) if one in earlier), None)
-        if name is None or (record == TOP and field.name in own.key_fields):
-            continue
-        default = earlier[name].default
-        if default and default != field.missing and _may_lack(past.row, described, name):
-            yield (
-                f"the default of the field {field.name!r} has changed, and rows may lack that field: run pytikv schema "
-                f"make initial, give the field missing={default[0]!r} in that file, and run pytikv schema apply"
-            )
+        is_key = record == TOP and field.name in own.key_fields
+        if name is not None and not is_key and _may_lack(past.row, past.description, name):
+            yield field, earlier[name]
+
+
+def has_computed_default(field: Field) -> bool:
+    """Return True if a schema would give None to the rows that lack a field, and its class the result of a function."""
+    return field.default == "factory" and field.missing == (None,)
 
 
 def _may_lack(row: CatalogRow, described: Description, name: FieldName) -> bool:
@@ -163,8 +177,12 @@ def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> It
     expiring = fields_for(own, past.description).get(past.description.expires or "")
     if own.expires not in (None, expiring and expiring.name):
         yield f"expires={own.expires!r} is new, and would delete rows: {_ADOPT_AS_STORED}"
+    yield from (text for _, text in _changed_defaults(own, past))
+    for field, old in _fields_that_rows_may_lack(own, past):
+        if has_computed_default(field) and not old.is_required:
+            yield f"a function computes the default of the field {field.name!r}, which rows may lack: {ADOPT}"
     for field in _new_fields(own, past):
-        if field.is_required:
+        if field.is_required or has_computed_default(field):
             yield f"the new field {field.name!r} has no constant default for the stored rows: {_ADOPT_AS_STORED}"
         if field.stored_name in retired_names(past.row).get(TOP, ()):
             yield f"the new field {field.name!r} has the name of a removed one, which old rows may store: {ADOPT}"

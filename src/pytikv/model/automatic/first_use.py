@@ -73,6 +73,9 @@ class FirstUse:
         return rows
 
     def _extended(self, stored: StoredSchema, own: StoredSchema, row: CatalogRow) -> StoredSchema:
+        # The text keys of these indexes belong to the table of which this one is a copy.
+        self._declaration.refuse_foreign(row)
+        stored = stored.replace(indexes={name: one for name, one in stored.indexes.items() if name not in row.foreign})
         with contextlib.suppress(SchemaError):
             fit(own, stored)
             return stored
@@ -163,10 +166,8 @@ class FirstUse:
         ):
             raise self._refusal(reason)
         # The schema keeps the indexes of other programs. Nobody has read the rows, so they may have unknown members.
-        # The put of a message keeps unknown numbers anyway.
         indexes = dict(declaration.duty(row).indexes)
-        may_have_extras = bool(first_rows) and own.codec != "protobuf"
-        schema = own.replace(indexes=indexes, has_extras=own.has_extras or may_have_extras)
+        schema = own.replace(indexes=indexes, has_extras=own.has_extras or bool(first_rows))
         check_schema(schema)
         return schema, past
 

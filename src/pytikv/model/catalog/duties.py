@@ -225,7 +225,8 @@ class Declaration:
             return IndexStatus("outdated", f"a program wrote rows and could not maintain it ({row.outdated[name]})")
         return IndexStatus("unbuilt", "the table had rows before the index was declared, or it was dropped")
 
-    def _refuse_foreign(self, row: CatalogRow) -> None:
+    def refuse_foreign(self, row: CatalogRow) -> None:
+        """Raise SchemaError if a copy declares an index whose text keys belong to the original table."""
         for name, owner in row.foreign.items():
             if name in self.forms:
                 raise SchemaError(
@@ -235,7 +236,7 @@ class Declaration:
 
     def note(self, row: CatalogRow) -> None:
         """Add the new indexes to a row, and further types of the declared fields, since values of these may follow."""
-        self._refuse_foreign(row)
+        self.refuse_foreign(row)
         if self.moved(row):
             return
         row.rows = widened(row.rows, self.rows) if row.rows else self.rows
@@ -287,7 +288,7 @@ class Declaration:
 
     def duty(self, row: CatalogRow) -> Duty:
         """Return what a writer with this declaration must do. Raises SchemaError if it would harm another table."""
-        self._refuse_foreign(row)
+        self.refuse_foreign(row)
         indexes, blocked = dict(self.schema.indexes), {}
         for name in row.live():
             if version := marked_version(name):

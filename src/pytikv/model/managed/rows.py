@@ -236,7 +236,7 @@ class BoundDeclaration(Declaration):
         # A migration builds an index before classes declare it. Without one, the class that declares it must wait.
         declared = set(self._index_names.values()) if row.is_automatic else set[str]()
         unique = {name: index for name, index in layout.schema.indexes.items() if index.is_unique}
-        unchecked = frozenset(declared.intersection(unique) - ready)
+        unchecked = frozenset(declared.intersection(unique).difference(ready, row.foreign))
         kept = {name: index for name, index in layout.schema.indexes.items() if name in live or name in unchecked}
         if len(kept) < len(layout.schema.indexes):
             layout = type(layout)(dataclasses.replace(layout.schema, indexes=kept), decoder.records, decoder.codec)

@@ -17,6 +17,7 @@ from typing import Any, Final, Literal
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.model.automatic.additions import without_rules
 from pytikv.model.automatic.earlier import Past, described_fields, fields_for, omitted_options, type_conflicts
 from pytikv.model.automatic.earlier_messages import check_numbers
 from pytikv.model.catalog import groups
@@ -39,10 +40,12 @@ from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.fields import AlterField, DropField, SetMissing
 from pytikv.model.migrations.steps.tables import CreateTable
+from pytikv.model.reflection.managed import description_of
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.fields import Field, Record, definitions_in
-from pytikv.model.schemas.fit import fit, in_names_of
+from pytikv.model.schemas.fit import fit, in_names_of, type_conflict
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
+from pytikv.model.schemas.text import type_text
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.upgrades import UpgradeFunction, plain_fields
@@ -103,7 +106,7 @@ async def check_adoption(
     if not reason and not upgrade:
         reason = await _CodedIndexes(db, shared_rows(schema), pace, None).difference(past.row)
     if not reason:
-        _warn_of_new_fields(schema, past.description)
+        _warn_of_new_fields(schema, _of_writers(past))
         return bool(upgrade)
     if not is_last:
         advice += ". If this is a test store that a later release has written before any `apply`, use a new store"
@@ -152,6 +155,11 @@ async def _unconverted_rows(
     return await _scan(db, schema, functools.partial(_after_upgrade, schema, upgrade, past, test), pace)
 
 
+def _of_writers(past: Past) -> Description | None:
+    """Describe the fields that the running programs write."""
+    return past.description if past.schema is None else description_of(past.schema)
+
+
 def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> None:
     """Warn of required fields that no writer has had. A table without rows gives no other sign of them."""
     if described is None:
@@ -185,7 +193,7 @@ async def _faults_of_rows(
     # A table whose rows all fit is read only once.
     reason = await faults("rules")
     # A row that a function leaves unreadable would have lost its old values.
-    least = "types" if upgrade else _least_demand(schema, past.description, repair)
+    least = "types" if upgrade else _least_demand(schema, _of_writers(past), repair)
     if not reason or (least == "types" and not schema.checks):
         return reason
     if reason := await faults(least):
@@ -290,10 +298,16 @@ def _of_description(schema: StoredSchema, described: Description) -> Iterator[st
 
 def _of_automatic_schema(schema: StoredSchema, stored: StoredSchema) -> Iterator[str]:
     """Every class that fits the stored schema must also fit the one that takes it over."""
+    if omitted := [name for name, field in stored.fields.items() if field.stored_name not in names_in(schema.record)]:
+        yield from (f"it leaves out the field {name!r}" for name in omitted)
+        return
+    for name, field in stored.fields.items():
+        if (own := schema.fields.get(name)) and (reason := type_conflict(field, own.type)):
+            yield f"the field {name!r} has the type {type_text(field.type)} in the store, and {reason}"
+    if stored.codec != schema.codec:
+        yield f"the rows have the codec {stored.codec!r}"
     try:
-        view = fit(
-            stored.replace(indexes={}, checks={}, refs=(), revision=None, updated=None, expires=None, ids=None), schema
-        )
+        view = fit(without_rules(stored), schema)
     except SchemaError:
         yield "its fields or its key are not those of the stored schema"
         return
