@@ -77,7 +77,7 @@ import sys, pytikv
 users.description
 with pytikv.TransactionClient.connect({url!r}) as db:
     before = set(sys.modules)
-    for options in ({{}}, {{"pessimistic": True}}, {{"pipelined": True}}):
+    for options in ({{}}, {{"pessimistic": True}}, {{"pipelined": True, "isolation": "SI"}}):
         with db.begin(**options) as txn:
             txn.get(b"k"), list(txn.scan()), txn.put(b"k", b"v")
     with db.batch() as writer:

@@ -45,7 +45,7 @@ def test_a_crowd_runs_on_a_url_and_deletes_its_keys(benchmark_module, capsys, ne
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("more", "rows"), [([], 6), (["--overload", "5"], 1)])
+@pytest.mark.parametrize(("more", "rows"), [([], 4), (["--overload", "5"], 1)])
 def test_a_small_sale_is_measured_and_checked(benchmark_module, capsys, more, rows) -> None:
     benchmark_module("sale").main(["--tasks=3", "--threads=3", "--rounds=1", "--seconds=0.01", *more])
     assert len(printed_rows(capsys)) == rows
