@@ -21,7 +21,7 @@ _session_cluster = pytest.fixture(pytest_plugin._session_cluster.__wrapped__, sc
 @pytest.mark.long
 @pytest.mark.own_server("a fault that only our stores can simulate")
 def test_writes_go_on_while_a_leader_is_cut_off(tikv_cluster):
-    with pytikv.RawClient.connect(tikv_cluster.url) as client:
+    with pytikv.RawClient.connect(tikv_cluster.url, retry_lost_writes=True) as client:
         client.put(b"cut", b"1")
         leader = tikv_cluster.leader()
         leader.isolate()

@@ -83,4 +83,4 @@ def test_the_first_cut_restarts_a_store_behind_a_proxy_and_keeps_its_leaders(rea
         with cluster.client() as client:
             client.put(b"a", b"1")
     members = json.loads((home_of_clusters / "shop" / "cluster.json").read_text())["members"]
-    assert not any("inner" in member for member in members), "older versions can read the description"
+    assert not any(member["inner"] for member in members), "the next start needs no proxy"

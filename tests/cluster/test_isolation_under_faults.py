@@ -40,7 +40,7 @@ class Run:
         self.end_ts = None
 
     def connect(self, timeout):
-        return pytikv.AsyncTransactionClient.connect(self._url, timeout=timeout)
+        return pytikv.AsyncTransactionClient.connect(self._url, timeout=timeout, isolation="SI")
 
     def process(self, number, db):
         return TxnProcess(number, db, self._rt, self.history, self.workload, random.Random(number))

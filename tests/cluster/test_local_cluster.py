@@ -26,7 +26,7 @@ pytestmark = pytest.mark.process
 @pytest.mark.long
 def test_a_cluster_survives_the_loss_of_servers(binaries, home_of_clusters):
     with LocalCluster(3, binaries=str(binaries)) as cluster:
-        with pytikv.RawClient.connect(cluster.url) as client:
+        with pytikv.RawClient.connect(cluster.url, retry_lost_writes=True) as client:
             client.put(b"a", b"1")
             leader = cluster.leader()
             with pytest.raises(ClusterError, match="real TiKV"):

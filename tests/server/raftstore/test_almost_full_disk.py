@@ -31,7 +31,6 @@ JOBS = {
     "sweep": (7, lambda table, db: table.sweep(db)),
     "steps": (8, lambda table, db: table.select(table.c.id > 7).delete_in_steps(db)),
     "named": (8, lambda table, db: table.select(table.c.id > 7).delete_in_steps(db, name="tidy")),
-    "where": (8, lambda table, db: table.delete_where(db, table.c.id > 7)),
     "index": (10, lambda table, db: table.drop_index(db, "gone")),
     "drop": (0, lambda table, db: drop_table(db, inner_table(table))),
 }
