@@ -96,7 +96,7 @@ class RacingReferences:
 
     async def orphans(self, snapshot: Any) -> list[tuple[str, Row]]:
         """Return the rows whose parent is missing. This reads no index."""
-        rows = {table.name: [row async for row in table.query(snapshot)] for table in self.tables}
+        rows = {table.name: await table.select().all(snapshot) for table in self.tables}
         found = []
         for table in self.tables:
             for reference in table.references.outgoing:
