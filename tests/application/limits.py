@@ -128,8 +128,8 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn": "_MAX_U64 _SIZE_BITS _LARGEST_SIZE _NO_REFERENCES UNKNOWN_TXN_SIZE _TTL_MS_PER_ROOT_MIB",
         "client.txn.state.buffer": "MUST_NOT_EXIST LOCKED* ASSERT_* DELETED UNWRITTEN UNCHANGED",
         "jobs": "FORMAT",
-        "model": "_USER_FRAME _MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
-        "model.migrations.runner": "FORMAT",
+        "model": "_MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
+        "model.migrations.runner": "FORMAT _SIZE",
         "model.schemas": "FORMAT MAX_RECORDS",
         "model.expressions": "FORMAT",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
@@ -171,7 +171,7 @@ FIXED: dict[str, dict[str, str]] = {
         **dict.fromkeys(["model.arrow", "model.export", "model.files"], "*"),
         "model.loading": "PIECE_ROWS _PIECE_BYTES CHUNK_BYTES MAX_STALE_LINES _WORK_PER_SEARCH _ROWS_PER_LOOK "
         "_STEP_KEY_BYTES STEP_ROWS _SAMPLE_KEYS _SAMPLE_STEPS _COMPARED_ROWS _CALLER_BYTES "
-        "_SLOWEST_BYTES_PER_S _RECALLED_ROWS",
+        "_MAX_ADVISED _SLOWEST_BYTES_PER_S _RECALLED_ROWS",
     },
     "the workload has no inferred changes, limits of patterns, pipelined transactions or tools": {
         "client.txn": "_FORCED _MOST_PAIRS _MOST_BYTES",

@@ -147,7 +147,8 @@ class _AppRun(TxnRun):
         options = super().client_options()
         if not self._has_faults:
             options = {"api_version": options["api_version"], "timeout": PATIENT_S}
-        return options
+        # The base class chooses snapshot isolation, but an application has the default.
+        return options | {"isolation": "serializable"}
 
     async def connect(self, rt: SimRuntime, **options: Any) -> AsyncTransactionClient:
         db = await super().connect(rt, **options)

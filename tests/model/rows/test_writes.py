@@ -87,15 +87,17 @@ def test_a_batch_learns_whether_its_rows_have_removed_entries(db, index):
 
 
 def test_a_stale_entry_of_an_unbuilt_unique_index_is_replaced_and_a_right_one_is_not(db):
-    # The deployed release maintains an index that the next one has announced, without declaring it.
+    # After a build has failed at a duplicate, the deployed release maintains the index without declaring it.
     deployed = filled(db, release(NAME), 2)
     table = release(NAME, unique=["name"])
+    with pytest.raises(UniqueViolation):
+        table.build_index(db, "name")
     mine = entry_of(table, 1, "Ann")
     for stale in (b"\xff", entry_of(table, 0, "Ann").value, entry_of(table, 9, "Ann").value):
         table.delete(db, 1)
         write_pairs(db, {mine.key: stale})
         deployed.insert(db, deployed.cls(1, "Ann"))
-        assert entries(db, table) == {mine.key: mine.value}
+        assert entries(db, table)[mine.key] == mine.value
     assert isinstance(refusal(db, deployed, 2, "Ann"), UniqueViolation)
 
 
