@@ -160,7 +160,7 @@ def scanned_rows_are_kept_under_the_next_key(monkeypatch):
         (refused_insert_is_not_repeated_with_a_read, "writes", 0),
         (scan_that_was_read_ahead_ends_with_its_first_page, "writes", 2),
         (keys_that_were_read_ahead_past_the_cache_count_as_missing, "writes", 1),
-        (scanned_rows_are_kept_under_the_next_key, "conflicts", 1),
+        (scanned_rows_are_kept_under_the_next_key, "conflicts", 3),
     ],
 )
 def test_some_seed_finds_the_fault(monkeypatch, plant, kind, seed):

@@ -87,14 +87,14 @@ def test_a_batch_learns_whether_its_rows_have_removed_entries(db, index):
 
 
 def test_a_stale_entry_of_an_unbuilt_unique_index_is_replaced_and_a_right_one_is_not(db):
-    # After a build has failed at a duplicate, the deployed release maintains the index without declaring it.
-    deployed = filled(db, release(NAME), 2)
-    table = release(NAME, unique=["name"])
-    with pytest.raises(UniqueViolation):
-        table.build_index(db, "name")
+    deployed, table = release(NAME), release(NAME, unique=["name"])
+    deployed.put_many(db, [deployed.cls(id, name) for id, name in [(0, "Bob"), (1, "Ann"), (3, "Cy")]])
     mine = entry_of(table, 1, "Ann")
+    with pytest.raises(ZeroDivisionError):
+        table.build_index(db, "name", batch=1, on_progress=lambda _: 1 / 0)
+    # After an interrupted build, the deployed release maintains the index without declaring it.
     for stale in (b"\xff", entry_of(table, 0, "Ann").value, entry_of(table, 9, "Ann").value):
-        table.delete(db, 1)
+        deployed.delete(db, 1)
         write_pairs(db, {mine.key: stale})
         deployed.insert(db, deployed.cls(1, "Ann"))
         assert entries(db, table)[mine.key] == mine.value
