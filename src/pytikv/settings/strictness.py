@@ -79,6 +79,6 @@ def report(
     warnings.warn(str(error) if text is None else text, category, stacklevel=level_of_program())
 
 
-def warn_caller(text: str) -> None:
-    """Give a UserWarning at the line of the application that has called pytikv."""
-    warnings.warn(text, stacklevel=level_of_program())
+def warn_caller(text: str, category: type[Warning] = UserWarning) -> None:
+    """Give a warning at the line of the application that has called pytikv."""
+    warnings.warn(text, category, stacklevel=level_of_program())

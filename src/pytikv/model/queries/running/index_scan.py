@@ -12,7 +12,6 @@ from __future__ import annotations
 import dataclasses
 import functools
 import traceback
-import warnings
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
@@ -20,7 +19,6 @@ from pytikv.client.pages import Paging
 from pytikv.client.txn.for_tables.access import Reader, has_writes, is_serializable, reads_newest
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
-from pytikv.introspection.frames import level_of_program
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, RowValues
 from pytikv.model.queries.language.field_comparisons import FieldComparison
@@ -49,6 +47,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject, comparable
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.walk import Found
+from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
 
@@ -481,7 +480,7 @@ class _Watched(Condition, Generic[C]):
         )
         if self._raises:
             raise error
-        warnings.warn(str(error), QueryWarning, stacklevel=level_of_program())
+        warn_caller(str(error), QueryWarning)
         self._has_warned = True
 
     def subjects(self) -> Iterable[Subject]:
