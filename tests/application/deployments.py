@@ -49,7 +49,7 @@ class Operator:
         self._may_have_stale_rows = False
         """Whether a row was written since the present command first ran."""
         self._has_stale_rows = False
-        """Whether a converted row was written in a table from which the present command has yet to drop a field."""
+        """Whether one of these rows was already converted."""
 
     async def deploy_all(self) -> None:
         last = len(self._releases) - 1
@@ -238,7 +238,7 @@ class Operator:
             await self._fleet.drain()
             after = await self._retried(functools.partial(self._passed_rows, *reached[0]))
             self._may_have_stale_rows = True
-            self._has_stale_rows = self._drops_field(target) and bool(after.items() - before.items())
+            self._has_stale_rows = bool(after.items() - before.items())
 
     async def _refusal_of_apply(self, target: int) -> str:
         try:
@@ -297,7 +297,7 @@ class Operator:
                 self._app.log.append(str(error))
                 reason = Call(f"rows break a new rule: {error}", lambda db, rules=rules: bool(broken(db, rules)))
             else:
-                assert not self._has_stale_rows, "a field was dropped although a converted row was written"
+                assert not self._has_stale_rows, "the run has finished although a converted row was written"
                 self._may_have_stale_rows = False
                 return
             activity.event.steps.append((reason, True))

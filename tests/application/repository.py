@@ -73,7 +73,7 @@ class Repository:
 
     def add_repetitions(self, advice: str) -> None:
         """Add the backfills that a refusal names. They change nothing, because no backfill reads a dropped field."""
-        (file,) = re.findall(r"\) to (\w+) directly", advice)
+        (file,) = re.findall(r"\) to (\w+) (?:directly|at the start)", advice)
         steps = dict.fromkeys(re.findall(r"Backfill\('(\w+)', (\w+)\)", advice))
         text = _IMPORTS + "".join(_REPETITION.format(table=table, function=function) for table, function in steps)
         for path in self._root.glob(f"*/{file}.py"):

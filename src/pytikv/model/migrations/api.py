@@ -132,8 +132,8 @@ class Migrations:
         release could not read the rows. Raises SchemaError too if rows break a new rule, which is then no longer
         enforced. Other errors of a file's functions are raised as they are.
 
-        After an interruption of `stopped=True`, a call without it raises SchemaError. So does a call that would drop
-        data although a converted row was written meanwhile. Its message says how to convert the rows again.
+        After an interruption of `stopped=True`, a call without it raises SchemaError. So does a call that resumes
+        the run after a converted row was written. Its message says how to convert the rows again.
         """
         return self._run(db, "stopped" if _flag("stopped", stopped) else "apply", dict(options))
 

@@ -1,17 +1,19 @@
-"""An interrupted `apply --stopped` never drops a value that was written after its conversion."""
+"""An interrupted `apply --stopped` trusts no row that was written after its conversion."""
 
 import contextlib
+import dataclasses
 import itertools
 import random
 import re
 
 import pytest
 
+from pytikv.backup import backup, restore
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
-from pytikv.model import SchemaError
+from pytikv.model import SchemaError, Table
 from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
 from tests.model.migrations.runner.commits import at_commits, store_with
-from tests.model.migrations.runner.shop import User, column, fill, pairs, rows, users
+from tests.model.migrations.runner.shop import ORDER, USER, Order, User, column, fill, orders, pairs, rows, users
 from tests.support.stopped_jobs import interrupt
 
 pytestmark = pytest.mark.long(after=3)
@@ -19,6 +21,7 @@ pytestmark = pytest.mark.long(after=3)
 ADD = 'AddField("user", "cents", int, missing=0)'
 DROP = 'DropField("user", "credit")'
 BACKFILL = 'Backfill("user", to_cents)'
+INDEX = 'AddIndex("user", "email")'
 RUN = 'Run(convert, "user")'
 CODE = """
 import dataclasses
@@ -40,21 +43,42 @@ def convert(db):
 PLACE = users().schema.place
 
 
-def write(shop, *steps, files=1):
-    """Write a conversion and its drop, into one migration or two."""
+def write(shop, *steps, files=1, last=DROP):
+    """Write a conversion and a last step, into one migration or two."""
     if files == 1:
-        return shop.write(2, ADD, ", ".join([*steps, DROP]), CODE)
-    return shop.write(2, ADD, ", ".join(steps), CODE).write(3, "", DROP)
+        return shop.write(2, ADD, ", ".join([*steps, last]), CODE)
+    return shop.write(2, ADD, ", ".join(steps), CODE).write(3, "", last)
 
 
 def follow_advice(shop, error):
-    steps, file = re.search(r"add (.*) to (\w+) directly before that step", str(error)).groups()
+    steps, file, position, name = re.search(
+        r"add (.*) to (\w+) (directly after|at the start of) `(.*?)`", str(error)
+    ).groups()
     path = shop.folder / f"{file}.py"
-    text = path.read_text().replace(DROP, f"{steps.replace(' and ', ', ')}, {DROP}")
-    functions = [
-        f"def {name}(x): return {name.partition('_again')[0]}(x)\n" for name in re.findall(r"\w+_again", steps)
-    ]
-    path.write_text("".join([*functions, text if CODE in text else CODE + text]))
+    text = path.read_text()
+    lines = [text if CODE in text else CODE + text]
+    lines += [f"def {one}(x): return {one.partition('_again')[0]}(x)" for one in re.findall(r"\w+_again", steps)]
+    if position == "directly after":
+        lines += [f"steps = before if {name!r} in map(str, before) else after"]
+        lines += [f"at = list(map(str, steps)).index({name!r}) + 1"]
+    else:
+        lines += [f"steps, at = {name}, 0"]
+    path.write_text("\n".join([*lines, f"steps[at:at] = [{steps.replace(' and ', ', ')}]"]))
+
+
+def resume_after_a_write(shop, db, key=0):
+    """Write a converted row as the old release, expect a refusal, and finish as it advises."""
+    users().put(db, User(key, "", 99))
+    with pytest.raises(SchemaError, match=f"the row with the key {key}") as refusal:
+        shop.apply(db, stopped=True)
+    follow_advice(shop, refusal.value)
+    shop.apply(db, stopped=True)
+    assert (column(db, "cents")[0], leftovers(db), set(shop.states(db))) == (9900, [], {"finished"})
+
+
+@pytest.fixture
+def db(strict_db):
+    return strict_db
 
 
 def leftovers(db):
@@ -69,6 +93,11 @@ def stop_at(report):
             raise KeyboardInterrupt
 
     return stop
+
+
+def stop_in_index(step, progress):
+    if "index" in step.description and step.state == "running":
+        raise KeyboardInterrupt
 
 
 def interrupt_stopped(shop, db):
@@ -104,6 +133,55 @@ def test_a_write_to_a_converted_row_is_kept_by_following_the_advice(shop, db, fi
     follow_advice(shop, refusal.value)
     shop.apply(db, stopped=True)
     assert (column(db, "cents"), leftovers(db), shop.apply(db)) == ([9900, 100, 200, 300, 400], [], [])
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_a_conversion_without_a_drop_is_compared_too(shop, db, is_applied):
+    write(shop, BACKFILL, last="")
+    if is_applied:
+        shop.apply(db)
+    interrupt_stopped(shop, db)
+    assert shop.release(2 if is_applied else 1).apply(db) == []
+    resume_after_a_write(shop, db)
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+def test_a_conversion_that_a_restore_has_undone_is_compared_too(folder, db, tmp_path, is_written):
+    folder.write(1, f"{USER % ''}, {ORDER % ''}").apply(db)
+    fill(db)
+    orders().put(db, Order(1, 1))
+    backup(db, tmp_path / "saved")
+    steps = f'{BACKFILL}, Backfill("order", keep), {DROP}'
+    folder.write(2, ADD, steps, CODE + "def keep(row): return None").apply(db, stopped=True)
+    restore(tmp_path / "saved", db, tables=["user"], replace=True)
+    interrupt_stopped(folder, db)
+    with pytest.raises(SchemaError, match="0002_step belongs to an unfinished apply --stopped"):
+        folder.apply(db)
+    if is_written:
+        resume_after_a_write(folder, db)
+    folder.apply(db, stopped=True)
+    assert (column(db, "cents")[1:], leftovers(db)) == ([100, 200, 300, 400], [])
+
+
+def test_the_repetition_precedes_the_steps_that_need_its_results(shop, db):
+    optional = 'AddField("user", "cents", int | None, missing=None)'
+    interrupt_stopped(shop.write(2, optional, f'{BACKFILL}, AlterField("user", "cents", int), {DROP}', CODE), db)
+    resume_after_a_write(shop, db, key=-1)
+
+
+@pytest.mark.parametrize("lists", [(INDEX, ""), ("", INDEX), (f"{INDEX}, {DROP}", "")], ids=str)
+def test_the_repetition_for_a_finished_migration_goes_into_the_next(shop, db, lists):
+    with pytest.raises(KeyboardInterrupt):
+        write(shop, BACKFILL, last="").write(3, *lists).apply(db, stopped=True, on_progress=stop_in_index)
+    resume_after_a_write(shop, db)
+
+
+def test_a_conversion_whose_source_is_dropped_is_final(shop, db):
+    with pytest.raises(KeyboardInterrupt):
+        write(shop, BACKFILL).write(3, INDEX).apply(db, stopped=True, on_progress=stop_in_index)
+    Table("user", dataclasses.make_dataclass("Row", [("id", int), ("email", str)]), key="id").update(db, 0, email="")
+    shop.apply(db, stopped=True)
+    assert (column(db, "cents"), leftovers(db)) == ([0, 100, 200, 300, 400], [])
 
 
 def test_a_database_that_has_finished_follows_the_advice_too(shop, db, new_place):
@@ -194,14 +272,14 @@ def test_each_layout_of_rows_is_compared(folder, db, options, is_written):
 def test_generated_interruptions_and_writes_lose_nothing(shop, db, seed):
     rng, credits, is_disturbed = random.Random(seed), dict(enumerate(range(5))), False
     steps = rng.choice([[BACKFILL], [RUN], [BACKFILL, 'Backfill("user", shout)'], [RUN, 'Backfill("user", shout)']])
-    write(shop, *steps, files=rng.choice([1, 2]))
+    write(shop, *steps, files=rng.choice([1, 2]), last=rng.choice([DROP, INDEX]))
     for attempt in range(20):
         stop = stop_at(rng.randrange(1, 5)) if attempt < 5 else None
         try:
             shop.apply(db, stopped=True, batch=rng.randint(1, 3), jobs=rng.choice([1, 3]), on_progress=stop)
             break
         except KeyboardInterrupt:
-            if "credit" in rows(db)[0] and rng.random() < 0.5:
+            if "credit" in rows(db)[0] and shop.states(db)[-1] != "finished" and rng.random() < 0.5:
                 key, is_disturbed = rng.randrange(-1, 7), True
                 credits[key] = rng.randrange(10, 99)
                 users().put(db, User(key, "", credits[key]))

@@ -221,7 +221,7 @@ class Runner:
 
     async def _commit(self, old: State, new: State) -> State:
         new = effects.with_version(self._folder, effects.announced(self._folder, new))
-        new = stopped_runs.recorded(self._folder, old, new, is_stopped=self._options.command == "stopped")
+        new = stopped_runs.recorded(self._folder, old, new, self._options.command)
         # A drop must get through when the disks are almost full, and the records are small.
         await commit(for_deleting(self._db), self._folder, old, new)
         return new
@@ -301,7 +301,7 @@ class Runner:
                 rows = await drop_table(self._db, work.rows, self._reporter(state, task), record) or 0
                 progress = Progress(rows, rows, None)
             else:
-                progress = await work.run(checksums_for(self._folder, state, task, task.place))
+                progress = await work.run(checksums_for(state, task, task.place))
                 await self._commit(state, done)
         except StateChanged:
             raise

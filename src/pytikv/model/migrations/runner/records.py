@@ -183,8 +183,8 @@ class StoppedRun:
     """What an unfinished `apply --stopped` has done in one table.
 
     Attributes:
-        files: The migrations that were not applied when it began. An empty tuple says that the data steps of the
-            table's unfinished migrations belong to no stopped run.
+        files: The migrations that were not applied to the table when it began. A run without files and steps says
+            that the data steps of the table's unfinished migrations belong to no stopped run.
         steps: The data steps that it has begun, each with the timestamp that identifies its checksums, or 0 if pytikv
             0.6.0 began it.
     """

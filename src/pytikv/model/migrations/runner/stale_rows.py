@@ -1,4 +1,4 @@
-"""Keep a resumed `apply --stopped` from dropping values that were written after their conversion."""
+"""Keep a resumed `apply --stopped` from trusting rows that were written after their conversion."""
 
 from __future__ import annotations
 
@@ -23,13 +23,11 @@ from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import Spans, batches, repeatable
 
 
-def checksums_for(folder: Folder, state: State, task: Task, place: Place) -> Checksums | None:
-    """Return where a running data step must store its checksums, or None if no destructive step needs them."""
+def checksums_for(state: State, task: Task, place: Place) -> Checksums | None:
+    """Return where a running step must store its checksums, or None unless it is a data step of a stopped run."""
     run = state.stopped_runs.get(place)
     since = run.steps.get(stopped_runs.name_of(task)) if run else None
-    if since is None or stopped_runs.pending_loss(folder, state, place) is None:
-        return None
-    return Checksums(place, since)
+    return None if since is None else Checksums(place, since)
 
 
 async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, task: Task, batch: int) -> None:
@@ -42,7 +40,7 @@ async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, 
         await checksums.write(txn, rows)
 
     for place in task.places:
-        checksums = checksums_for(folder, state, task, place)
+        checksums = checksums_for(state, task, place)
         if checksums is None:
             continue
         # An earlier call of the function may have been interrupted here.
@@ -53,15 +51,16 @@ async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, 
 
 
 async def refuse_stale_conversions(db: AsyncTransactionClient, folder: Folder, state: State, batch: int) -> None:
-    """Raise SchemaError unless the converted rows are unchanged in each table that awaits a destructive step."""
+    """Raise SchemaError unless the rows that an unfinished stopped run has converted are unchanged."""
+    # A table that is being dropped is closed to writers.
+    closed = {task.place for task in folder.tasks if task.is_drop and state.is_running(task)}
     for place in state.records:
-        run, loss = stopped_runs.unfinished_run(folder, state, place), stopped_runs.pending_loss(folder, state, place)
-        # A table that is being dropped is closed to writers.
-        if run is None or loss is None or (loss.is_drop and state.is_running(loss)):
+        run = stopped_runs.unfinished_run(folder, state, place)
+        if run is None or place in closed:
             continue
         final = stopped_runs.conversions(folder, state, place, run)
         if final and (evidence := await _Comparison(db, folder, state, place, run, batch).first_difference(final)):
-            raise stopped_runs.stale_conversion(folder, loss, final, evidence)
+            raise stopped_runs.stale_conversion(folder, state, place, final, evidence)
 
 
 class _Comparison:

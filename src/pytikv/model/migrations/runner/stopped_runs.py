@@ -1,19 +1,19 @@
 """Track an unfinished `apply --stopped`. No I/O.
 
-Such a run may convert values and then drop their source, because no program writes. After an interruption that no
-longer holds: the old release may have run again. So each table stores a `StoppedRun` until the run's migrations are
-finished, and a pending destructive step depends on the `checksums` of the rows that were converted before it.
-`stale_rows` compares them.
+Such a run may convert each row once, because no program writes. After an interruption that no longer holds: the old
+release may have run again. So each table stores a `StoppedRun` until the run's migrations are finished for that
+table, and every data step that the run begins stores `checksums` of the rows that it has converted. `stale_rows`
+compares them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.dependence import has_release
-from pytikv.model.migrations.runner.records import StoppedRun
+from pytikv.model.migrations.runner.records import StoppedRun, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Task
 from pytikv.model.migrations.steps.data import DataStep
@@ -32,8 +32,9 @@ def name_of(task: Task) -> str:
 def unfinished_run(folder: Folder, state: State, place: Place) -> StoppedRun | None:
     """Return the stopped run of a table, if it has begun and has yet to finish a migration of this folder."""
     run = state.stopped_runs.get(place) or _unrecorded_run(folder, state, place)
-    has_begun = any(name in state.folder.position.files or name in state.folder.merged for name in run.files)
-    if not has_begun or not _unfinished_files(folder, state, run):
+    migrations = _migrations_of(run)
+    has_begun = any(name in state.folder.position.files or name in state.folder.merged for name in migrations)
+    if not has_begun or not _unfinished_files(folder, state, place, migrations):
         return None
     # pytikv 0.6.0 may have continued the run without recording its steps.
     own = [task for task in folder.tasks if task.is_data and place in task.places]
@@ -41,8 +42,26 @@ def unfinished_run(folder: Folder, state: State, place: Place) -> StoppedRun | N
     return StoppedRun(run.files, {**dict.fromkeys(map(name_of, begun), 0), **run.steps})
 
 
-def _unfinished_files(folder: Folder, state: State, run: StoppedRun) -> list[str]:
-    return [name for file, name in enumerate(folder.names) if name in run.files and not state.is_finished(folder, file)]
+def _migrations_of(run: StoppedRun) -> set[str]:
+    """Return the migrations that a run applies, and those of the data steps that it has begun."""
+    return {*run.files, *map(file_of, run.steps)}
+
+
+def _unfinished_files(folder: Folder, state: State, place: Place, names: Collection[str]) -> list[str]:
+    numbered = enumerate(folder.names)
+    return [name for file, name in numbered if name in names and not _is_finished(folder, state, place, file)]
+
+
+def _is_applied(folder: Folder, state: State, place: Place, file: int) -> bool:
+    """Return True if a migration is applied, and no restore of the table has undone that."""
+    own = state.records.get(place, state.folder).position
+    return state.is_applied(folder, file) and not own.applied <= file < state.folder.position.applied
+
+
+def _is_finished(folder: Folder, state: State, place: Place, file: int) -> bool:
+    """Like `_is_applied`, for `finish`."""
+    own = state.records[place].position
+    return state.is_finished(folder, file) and not own.finished <= file < state.folder.position.finished
 
 
 def _unrecorded_run(folder: Folder, state: State, place: Place) -> StoppedRun:
@@ -77,20 +96,21 @@ def has_converted(state: State, task: Task, place: Place) -> bool:
     return task.key in record.done or task.job in record.backfills
 
 
-def recorded(folder: Folder, old: State, new: State, *, is_stopped: bool) -> State:
-    """Return the `new` state with up-to-date stopped runs. `is_stopped`: the command is `apply --stopped`."""
-    unfinished = {place: run for place in old.records if (run := unfinished_run(folder, old, place))}
-    files = [name for run in unfinished.values() for name in run.files]
-    if is_stopped and not old.folder.initial:
-        files += [name for file, name in enumerate(folder.names) if not old.is_applied(folder, file)]
+def recorded(folder: Folder, old: State, new: State, command: str) -> State:
+    """Return the `new` state with up-to-date stopped runs, after a change by a `planning.Command`."""
     runs = {place: run for place, run in new.stopped_runs.items() if place in new.records}
-    for place in new.records:
-        if files:
-            steps = unfinished.get(place, _NO_RUN).steps
-            runs[place] = StoppedRun(tuple(dict.fromkeys(files)), {**steps, **_new_step(folder, old, new, place)})
-        elif place not in runs and not old.folder.initial and _new_step(folder, old, new, place):
+    for place in () if old.folder.initial else new.records:
+        # A plain `apply` compares no rows, so new checksums could hide a write.
+        earlier = unfinished_run(folder, old, place) if place in old.records and command != "apply" else None
+        run, step = earlier or _NO_RUN, _new_step(folder, old, new, place)
+        files = list(run.files)
+        if command == "stopped":
+            files += [name for file, name in enumerate(folder.names) if not _is_applied(folder, old, place, file)]
+        if earlier or files or (step and command == "stopped"):
+            runs[place] = StoppedRun(tuple(dict.fromkeys(files)), {**run.steps, **step})
+        elif step:
             # After an edit or a merge, this conversion could otherwise pass for an unrecorded run.
-            runs[place] = _NO_RUN
+            runs.setdefault(place, _NO_RUN)
     return new.replace(stopped_runs=runs)
 
 
@@ -110,9 +130,8 @@ def ended_runs(folder: Folder, state: State) -> list[Place]:
 
 def _has_ended(folder: Folder, state: State, place: Place) -> bool:
     # The folder of an earlier release lacks the migrations that would decide this.
-    run = state.stopped_runs[place]
-    if run.files:
-        return set(run.files).issubset(folder.names) and not _unfinished_files(folder, state, run)
+    if migrations := _migrations_of(state.stopped_runs[place]):
+        return migrations.issubset(folder.names) and not _unfinished_files(folder, state, place, migrations)
     has_functions = any(task.is_data for task in _unfinished_tasks(folder, state, place))
     return not has_functions and set(state.folder.position.files).issubset(folder.names)
 
@@ -120,36 +139,30 @@ def _has_ended(folder: Folder, state: State, place: Place) -> bool:
 def refuse_plain_apply(folder: Folder, state: State) -> None:
     """Raise SchemaError if a stopped run has yet to finish a migration of this folder."""
     for place in state.records:
-        if run := unfinished_run(folder, state, place):
+        run = unfinished_run(folder, state, place)
+        # The release of a migration that was applied before the run may be deployed, and must be able to start.
+        if run and (files := _unfinished_files(folder, state, place, run.files)):
             raise SchemaError(
-                f"{_unfinished_files(folder, state, run)[0]} belongs to an unfinished apply --stopped, so its release "
-                "cannot start yet: stop all programs that use the tables, and run apply with --stopped (stopped=True) "
-                "again"
+                f"{files[0]} belongs to an unfinished apply --stopped, so its release cannot start yet: stop all "
+                "programs that use the tables, and run apply with --stopped (stopped=True) again"
             )
 
 
-def pending_loss(folder: Folder, state: State, place: Place) -> Task | None:
-    """Return the first destructive step that a stopped run has yet to do in a table."""
-    run = unfinished_run(folder, state, place)
-    if run is None:
-        return None
-    last = folder.names.index(_unfinished_files(folder, state, run)[-1])
-    for task in folder.tasks:
-        is_loss = (task.is_drop or task.loss) and task.place == place and task.file <= last
-        if is_loss and state.is_pending(task) and folder.canceller_of(task) is None:
-            return task
-    return None
-
-
 def conversions(folder: Folder, state: State, place: Place, run: StoppedRun) -> list[Task]:
-    """Return the data steps of a run whose results are final: they have passed rows, and no later step repeats them."""
-    own = [task for task in folder.tasks if task.is_data and place in task.places]
+    """Return the data steps of a run that have passed rows, and that could be repeated although no later step does."""
+    last = max(file for file, name in enumerate(folder.names) if name in _migrations_of(run))
     skipped = state.records[place].skipped
+    tasks = [task for task in folder.tasks if task.file <= last and task.key not in skipped]
     found = []
-    for at, task in enumerate(own):
-        later = [one for one in own[at + 1 :] if one.key not in skipped and folder.canceller_of(one) is None]
-        is_repeated = any(_repeats(one, task) and folder.names[one.file] in run.files for one in later)
-        if name_of(task) in run.steps and has_converted(state, task, place) and not is_repeated:
+    for at, task in enumerate(tasks):
+        if not (task.is_data and name_of(task) in run.steps and has_converted(state, task, place)):
+            continue
+        later = [one for one in tasks[at + 1 :] if folder.canceller_of(one) is None]
+        is_repeated = any(one.is_data and place in one.places and _repeats(one, task) for one in later)
+        # After these drops the old release cannot run, and the function may have lost its input.
+        drops = [one for one in later if one.is_drop and one.place in task.places]
+        is_source_dropped = bool(drops) and all(state.is_running(one) or not state.is_pending(one) for one in drops)
+        if not is_repeated and not is_source_dropped:
             found.append(task)
     return found
 
@@ -165,20 +178,30 @@ def _function_name(task: Task) -> str:
     return task.step.function.__name__
 
 
-def stale_conversion(folder: Folder, loss: Task, stale: Sequence[Task], evidence: str) -> SchemaError:
+def stale_conversion(folder: Folder, state: State, place: Place, stale: Sequence[Task], evidence: str) -> SchemaError:
     """Return the error for converted rows that may have been written since the interruption."""
     done = " and ".join(f"`{task}`" for task in stale)
-    steps = " and ".join(_repetition(task, loss.place) for task in stale)
-    # A destructive step may have waited for the functions of later migrations.
-    file = folder.names[max(loss.file, stale[-1].file)]
-    position = "before that step" if stale[-1].file <= loss.file else f"after `{stale[-1]}`"
+    steps = " and ".join(_repetition(task, place) for task in stale)
+    file, position = _position_behind(folder, state, place, stale[-1])
     skips = " ".join(f"--skip {file}.{_function_name(task)}{_AGAIN}" for task in stale)
     return SchemaError(
-        f"cannot {loss}, because the result of {done} may be out of date: apply --stopped was interrupted, and "
-        f"{evidence}. To convert the rows again, add {steps} to {file} directly {position}, and run apply with "
-        "--stopped (stopped=True). The new function also gets the rows that are already converted. A database that "
-        f"has finished {file} then needs {skips}"
+        f"the result of {done} may be out of date: apply --stopped was interrupted, and {evidence}. To convert the "
+        f"rows again, add {steps} to {file} {position}, and run apply with --stopped (stopped=True). The new function "
+        f"also gets the rows that are already converted. A database that has finished {file} then needs {skips}"
     )
+
+
+def _position_behind(folder: Folder, state: State, place: Place, task: Task) -> tuple[str, str]:
+    """Return the first migration and position behind a step where `history` still accepts a new step.
+
+    Any step that has yet to run may need the results of the repetition.
+    """
+    later = range(task.file, len(folder.names))
+    file = next((file for file in later if not _is_finished(folder, state, place, file)), task.file)
+    if file == task.file and (task.is_after or file >= state.records[place].position.applied - 1):
+        return folder.names[file], f"directly after `{task}`"
+    steps = "after" if _is_applied(folder, state, place, file) else "before"
+    return folder.names[file], f"at the start of `{steps}`"
 
 
 def _repetition(task: Task, place: Place) -> str:
