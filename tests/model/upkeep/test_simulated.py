@@ -326,7 +326,7 @@ class Sweeping(Work):
 def test_nothing_is_lost_under_faults(work: type[Work]) -> None:
     achieved = 0
     # A run of sweeps achieves less than the others.
-    for seed in range(4 if work is Sweeping else 2):
+    for seed in range(5 if work is Sweeping else 2):
         done = work()
         run(seed, done, clients=4)
         achieved += done.achieved

@@ -71,7 +71,7 @@ def test_the_first_child_misses_no_delete_of_a_writer_that_did_not_know_it(pessi
                     await posts.put(txn, Post(1, 1))
 
         await rt.gather(delete(), insert())
-        assert await posts.count(new) == 0
+        assert await posts.select().count(new) == 0
 
     simulated(test)
 

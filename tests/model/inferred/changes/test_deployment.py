@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import pytikv
+from pytikv import model
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, RowError, SchemaError, Table, apply
 from pytikv.model.inferred.changes import trial
@@ -158,8 +159,8 @@ def test_asyncio(new_place):
         async with pytikv.AsyncTransactionClient.connect(new_place().url) as db:
             old, new = release(), release(index=[Index("city", name="by_city")])
             await db.run(old.put, old.cls(1, "Oslo"))
-            assert listed(await plan(db, [new])) == listed(await apply(db, [new])) == [("build", "by_city")]
-            assert await plan(db, [new]) == []
+            assert listed(await model.plan(db, [new])) == listed(await apply(db, [new])) == [("build", "by_city")]
+            assert await model.plan(db, [new]) == []
 
     asyncio.run(run())
 

@@ -76,11 +76,6 @@ def resume_after_a_write(shop, db, key=0):
     assert (column(db, "cents")[0], leftovers(db), set(shop.states(db))) == (9900, [], {"finished"})
 
 
-@pytest.fixture
-def db(strict_db):
-    return strict_db
-
-
 def leftovers(db):
     return [key for key in pairs(db) if key.startswith((all_checksums(PLACE), PLACE.stopped_run_key))]
 
