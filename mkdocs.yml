@@ -122,7 +122,6 @@ nav:
       - Rules and limits:
           - Transactions: reference/transactions.md
           - Queries: reference/queries.md
-          - Tables without migrations: reference/table-changes.md
           - File formats: reference/files.md
           - Forks and signals: reference/processes.md
           - Performance: reference/performance.md
