@@ -2,6 +2,9 @@
 
 import dataclasses
 import datetime
+import decimal
+import enum
+from typing import Annotated, Any, Literal, NamedTuple, Optional
 
 import pydantic
 import pytest
@@ -42,13 +45,11 @@ def test_a_new_required_field_is_refused_and_the_advice_works(folder, db):
 
 
 @pytest.mark.parametrize("key", [0, 2, 4])
-def test_one_row_outside_its_type_fails_finish_until_it_is_corrected(folder, db, key, caplog):
+def test_one_row_outside_its_type_is_refused_until_it_is_corrected(folder, db, key):
     fill(db)
     users().update(db, key, credit=-1)
-    folder.write(1, POSITIVE, BACKFILL, CODE).apply(db, batch=2)
-    assert "some rows of table 'user' break a check or a type" in caplog.text
-    with pytest.raises(SchemaError, match=f"the key {key} does not fit"):
-        folder.finish(db, batch=2)
+    with pytest.raises(SchemaError, match=f"cannot adopt.*the key {key} does not fit"):
+        folder.write(1, POSITIVE, BACKFILL, CODE).apply(db, batch=2)
     users().update(db, key, credit=key)
     folder.deploy(db)
     assert column(db) == [1, 2, 3, 4, 5]
@@ -68,6 +69,7 @@ def test_a_row_that_only_a_validator_repairs_may_be_rewritten_until_finish(folde
     old = Table("user", pydantic.create_model("Repairing", id=(int, ...), nick=(str | None, ...)), key="id")
     old.put(db, old.cls(id=1, nick=None))
     new = Table("user", Repairing, key="id")
+    new.put(db, Repairing(id=2, nick="ada"))
     folder.make([new], "initial")
     folder.apply(db)
     assert new.get(db, 1).nick == ""
@@ -76,7 +78,55 @@ def test_a_row_that_only_a_validator_repairs_may_be_rewritten_until_finish(folde
         folder.finish(db)
     new.put(db, new.get(db, 1))
     folder.finish(db)
-    assert (folder.states(db), column(db, "nick")) == (["finished"], [""])
+    assert (folder.states(db), column(db, "nick")) == (["finished"], ["", "ada"])
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize(
+    ("deployed", "value", "narrower"),
+    [(str | None, None, str), (list[int | None], [None], list[int]), (str, "b", Literal["a"])],
+    ids=str,
+)
+def test_a_narrower_type_than_the_running_release_writes_is_refused(folder, db, deployed, value, narrower, is_nested):
+    if is_nested:
+        deployed, narrower = (dataclasses.make_dataclass("Home", [("city", one)]) for one in (deployed, narrower))
+        value = deployed(value)
+    old = with_fields(("nick", deployed))
+    old.put(db, old.cls(1, "a", nick=value))
+    folder.make([with_fields(("nick", narrower))], "initial")
+    with pytest.raises(SchemaError, match=r"cannot adopt.*the key 1 does not fit"):
+        folder.apply(db)
+    old.update(db, 1, credit=1)
+
+
+class Point(NamedTuple):
+    x: int
+    y: int | None
+
+
+class Tree(pydantic.BaseModel):
+    size: Annotated[int, pydantic.Field(ge=0), pydantic.BeforeValidator(int)]
+    children: list["Tree"]
+
+
+@pytest.mark.parametrize(
+    "hint",
+    [
+        *(Any, dict[int, Any], set[str], tuple[int, str], Point, Tree, Literal["a", 1, None], datetime.datetime),
+        *(enum.Enum("Color", "red green"), enum.Flag("Right", "read write"), pydantic.AwareDatetime, pydantic.HttpUrl),
+        *(Annotated[decimal.Decimal, pydantic.Field(gt=0, max_digits=5)], pydantic.constr(pattern="a"), pydantic.UUID4),
+    ],
+    ids=lambda hint: str(hint)[:30],
+)
+def test_no_type_of_the_deployed_class_counts_as_narrower(folder, db, hint, caplog):
+    more = (Optional[hint], None)  # noqa: UP045 (not all hints support `|`)
+    old = Table("user", pydantic.create_model("Old", id=(int, ...), nick=(str | None, ...), more=more), key="id")
+    old.put(db, old.cls(id=1, nick=None))
+    new = Table("user", pydantic.create_model("New", __base__=Repairing, more=more), key="id")
+    new.put(db, new.cls(id=2, nick="ada"))
+    folder.make([new], "initial")
+    folder.apply(db)
+    assert "break a check or a type" in caplog.text
 
 
 @pytest.mark.parametrize("name", ["Home", "Renamed"])

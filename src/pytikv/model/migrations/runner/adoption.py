@@ -21,13 +21,14 @@ from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
+from pytikv.model.description.field_types import CLASS, MEMBERS
 from pytikv.model.description.matching import TOP
-from pytikv.model.description.value import Description
+from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
-from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults, described_fields
+from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults, described_fields, noted_classes
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import Scan, shared_rows
 from pytikv.model.migrations.runner.tasks import Kind, Task
@@ -38,7 +39,8 @@ from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.fields import Field, Record, definitions_in
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
-from pytikv.model.schemas.subtypes import conflict
+from pytikv.model.schemas.subtypes import conflict, includes
+from pytikv.model.schemas.types import Type, arms_of, choice, inner_types, map_records, with_inner_types
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.upgrades import plain_fields
@@ -52,6 +54,7 @@ Demand = Literal["nothing", "readable", "types", "rules"]
 """How well values must fit a schema: not at all, so that a Backfill can read them, its types, or also its checks."""
 
 _REPAIRS: Final = (Backfill, Run, AlterField, SetMissing, DropField)
+_ANY_RECORD: Final[Type] = {"$ref": ""}
 
 
 class Past(NamedTuple):
@@ -136,7 +139,7 @@ async def _faults_of_rows(
 
     # A table whose rows all fit is read only once.
     reason = await faults("rules")
-    least = _least_demand(schema, past.description, repair)
+    least = _least_demand(schema, past, repair)
     if not reason or (least == "types" and not schema.checks):
         return reason
     if reason := await faults(least):
@@ -149,33 +152,56 @@ async def _faults_of_rows(
     return ""
 
 
-def _least_demand(schema: StoredSchema, described: Description | None, repair: MigrationStep | None) -> Demand:
+def _least_demand(schema: StoredSchema, past: Past, repair: MigrationStep | None) -> Demand:
     if repair is not None:
         return "readable" if isinstance(repair, Backfill) else "nothing"
-    if described is not None and _knows_required_fields(described, schema):
+    if _fits_running_release(schema, past):
         # The running release can write such rows, and its validators may repair the older ones that it reads.
         return "nothing"
     # A row may be older than a check that the running release already has, and all releases can read it.
     return "types"
 
 
-def _knows_required_fields(described: Description, schema: StoredSchema) -> bool:
-    """Return True if a description has each field that a schema requires, at any depth."""
-    known: dict[str, set[str]] = {}
-    for (name, stored_name), _ in described_fields(described):
-        known.setdefault(name, set()).add(stored_name)
-    records = [(schema.record, known.pop(TOP, set()))]
+def _fits_running_release(schema: StoredSchema, past: Past) -> bool:
+    """Return True if a schema requires no field that the description lacks, and narrows no type of the newest class."""
+    if past.description is None:
+        return False
+    described = dict(described_fields(past.description))
+    newer = noted_classes(schema, past.row, only_newer=True)
+    newest = described | dict(pair for one in newer for pair in described_fields(one))
+    nested = [Record.of(arm) for field in schema.fields.values() for arm in definitions_in(field.type).values()]
+    for name, record in [(TOP, schema.record), *((one.name, one) for one in nested)]:
+        for field in record.fields.values():
+            if field.is_required and not _matches(described, name, field):
+                return False
+            # The fields of nested records are compared one by one.
+            allowed = map_records(field.type, lambda arm: _ANY_RECORD)
+            written = [_comparable(one.schema) for one in _matches(newest, name, field)]
+            if written and not any(includes(allowed, one) for one in written):
+                return False
+    return True
+
+
+def _matches(known: Mapping[tuple[str, str], FieldDescription], record: str, field: Field) -> list[FieldDescription]:
+    """Return the results of `described_fields` that may stand for a field of a record."""
+    names = {name for name, _ in known}
     # A nested class may have been renamed, so that only the names of its fields are left to compare.
-    in_any_record = set[str]().union(*known.values())
-    for field in schema.fields.values():
-        nested = map(Record.of, definitions_in(field.type).values())
-        records += [(record, known.get(record.name, in_any_record)) for record in nested]
-    return all(
-        not names.isdisjoint(field.stored_names)
-        for record, names in records
-        for field in record.fields.values()
-        if field.is_required
-    )
+    records = {record} if record in names else names - {TOP}
+    return [one for (name, stored), one in known.items() if name in records and stored in field.stored_names]
+
+
+def _comparable(described: Type) -> Type:
+    """Return a described type in the form of a schema, without the alternatives whose values only a class knows."""
+    arms: list[Type] = []
+    for arm in arms_of(described):
+        is_flag = MEMBERS in arm and arm.get("type") == "integer"
+        if "$ref" in arm:
+            arms.append(_ANY_RECORD)
+        elif "enum" in arm:
+            arms += arms_of(choice(arm["enum"]))
+        elif CLASS not in arm and not is_flag:
+            arms.append(with_inner_types(arm, list(map(_comparable, inner_types(arm)))))
+    return {"anyOf": arms}
 
 
 # --- the catalog row and the description ------------------------------------------------------------------------------

@@ -25,8 +25,7 @@ class EarlierDefaults:
 
     def __init__(self, schema: StoredSchema, row: CatalogRow, described: Description | None) -> None:
         # A class that was never applied may have added a field.
-        forms = filter(None, (one.get("description") for one in row.stored_facts.get("classes", ())))
-        unapplied = [decode(json.dumps(form).encode(), schema.place).description for form in forms]
+        unapplied = noted_classes(schema, row)
         self._earlier = dict(pair for one in filter(None, [*unapplied, described]) for pair in described_fields(one))
         self._nested_remedies: dict[str, str] = {}
         fields = schema.fields.values()
@@ -73,6 +72,14 @@ class EarlierDefaults:
             if (fault.reason == REQUIRED and path[-1] in self._nested_remedies) or not fault_of(field.type, value):
                 remedy = self._nested_remedies.get(path[-1], _EARLIER_DEFAULT)
                 raise RowError(f"it lacks the field {'.'.join(path)!r}, so {remedy}")
+
+
+def noted_classes(schema: StoredSchema, row: CatalogRow, *, only_newer: bool = False) -> list[Description]:
+    """Return the classes that have used a table and differ from its description, in the order of their first use."""
+    # A class has a state once a later description has been stored; see `inferred.description.facts`.
+    noted = [one for one in row.stored_facts.get("classes", ()) if not (only_newer and one.get("state"))]
+    forms = filter(None, (one.get("description") for one in noted))
+    return [decode(json.dumps(form).encode(), schema.place).description for form in forms]
 
 
 def described_fields(description: Description) -> Iterator[tuple[tuple[str, str], FieldDescription]]:
