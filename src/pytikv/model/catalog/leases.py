@@ -95,6 +95,12 @@ def is_alone(backend: TxnBackend) -> bool:
     return shared_service(backend, _Connection, _Connection).is_alone
 
 
+def has_ending_cascades(backend: TxnBackend) -> bool:
+    """Return True if any table has `Leases.ending_cascades` on this connection."""
+    tables = list(shared_service(backend, _Connection, _Connection).tables.values())
+    return any(one.ending_cascades for one in tables)
+
+
 async def share(backend: TxnBackend, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Return the result of `load`. Concurrent callers with the same key share one call."""
     loads = shared_service(backend, _Connection, _Connection).loads

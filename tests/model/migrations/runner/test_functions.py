@@ -1,6 +1,7 @@
 """A `Run` step does the same with each caller, and is recorded only if its function has done its work."""
 
 import asyncio
+import contextlib
 import dataclasses
 from typing import Literal
 
@@ -8,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
-from tests.model.migrations.runner.shop import USER, Order, column, orders, rows
+from tests.model.migrations.runner.shop import ORDER, USER, Order, column, fill, orders, rows
 
 pytestmark = pytest.mark.long(after=1)
 
@@ -139,6 +140,30 @@ def test_a_function_cannot_follow_a_cascade_that_an_earlier_migration_ends(casca
     cascading.release(4).deploy(db)
     cascading.deploy(db)
     assert (1 in column(db, "id"), len(rows(db, "order"))) == (False, 1)
+
+
+IN_WORKERS = """
+import concurrent.futures, multiprocessing
+
+def purge_in_workers(db):
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        table.select().where(table.c.id == %d).delete_in_steps(db, executor=pool)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("key", [1, 2])
+def test_a_job_with_worker_processes_cannot_follow_that_cascade_either(folder, new_place, key):
+    with new_place("served v2").connect() as db:
+        folder.write(1, f"{USER % ''}, {ORDER % ''}, {CASCADE}").apply(db)
+        fill(db)
+        orders().put(db, Order(1, 1))
+        folder.write(2, "", RESTRICT).write(
+            3, 'Run(purge_in_workers, "user")', code=ON_PARENT % "user" + IN_WORKERS % key
+        )
+        with pytest.raises(SchemaError, match=ENDING) if key == 1 else contextlib.nullcontext():
+            folder.apply(db)
+        assert (len(rows(db)), len(rows(db, "order"))) == (5 if key == 1 else 4, 1)
 
 
 @pytest.mark.parametrize("end", ['DropReference("order", "user")', RESTRICT])

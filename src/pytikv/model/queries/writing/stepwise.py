@@ -30,6 +30,7 @@ from pytikv.errors import WrongType
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import Label
 from pytikv.model.catalog.duties import Declaration
+from pytikv.model.catalog.leases import has_ending_cascades
 from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.queries.language.column_texts import hidden_name
@@ -101,6 +102,9 @@ class StepwiseChange(Generic[R]):
             pace = dataclasses.replace(pace, isolation="serializable")
         if self._function is None:
             db = for_deleting(db)
+            if pace.executor is not None and has_ending_cascades(backend_of(db)):
+                # Workers have their own connections, which would follow the cascades that this one refuses.
+                pace = dataclasses.replace(pace, executor=None)
         place, snapshot = self._rows.schema.place, await db.snapshot()
         self._rows = await self._rows.on(snapshot)
         self._plan = self._walked = self._plan.in_layout(self._rows.layout)
