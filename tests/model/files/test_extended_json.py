@@ -105,6 +105,19 @@ def test_a_validator_that_reads_wrappers_gets_them():
     assert read(KINDS["pydantic"](id=str, value=list[other]), {"id": OID, "value": [OID]}).value == ["0b" * 12]
 
 
+def test_a_validator_that_accepts_anything_gets_the_content():
+    object_id = Annotated[str, pydantic.BeforeValidator(str)]
+    row = read(KINDS["pydantic"](id=object_id, value=list[object_id]), {"id": OID, "value": [OID]})
+    assert (row.id, row.value) == ("0b" * 12, ["0b" * 12])
+
+
+@pytest.mark.parametrize("validator", [lambda value: value.upper(), lambda value: value.get("$oid")])
+def test_a_bad_row_is_reported_whichever_form_a_validator_expects(validator):
+    cls = KINDS["pydantic"](id=Annotated[str, pydantic.BeforeValidator(validator)], value=int)
+    with pytest.raises(RowError, match="value"):
+        read(cls, {"id": OID, "value": "many"})
+
+
 def test_a_message_and_a_root_model_get_nested_values():
     message = read(Type, {"name": OID, "fields": [{"number": {"$numberInt": "3"}}]})
     assert (message.name, message.fields[0].number) == ("0b" * 12, 3)

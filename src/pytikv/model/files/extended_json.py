@@ -123,15 +123,15 @@ class ExtendedJson:
 
     def __init__(self, records: Records[Any], *, takes_any_member: bool) -> None:
         self._records = records
-        self._is_protobuf = records.kind == "protobuf"
+        self.is_protobuf = records.kind == "protobuf"
         # A member that the load drops, as `_id` often is, still shows that the document is extended.
         self._other = _Declared([Any if takes_any_member else str])
 
     @cached_property
-    def may_read_wrappers(self) -> bool:
-        """Whether the class may want a wrapper as it is: it has a validator of raw input, or is a protobuf message."""
-        if self._is_protobuf:
-            return True
+    def has_raw_validators(self) -> bool:
+        """Whether the class has a validator of raw input, which may expect a wrapper as it is written."""
+        if self.is_protobuf:
+            return False
         for arm in reachable(self._records.cls):
             cls = class_of(arm)
             if code_gets_record(cls) or any(code_gets_field(cls, name) for name in member_hints(arm)):
@@ -140,7 +140,7 @@ class ExtendedJson:
 
     @cached_property
     def _fields(self) -> dict[str, _Declared]:
-        return {name: _Declared([] if self._is_protobuf else [one.hint]) for name, one in self._records.fields.items()}
+        return {name: _Declared([] if self.is_protobuf else [one.hint]) for name, one in self._records.fields.items()}
 
     def unwrapped(self, members: Mapping[str, Any], fields: Sequence[str]) -> dict[str, bytes]:
         """Return the new JSON of the members that have wrappers. `members` has raw JSON, and `fields` their fields."""
@@ -151,7 +151,7 @@ class ExtendedJson:
                 for (name, raw), field in zip(members.items(), fields, strict=True)
                 if WRAPPER_START in (text := bytes(raw).decode())
             ]
-            is_extended = self._is_protobuf or any(
+            is_extended = self.is_protobuf or any(
                 declared.unwrapped(value, is_extended=False) != value for _, declared, value in candidates
             )
             if is_extended:

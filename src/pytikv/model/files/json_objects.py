@@ -121,12 +121,30 @@ class ObjectReader(Generic[R]):
             names, members = respelled, dict(zip(respelled, members.values(), strict=True))
             text = self._join(members).decode()
         if WRAPPER_START in text and (unwrapped := self._extended.unwrapped(members, self.fields_of(names))):
-            if self._extended.may_read_wrappers:
-                with contextlib.suppress(RowError):
-                    return self._decoded(text, names, members)
-            members = members | {name: self._raw(plain) for name, plain in unwrapped.items()}
-            text = self._join(members).decode()
+            plain = members | {name: self._raw(content) for name, content in unwrapped.items()}
+            return self._decoded_extended(text, names, members, plain)
         return self._decoded(text, names, members)
+
+    def _decoded_extended(
+        self, text: str, names: tuple[str, ...], written: Mapping[str, Any], plain: Mapping[str, Any]
+    ) -> R:
+        """Like `_decoded`, for an object with wrappers. `plain` has its members without them."""
+        if self._extended.is_protobuf:
+            # A `Struct` field holds any JSON, so in the export of a table these objects are data.
+            with contextlib.suppress(RowError):
+                return self._decoded(text, names, written)
+        try:
+            return self._decoded(self._join(plain).decode(), names, plain)
+        except Exception as error:
+            # That a validator accepts a wrapper does not show that it understands one, so this form comes second.
+            if not self._extended.has_raw_validators:
+                raise
+            # A validator may raise any error for the form that it does not expect. A RowError describes the row.
+            if not isinstance(error, RowError):
+                return self._decoded(text, names, written)
+            with contextlib.suppress(Exception):
+                return self._decoded(text, names, written)
+            raise
 
     def _decoded(self, text: str, names: tuple[str, ...], members: Mapping[str, Any]) -> R:
         """Return the record of an object whose `names` are those that the class reads. Raises RowError."""
