@@ -266,11 +266,18 @@ def _fields_in(field: Field) -> Iterator[tuple[str, Field]]:
         yield from ((record.name, nested) for nested in record.fields.values())
 
 
+def noted_classes(row: CatalogRow, place: Place, *, only_newer: bool = False) -> list[Description]:
+    """Return the classes that have used a table and differ from its description, in the order of their first use."""
+    # A class has a state once a later description has been stored.
+    noted = [one for one in row.stored_facts.get("classes", ()) if not (only_newer and one.get("state"))]
+    forms = filter(None, (one.get("description") for one in noted))
+    return [decode(json.dumps(form).encode(), place).description for form in forms]
+
+
 def earlier_fields(past: Past, place: Place) -> dict[FieldName, FieldDescription]:
     """Return the fields of all classes that have used a table, with the defaults that its rows rely on."""
     # A class that was never applied may have added a field.
-    forms = filter(None, (one.get("description") for one in past.row.stored_facts.get("classes", ())))
-    unapplied = [decode(json.dumps(form).encode(), place).description for form in forms]
+    unapplied = noted_classes(past.row, place)
     found = dict(pair for one in filter(None, [*unapplied, past.description]) for pair in described_fields(one))
     for record, field in schema_fields(past.schema) if past.schema else ():
         if field.missing:

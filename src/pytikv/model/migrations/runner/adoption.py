@@ -18,15 +18,23 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.automatic.additions import without_rules
-from pytikv.model.automatic.earlier import Past, described_fields, fields_for, omitted_options, type_conflicts
+from pytikv.model.automatic.earlier import (
+    Past,
+    described_fields,
+    fields_for,
+    noted_classes,
+    omitted_options,
+    type_conflicts,
+)
 from pytikv.model.automatic.earlier_messages import check_numbers
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.stored_schema import read_schema
+from pytikv.model.description.field_types import CLASS, MEMBERS
 from pytikv.model.description.matching import TOP
-from pytikv.model.description.value import Description
+from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
@@ -45,7 +53,9 @@ from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.fields import Field, Record, definitions_in
 from pytikv.model.schemas.fit import fit, in_names_of, type_conflict
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
+from pytikv.model.schemas.subtypes import includes
 from pytikv.model.schemas.text import type_text
+from pytikv.model.schemas.types import Type, arms_of, choice, inner_types, map_records, with_inner_types
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.upgrades import UpgradeFunction, plain_fields
@@ -62,6 +72,7 @@ Functions = Mapping[int, UpgradeFunction]
 """The `upgrade` of a `CreateTable`."""
 
 _REPAIRS: Final = (Backfill, Run, AlterField, SetMissing, DropField)
+_ANY_RECORD: Final[Type] = {"$ref": ""}
 
 
 async def read_past(reader: Reader, schema: StoredSchema) -> Past:
@@ -193,7 +204,7 @@ async def _faults_of_rows(
     # A table whose rows all fit is read only once.
     reason = await faults("rules")
     # A row that a function leaves unreadable would have lost its old values.
-    least = "types" if upgrade else _least_demand(schema, _of_writers(past), repair)
+    least = "types" if upgrade else _least_demand(schema, past, repair)
     if not reason or (least == "types" and not schema.checks):
         return reason
     if reason := await faults(least):
@@ -206,33 +217,58 @@ async def _faults_of_rows(
     return ""
 
 
-def _least_demand(schema: StoredSchema, described: Description | None, repair: MigrationStep | None) -> Demand:
+def _least_demand(schema: StoredSchema, past: Past, repair: MigrationStep | None) -> Demand:
     if repair is not None:
         return "readable" if isinstance(repair, Backfill) else "nothing"
-    if described is not None and _knows_required_fields(described, schema):
+    if _fits_running_release(schema, past):
         # The running release can write such rows, and its validators may repair the older ones that it reads.
         return "nothing"
     # A row may be older than a check that the running release already has, and all releases can read it.
     return "types"
 
 
-def _knows_required_fields(described: Description, schema: StoredSchema) -> bool:
-    """Return True if a description has each field that a schema requires, at any depth."""
-    known: dict[str, set[str]] = {}
-    for (name, stored_name), _ in described_fields(described):
-        known.setdefault(name, set()).add(stored_name)
-    records = [(schema.record, known.pop(TOP, set()))]
+def _fits_running_release(schema: StoredSchema, past: Past) -> bool:
+    """Return True if a schema requires no field that the description lacks, and narrows no type of the newest class."""
+    written_by = _of_writers(past)
+    if written_by is None:
+        return False
+    described = dict(described_fields(written_by))
+    # An automatic schema has bound every class since it was stored.
+    newer = [] if past.schema else noted_classes(past.row, schema.place, only_newer=True)
+    newest = described | dict(pair for one in newer for pair in described_fields(one))
+    nested = [Record.of(arm) for field in schema.fields.values() for arm in definitions_in(field.type).values()]
+    for name, record in [(TOP, schema.record), *((one.name, one) for one in nested)]:
+        for field in record.fields.values():
+            if field.is_required and not _matches(described, name, field):
+                return False
+            # The fields of nested records are compared one by one.
+            allowed = map_records(field.type, lambda arm: _ANY_RECORD)
+            written = [_comparable(one.schema) for one in _matches(newest, name, field)]
+            if written and not any(includes(allowed, one) for one in written):
+                return False
+    return True
+
+
+def _matches(known: Mapping[tuple[str, str], FieldDescription], record: str, field: Field) -> list[FieldDescription]:
+    """Return the results of `described_fields` that may stand for a field of a record."""
+    names = {name for name, _ in known}
     # A nested class may have been renamed, so that only the names of its fields are left to compare.
-    in_any_record = set[str]().union(*known.values())
-    for field in schema.fields.values():
-        nested = map(Record.of, definitions_in(field.type).values())
-        records += [(record, known.get(record.name, in_any_record)) for record in nested]
-    return all(
-        not names.isdisjoint(field.stored_names)
-        for record, names in records
-        for field in record.fields.values()
-        if field.is_required
-    )
+    records = {record} if record in names else names - {TOP}
+    return [one for (name, stored), one in known.items() if name in records and stored in field.stored_names]
+
+
+def _comparable(described: Type) -> Type:
+    """Return a described type in the form of a schema, without the alternatives whose values only a class knows."""
+    arms: list[Type] = []
+    for arm in arms_of(described):
+        is_flag = MEMBERS in arm and arm.get("type") == "integer"
+        if "$ref" in arm:
+            arms.append(_ANY_RECORD)
+        elif "enum" in arm:
+            arms += arms_of(choice(arm["enum"]))
+        elif CLASS not in arm and not is_flag:
+            arms.append(with_inner_types(arm, list(map(_comparable, inner_types(arm)))))
+    return {"anyOf": arms}
 
 
 # --- the catalog row and the description ------------------------------------------------------------------------------
