@@ -27,7 +27,7 @@ from tests.application.witness import Witness
 from tests.application.workload.changes import draw_releases
 from tests.application.workload.draw import Draw, fields_of
 from tests.application.workload.focus import APPLICATION, Focus
-from tests.application.workload.jobs import can_be_truncated, repair, upgrades
+from tests.application.workload.jobs import builds, can_be_truncated, repair
 from tests.application.workload.queries import only
 from tests.application.workload.reads import all_of
 from tests.application.workload.releases import Releases, View
@@ -94,7 +94,7 @@ class Application:
         self.expected_errors = expected_errors
         self._record_class = draw_class(draw)
         self._common_fields = _draw_common_fields(draw)
-        self._upgrades = upgrades(draw)
+        self._builds = builds(draw)
         self._is_managed = is_managed(draw)
         self._work_left = focus.pieces_of_work
         self.releases = Releases()
@@ -121,7 +121,7 @@ class Application:
             self._folder = Path(folder)
             self.repository = Repository(self.releases, self._folder, self._prefix, self._common_fields, self.seed)
             self._program = self._old_program = Program(self._declarations(with_new_indexes=False), self._prefix)
-            if self._upgrades:
+            if self._builds:
                 self._program = Program(self._declarations(with_new_indexes=True), self._prefix)
             self.witness = Witness(self.schema, [self._program.names[name] for name in self.schema.tables])
             with self.witness.installed(), as_separate_processes(), without_advice(), expecting(self.expected_errors):
@@ -172,8 +172,8 @@ class Application:
         client.is_alone = self.clients == 1 and self.expected_errors == CONFLICTS
         while self._work_left > 0:
             self._work_left -= 1
-            if self._upgrades and client.draw.chance(8 / self.focus.pieces_of_work):
-                await client.job_beside_writes(job := self._upgrades.pop(), waits_for_leases=True)
+            if self._builds and client.draw.chance(8 / self.focus.pieces_of_work):
+                await client.job_beside_writes(job := self._builds.pop(), waits_for_leases=True)
                 with client.surviving():
                     await client.audit(job.table)
             await client.work()

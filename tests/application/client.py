@@ -26,7 +26,7 @@ from tests.application.witness import Activity, Overtake, Witness
 from tests.application.workload.aiming import fruitful_read
 from tests.application.workload.conditions import Conditions
 from tests.application.workload.draw import Draw
-from tests.application.workload.jobs import Job, can_old_release_write, draw_job
+from tests.application.workload.jobs import Job, draw_job
 from tests.application.workload.pairs import change_pairs, read_pairs
 from tests.application.workload.reads import all_of, draw_read, multi_get, overlapping_reads, without_class
 from tests.application.workload.rereads import read_and_use
@@ -218,7 +218,7 @@ class Client:
                 await self.single_write(table)
 
     async def reflected_read(self, table: Table) -> None:
-        # Without migrations, only the first write stores a description.
+        # Without migrations, only the first write stores a schema.
         if self.witness.guess().stored[table.name]:
             await self.single(without_class(self.draw, table))
 
@@ -303,8 +303,8 @@ class Client:
 
     async def job_beside_writes(self, job: Job, *, waits_for_leases: bool = False) -> None:
         draw = self.draw
-        # A release that lacks a new index must maintain it, which it can unless that needs the program's code.
-        is_old = waits_for_leases and draw.chance(0.5) and can_old_release_write(draw.schema)
+        # A release that lacks a new index must maintain it.
+        is_old = waits_for_leases and draw.chance(0.5)
         writer = dataclasses.replace(self, program=self.old_program) if is_old else self
 
         async def write() -> None:

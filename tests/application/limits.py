@@ -51,7 +51,6 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "PRESPLIT_BYTES": (8000,),
     },
     "jobs": dict.fromkeys(["_ATTACHMENTS_IN_PAGE", "MAX_PARTS", "ENOUGH_PARTS"], _COUNT) | {"_FINE_PARTS": (32,)},
-    "model.inferred.catalog": {"_PAGE": _COUNT, "FIRST_ROWS": _COUNT},
     "model.loading": {
         **dict.fromkeys(["PLAIN_WAVE_ROWS", "_RUN_ROWS", "_LOOK_AHEAD", "_SAMPLE"], _COUNT),
     },
@@ -177,7 +176,7 @@ FIXED: dict[str, dict[str, str]] = {
     "the workload has no inferred changes, limits of patterns, pipelined transactions or tools": {
         "client.txn": "_FORCED _MOST_PAIRS _MOST_BYTES",
         **dict.fromkeys(["model.description", "model.patterns", "model.reflection"], "*"),
-        **dict.fromkeys(["model.inferred.changes", "model.inferred.description"], "*"),
+        **dict.fromkeys(["model.inferred"], "*"),
         "model": "_MAX_EARLIER MAX_WRITERS MAX_OTHER_KEYS _PAIRS_IN_SNAPSHOT _FIRST_STOCK _MAX_STOCK",
     },
 }

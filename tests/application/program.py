@@ -108,15 +108,6 @@ RECORD_CLASSES = ("PlainRow", "PlainRow", "StructRow", "ValidatedRow")
 NESTED_CLASSES = ("NestedRow", "UnionRow")
 
 
-def is_open(row: PlainRow) -> bool:
-    return row.status == "open"
-
-
-async def migrate(table: model.Table[Any], db: Any, **options: Any) -> None:
-    await table.migrate(db, **options)
-    assert not await table.needs_migration(db)
-
-
 async def take(rows: AsyncIterator[Any], most: int | None) -> list[Any]:
     taken = []
     async for row in rows:
@@ -235,8 +226,7 @@ class Program:
             get = messages.field_of if self._has_messages else lambda row, name: attrgetter(name)(row)
             return Record({id_: self._plain(get(value, name)) for name, id_ in self._ids.items()})
         if isinstance(value, dict):
-            # Reflection adds the version of an older row, which the truth does not know.
-            return {self._plain_key(key): self._plain(item) for key, item in value.items() if key != "@version"}
+            return {self._plain_key(key): self._plain(item) for key, item in value.items()}
         if isinstance(value, list):
             return list(map(self._plain, value))
         if isinstance(value, tuple):

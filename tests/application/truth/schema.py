@@ -78,20 +78,16 @@ class Index:
     parts: tuple[str, ...]
     is_unique: bool = False
     covering: tuple[str, ...] = ()
-    is_partial: bool = False
-    """Whether it has only the open rows."""
     is_new: bool = False
     """Whether it is declared after the first rows were written, and so must be built."""
     where: str = ""
-    """One of `INDEX_CONDITIONS`. Unlike the function of `is_partial`, it is stored."""
+    """One of `INDEX_CONDITIONS`."""
 
     @functools.cached_property
     def fields(self) -> tuple[str, ...]:
         return names_in(self.parts)
 
     def entries(self, row: Row) -> set[Key]:
-        if self.is_partial and not value_of(row, "is_open"):
-            return set()
         if self.where and not INDEX_CONDITIONS[self.where](row):
             return set()
         if "tags" in self.fields:

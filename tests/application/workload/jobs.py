@@ -139,7 +139,7 @@ def _ruled_fields(table: Table) -> dict[str, list[str]]:
     """Return the fields that rules depend on, by the error of these rules."""
     texts = {
         "CheckViolation": table.checks,
-        "UniqueViolation": [(index.fields, index.where, index.is_partial and "status") for index in table.unique],
+        "UniqueViolation": [(index.fields, index.where) for index in table.unique],
         "ReferenceViolation": [one.fields for one in table.references],
     }
     words = {error: re.findall(r"\w+", str(text)) for error, text in texts.items()}
@@ -357,7 +357,7 @@ def batch_with_repeated_keys(draw: Draw, table: Table) -> Job:
     return Job(table, source, _writing(table, rows, rows), missed, ("IncompleteWrite",))
 
 
-# --- indexes and versions ---------------------------------------------------------------------------------------------
+# --- indexes ----------------------------------------------------------------------------------------------------------
 
 
 def check(draw: Draw, table: Table) -> Job:
@@ -374,21 +374,9 @@ def _checking(draw: Draw, table: Table, call: str) -> Job:
     return Job(table, _continued(draw, f"{call}, name={_name(draw)!r}"))
 
 
-def migrate(draw: Draw, table: Table) -> Job:
-    """Rows of the old version are rewritten, and keep their values, revisions and times."""
-    return Job(table, _continued(draw, f"migrate, {table.name}, txn"))
-
-
-def can_old_release_write(schema: Schema) -> bool:
-    new = [index for table in schema.tables.values() for index in table.indexes if index.is_new]
-    needs_code = any(index.is_partial or {"bucket", "is_open"} & {*index.fields} for index in new)
-    return not needs_code and not any("version" in table.options for table in schema.tables.values())
-
-
-def upgrades(draw: Draw) -> list[Job]:
+def builds(draw: Draw) -> list[Job]:
     """Return the jobs that the second release of tables without migrations needs."""
-    jobs = [migrate(draw, table) for table in draw.schema.tables.values() if "version" in table.options]
-    jobs += [
+    jobs = [
         Job(table, _continued(draw, f"{table.name}.build_index, txn, {index.name!r}", "second caller"))
         for table in draw.schema.tables.values()
         for index in table.indexes

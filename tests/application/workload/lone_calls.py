@@ -176,7 +176,7 @@ def overtaken_update(draw: Draw, table: Table, before: Database) -> tuple[Call, 
     """
     conditions = Conditions(draw, table, with_subqueries=False)
     query = Query(table, (draw.choice([conditions.function, conditions.one])(),), limit=draw.choice([1, 2, 99]))
-    if partial := [one for one in table.indexes if (one.where or one.is_partial) and not one.is_new]:
+    if partial := [one for one in table.indexes if one.where and not one.is_new]:
         index = draw.choice(partial)
         if draw.chance(0.3):
             query = query.but(using=index, order=table.key)

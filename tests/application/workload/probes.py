@@ -26,7 +26,7 @@ def _query(table: Table, *conditions: Stated) -> Query:
 
 
 def _sorted_paths(table: Table) -> list[tuple[str, ...]]:
-    whole = [index.parts for index in table.indexes if not (index.where or index.is_partial)]
+    whole = [index.parts for index in table.indexes if not index.where]
     return [table.key, *(path for path in whole if set(names_in(path)) <= set(queries.sortable(table)))]
 
 

@@ -53,7 +53,7 @@ def _any_conditions(draw: Draw, conditions: Conditions) -> Query:
 
 def _several_paths(draw: Draw, conditions: Conditions) -> Query:
     table = conditions.table
-    fields = sorted({table.key_fields[0], *(index.fields[0] for index in table.indexes if not index.is_partial)})
+    fields = sorted({table.key_fields[0], *(index.fields[0] for index in table.indexes)})
     return Query(table, tuple(map(conditions.on, draw.some(fields, 2, draw.choice([2, 3])))))
 
 
@@ -96,7 +96,7 @@ def union(draw: Draw, conditions: Conditions) -> Query:
 
 def _term(draw: Draw, conditions: Conditions) -> RowFunction:
     table = conditions.table
-    index = draw.choice([None, *(index for index in table.indexes if not index.is_partial)])
+    index = draw.choice([None, *table.indexes])
     *fixed, last = (index.fields if index else table.key_fields)[: draw.choice([1, 1, 3])]
     parts = [*map(conditions.equal, fixed), draw.choice([conditions.equal, conditions.on])(last)]
     if index and index.where:
@@ -123,7 +123,7 @@ def _along_two_paths(draw: Draw, conditions: Conditions) -> Query:
 def _along_similar_paths(draw: Draw, conditions: Conditions) -> Query:
     """Join searches of the paths that have one field. Each fixes the fields before it, and the order begins with it."""
     table = conditions.table
-    paths = [table.key, *(index.parts for index in table.indexes if not (index.where or index.is_partial))]
+    paths = [table.key, *(index.parts for index in table.indexes if not index.where)]
     later = [field for path in paths for field in names_in(path[1:])]
     if not (shared := [field for field in later if later.count(field) > 1]):
         return _along_two_paths(draw, conditions)

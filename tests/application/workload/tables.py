@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.application.truth.query import order_source
 from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS, Index, Reference, Schema, Table, names_in
-from tests.application.workload.draw import SCALARS, SORTABLE, TERMS, Draw
+from tests.application.workload.draw import SCALARS, TERMS, Draw
 
 _NAMES = ("customers", "orders", "items")
 UNIQUE = (("code",), ("tenant", "code"), ("code", "size"), ("code", "tags"), ("code.casefold()",))
@@ -81,7 +81,7 @@ def _plain(table: Table) -> Table:
 
 def _table_with_text_keys(draw: Draw) -> Table:
     """Such a table has no references, shards or groups. Its ids have one digit, so they sort like their texts."""
-    indexable = _indexable(draw, ["status", "size", "owner", "code", "bucket", "tags", *TERMS])
+    indexable = ["status", "size", "owner", "code", "tags", *TERMS]
     wanted = [draw.some(indexable, 1, 2) for _ in range(4)]
     indexes = [Index(f"i{number}", fields) for number, fields in enumerate(dict.fromkeys(wanted))]
     options = {"keys": "text", "expires": "until"} if draw.chance(0.3) and not draw.has_messages else {"keys": "text"}
@@ -90,19 +90,16 @@ def _table_with_text_keys(draw: Draw) -> Table:
     return Table(_NAMES[0], key, 10, tuple(indexes), (), options, _checks(draw))
 
 
-def _indexable(draw: Draw, names: Iterable[str]) -> list[str]:
-    """A stored schema has no properties."""
-    return [name for name in names if name not in ("bucket", "is_open") or not is_managed(draw)]
-
-
 def _with_conditions(draw: Draw, indexes: Iterable[Index]) -> Iterator[Index]:
     for index in indexes:
-        if index.is_partial and is_managed(draw):
-            yield dataclasses.replace(index, is_partial=False, where="c.status == 'open'")
-        elif draw.has("stored conditions") and not index.is_partial and draw.chance(0.4):
+        if draw.has("stored conditions") and not index.where and draw.chance(0.4):
             yield with_condition(draw, index)
         else:
             yield index
+
+
+def _only_open_rows(draw: Draw, share: float) -> str:
+    return "c.status == 'open'" if draw.chance(share) else ""
 
 
 def _checks(draw: Draw) -> tuple[str, ...]:
@@ -140,8 +137,10 @@ def _indexes(draw: Draw) -> Iterator[Index]:
     if draw.has("unique index that ends in the tenant", 0.3):
         unique = tuple(fields[::-1] if fields[0] == "tenant" else fields for fields in unique)
     for number, fields in enumerate(unique):
-        yield Index(f"u{number}", draw.directed(fields), True, _covering(draw, fields), draw.chance(0.2))
-    wanted = [draw.some(_indexable(draw, SORTABLE), 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]
+        yield Index(
+            f"u{number}", draw.directed(fields), True, _covering(draw, fields), where=_only_open_rows(draw, 0.2)
+        )
+    wanted = [draw.some((*SCALARS, *TERMS), 1, draw.choice([1, 2, 3])) for _ in range(draw.randint(1, 5))]
     if draw.has("index of elements"):
         wanted.append(draw.choice([("tags",), ("tags", "size"), ("status", "tags")]))
     if draw.has("index without a type", 0.3):
@@ -151,9 +150,7 @@ def _indexes(draw: Draw) -> Iterator[Index]:
     for number, fields in enumerate(dict.fromkeys(wanted)):
         is_new = draw.has("new indexes", 0.4) and draw.chance(0.4) and not is_managed(draw)
         parts = draw.directed(fields)
-        # A release that lacks an index cannot maintain it if a covered field may be UNSET, and so refuses to write.
-        covering = tuple(field for field in _covering(draw, fields) if field != "hint" or not is_new)
-        yield Index(f"i{number}", parts, False, covering, draw.chance(0.1), is_new)
+        yield Index(f"i{number}", parts, False, _covering(draw, fields), is_new, _only_open_rows(draw, 0.1))
     # A union over these two has an order, like that of the messages that somebody has sent or received.
     if draw.has("twin indexes", 0.3):
         # If no other rule keeps the codes apart, a row of a unique twin can tie with rows of the other twin.
@@ -198,7 +195,7 @@ def _options(draw: Draw, is_parent: bool) -> dict[str, Any]:
         options["revision"] = "revision"
     if draw.has("updated", 0) and draw.chance(0.8):
         options["updated"] = "modified"
-    if draw.has("versions", 0) and not is_managed(draw):
+    if draw.has("versions", 0):
         options["version"] = 1
     if draw.has("sequences", 0) and not has_releases(draw):
         options["ids"] = _Sequence(draw.choice([1, 2, 100]))
@@ -206,13 +203,12 @@ def _options(draw: Draw, is_parent: bool) -> dict[str, Any]:
 
 
 def declaration(table: Table, *, with_new_indexes: bool) -> str:
-    """The release with the new indexes also has the new `version`."""
     indexes = [_index_source(index) for index in table.indexes if with_new_indexes or not index.is_new]
     arguments = [
         f"key=({order_source(table.key)},)",
         f"index=[{', '.join(indexes)}]",
         f"refs={{{', '.join(map(_reference_source, table.references))}}}",
-        *(f"{name}={value!r}" for name, value in table.options.items() if with_new_indexes or name != "version"),
+        *(f"{name}={value!r}" for name, value in table.options.items()),
     ]
     if table.checks:
         checks = [f"'k{list(CHECKS).index(check)}': {check}" for check in table.checks]
@@ -226,8 +222,6 @@ def _index_source(index: Index) -> str:
         arguments.append("unique=True")
     if index.covering:
         arguments.append(f"covering={index.covering}")
-    if index.is_partial:
-        arguments.append("where=is_open")
     if index.where:
         arguments.append(f"where={index.where}")
     if "tags" in index.fields:
