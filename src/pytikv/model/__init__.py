@@ -34,7 +34,6 @@ from pytikv.model.references.declaration import Ref
 from pytikv.model.select import Select
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.tuples import Desc
-from pytikv.model.storage.upgrades import Upgrade
 from pytikv.model.storage.walk import Progress
 from pytikv.model.table import Page, ReflectedTable, Table
 
@@ -50,7 +49,6 @@ if TYPE_CHECKING:
     from pytikv.model.batch import multi_get
     from pytikv.model.grouped import Grouped
     from pytikv.model.has import Has
-    from pytikv.model.inferred.changes.deployment import Step, accept, apply, plan
     from pytikv.model.migrations.api import Migrations
     from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus
     from pytikv.model.patterns.sequence import Sequence
@@ -98,18 +96,13 @@ __all__ = [
     "Select",
     "Sequence",
     "StaleRow",
-    "Step",
     "StepStatus",
     "Sum",
     "Sweeper",
     "Table",
     "UniqueViolation",
-    "Upgrade",
-    "accept",
-    "apply",
     "columns",
     "multi_get",
-    "plan",
 ]
 
 _LAZY = {
@@ -128,14 +121,10 @@ _LAZY = {
     "Problem": "pytikv.model.upkeep.checks",
     "RecordChange": "pytikv.model.watch.changes",
     "Sequence": "pytikv.model.patterns.sequence",
-    "Step": "pytikv.model.inferred.changes.deployment",
     "StepStatus": "pytikv.model.migrations.runner.status",
     "Sum": "pytikv.model.queries.language.aggregates",
     "Sweeper": "pytikv.model.patterns.sweeper",
-    "accept": "pytikv.model.inferred.changes.deployment",
-    "apply": "pytikv.model.inferred.changes.deployment",
     "multi_get": "pytikv.model.batch",
-    "plan": "pytikv.model.inferred.changes.deployment",
 }
 """Names that few programs need. They are imported when they are first used."""
 _MODULES = frozenset({"batch", "bulk", "export", "migrations", "patterns", "regions"})

@@ -6,7 +6,6 @@ uses the catalog of `managed.rows`.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -17,16 +16,12 @@ from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.ignored_rules import IgnoredRules
 from pytikv.model.catalog.leases import Leases, View
-from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.rules import Rules
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import decode
-from pytikv.model.description.value import Description
 from pytikv.model.errors import SchemaError
-from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.observe.redaction import free_of_values
-from pytikv.types import MAX_TIMESTAMP
 
 if TYPE_CHECKING:
     from pytikv.model.schemas.schema import StoredSchema
@@ -37,33 +32,17 @@ class DeclaredCatalog(Catalog):
 
     _ends_with_adoption = True
 
-    def __init__(self, declaration: Declaration, stored: StoredRows[Any], options: Mapping[str, Any]) -> None:
-        super().__init__(declaration, lambda catalog: _UnstoredRules(catalog, stored, options))
-        self._stored, self._options = stored, options
+    def __init__(self, declaration: Declaration, options: Mapping[str, Any]) -> None:
+        super().__init__(declaration, lambda catalog: _UnstoredRules(catalog, options))
         self.ignored = IgnoredRules(declaration, declaration.records, options)
-
-    @cached_property
-    def inferred(self) -> Rules:
-        """The rules of the inference."""
-        from pytikv.model.inferred.rules import InferredRules
-
-        return InferredRules(self, self._stored, self._options)
-
-
-def declared_description(catalog: Catalog) -> Description:
-    """Return the description of the class for which a `Table` has made its catalog."""
-    from pytikv.model.inferred.rules import rules_of
-
-    return rules_of(catalog).comparisons.declared
 
 
 class _UnstoredRules(Rules):
     """Lets a class read a table without a schema, unless the catalog row or the description shows that it must not."""
 
-    def __init__(self, catalog: Catalog, stored: StoredRows[Any], options: Mapping[str, Any]) -> None:
+    def __init__(self, catalog: Catalog, options: Mapping[str, Any]) -> None:
         self._catalog = catalog
         self._declaration = catalog.declaration
-        self._upgrades = stored.upgrades
         self._options = options
         self._verdict: tuple[bytes | None, str] = (None, "")
         """The catalog row that was compared last, and why the class would misread that table."""
@@ -71,14 +50,10 @@ class _UnstoredRules(Rules):
     @cached_property
     def _schema(self) -> StoredSchema | None:
         """The fields and options of the class, or None if no schema can express even these."""
-        from pytikv.model.schemas.declared import declared_schema
+        from pytikv.model.schemas.declared import schema_of_fields
 
         own = self._declaration
-        table = dataclasses.replace(own.schema, indexes={}, checks={})
-        try:
-            return declared_schema(table, own.records, {**self._options, "version": own.version, "upgrade": {}})
-        except SchemaError:
-            return None
+        return schema_of_fields(own.schema, own.records, {**self._options, "version": own.version})
 
     async def _misread(self, backend: TxnBackend, view: View) -> str:
         # If the table has got a schema during this read, the next read is bound to it.
@@ -109,25 +84,7 @@ class _UnstoredRules(Rules):
         table, reason = self._declaration.schema.name, await self._misread(backend, view)
         raise free_of_values(SchemaError(f"table {table!r} cannot be read with this class: {reason}"))
 
-    async def introduce(self, backend: TxnBackend, view: View) -> View:
-        await self.refuse_misfit(backend, view)
-        return view
-
-    def _may_be_stale(self, row: CatalogRow, index: str, moment: int) -> bool:
-        """Return True if an upgrade may change the entries of an index in rows that are not converted yet."""
-        upgrades = self._upgrades
-        if upgrades is None or row.oldest_version(moment) >= upgrades.version:
-            return False
-        return upgrades.may_change(self._declaration.schema.indexes[index])
-
-    async def is_unmigrated(self, backend: TxnBackend, row: CatalogRow, index: str, moment: int) -> bool:
-        return row.indexes.get(index) == READY and self._may_be_stale(row, index, moment)
-
-    async def unmigrated(self, backend: TxnBackend, row: CatalogRow, *, tries_upgrades: bool) -> list[str]:
-        names = self._declaration.schema.indexes
-        return [name for name in names if await self.is_unmigrated(backend, row, name, MAX_TIMESTAMP)]
-
-    def digest(self, index: str | None = None) -> str:
+    def digest(self) -> str:
         from pytikv.model.schemas.stored_form import digest_of
 
-        return "" if index is not None or self._schema is None else digest_of(self._schema)
+        return "" if self._schema is None else digest_of(self._schema)

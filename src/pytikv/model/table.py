@@ -36,8 +36,7 @@ from pytikv.client.txn.for_tables.access import TakesFields
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.model.catalog.duties import Declaration
-from pytikv.model.declared_catalog import DeclaredCatalog, declared_description
-from pytikv.model.description.sources import keep_code
+from pytikv.model.declared_catalog import DeclaredCatalog
 from pytikv.model.description.stored_form import fields_digest
 from pytikv.model.description.value import Description
 from pytikv.model.errors import read_only, shown
@@ -134,11 +133,10 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
             Scans merge the parts.
         keys: "tuple", or "text" for keys such as `user_1001` and `idx_email_a@b`, which other programs may use. The
             module `text_layout` describes their limits.
-        version: Version of the class, stored with each value; see `migrate`.
-        renamed: Maps old names of fields to new ones.
-        upgrade: Maps a version to a function that converts rows of that version or earlier ones whenever they are read.
-            It takes the stored fields as a dict (for protobuf: the message) and returns those of the next version.
-            For a large table with indexes, wrap the function in `Upgrade`.
+        version: The version that is stored with each value. Keep that of an existing table; a new table needs none.
+        renamed: Maps the old names that stored rows have to the fields. To rename a field, write a migration.
+        upgrade: Reads a table of pytikv 0.6 or earlier whose rows still await these functions, by version. The table
+            cannot be written until a migration has converted the rows; see `CreateTable`.
         expires: A datetime field with the time at which a row expires, or None in it for never. No read returns an
             expired row, and `sweep` deletes it. The table gets an index over the field.
         compress: Whether values are compressed with zstd.
@@ -203,12 +201,11 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
 
         stored = StoredRows(layout, records, row_codec, self.upgrades)
         declaration = Declaration(layout, records, row_codec, self.upgrades.version if self.upgrades else 0)
-        catalog = DeclaredCatalog(declaration, stored, self._options)
+        catalog = DeclaredCatalog(declaration, self._options)
         self.rows = Rows(Encoder(records, row_codec, layout, stored), catalog, ids, revision, updated=updated)
         self.queries = Queries(self.rows, bytes(secret))
         self._registration = register(self.schema)
         self._add_references(refs)
-        keep_code(self.schema, records, self._options["upgrade"])
 
     def _add_references(self, refs: Refs | None) -> None:
         """Connect the table with its relatives. This needs the finished table, because it may be its own parent."""
@@ -257,8 +254,10 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
 
     @property
     def description(self) -> Description:
-        """The declaration as data, in the form that the store keeps it."""
-        return declared_description(self.rows.catalog)
+        """The declaration as data."""
+        from pytikv.model.reflection.managed import declared_description
+
+        return declared_description(self.schema, self.rows.records, {**self._options, "version": self.version})
 
     @property
     def c(self) -> Columns:

@@ -1,13 +1,13 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""The methods of `Table` that work on a whole table: build and check indexes, rewrite or delete rows.
+"""The methods of `Table` that work on a whole table: build, check and drop indexes, and delete rows.
 
-They take a client, blocking or asynchronous, and run many transactions. The packages `upkeep` and `inferred` do the
-work. The first call imports them, because most programs make none.
+They take a client, blocking or asynchronous, and run many transactions. The package `upkeep` does the work. The first
+call imports it, because most programs make none.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Coroutine
 from concurrent.futures import Executor
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
@@ -17,9 +17,9 @@ from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.arguments import check_name
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.catalog.transitions import is_managed, refuse_managed
+from pytikv.model.catalog.transitions import refuse_owned
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.dispatch import Work, listed, on_whole_table
+from pytikv.model.storage.dispatch import Work, on_whole_table
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class TableUpkeep(Generic[R]):
         pace, schema = Pace(batch, jobs, rate, executor), self.rows.schema
 
         async def build(core: AsyncTransactionClient) -> Progress:
-            await refuse_managed(await core.snapshot(), schema.place, "build_index")
+            await refuse_owned(await core.snapshot(), schema.place, "build_index")
             if name not in schema.indexes:
                 raise InvalidArgument(f"table {schema.name!r} has no index {name!r}: declare it first")
             return await build_index(core, self.rows, name, pace, on_progress)
@@ -169,70 +169,6 @@ class TableUpkeep(Generic[R]):
 
         table, writes = self.rows.schema.name, repair or name is not None
         return self._run_job("check", db, lambda core: under_one_schema(table, lambda: run(core)), writes=writes)
-
-    @overload  # generated
-    def migrate(
-        self,
-        db: TransactionClient,
-        *,
-        convert: Callable[[R], R] | None = None,
-        drop: Iterable[str] = (),
-        batch: int = BATCH,
-        on_progress: OnProgress | None = None,
-        jobs: int = 1,
-        rate: float | None = None,
-        executor: Executor | None = None,
-    ) -> Progress: ...
-    @overload
-    def migrate(
-        self,
-        db: AsyncTransactionClient,
-        *,
-        convert: Callable[[R], R] | None = None,
-        drop: Iterable[str] = (),
-        batch: int = BATCH,
-        on_progress: OnProgress | None = None,
-        jobs: int = 1,
-        rate: float | None = None,
-        executor: Executor | None = None,
-    ) -> Coroutine[Any, Any, Progress]: ...
-    def migrate(
-        self,
-        db: Any,
-        *,
-        convert: Callable[[R], R] | None = None,
-        drop: Iterable[str] = (),
-        batch: int = BATCH,
-        on_progress: OnProgress | None = None,
-        jobs: int = 1,
-        rate: float | None = None,
-        executor: Executor | None = None,
-    ) -> Any:
-        """Rewrite all rows that were written by an older `version` of the class. After an interruption, call it again.
-
-        The table may be in use. Rows are stored as `upgrade` returns them. Alternatively, `convert` may change each
-        record, except its key (RowError); until then, programs read the rows unconverted. Rows with text keys do not
-        store a version, so each call converts all of them. `upgrade` and `convert` need `strict=False`. On a cluster
-        the call first waits about 2 s, until all programs have noticed the migration.
-
-        Without `convert`, it deletes the fields that `apply` has retired, and that no program has written since. It
-        also stores the defaults that rows lack, after which these defaults may change.
-
-        If rows keep a removed field, a warning in the log names it. `drop` deletes such fields from all rows, whichever
-        program they belong to. Name a nested field by its class, as in "Address.zip". Raises SchemaError if the
-        applied class or an index still has the field.
-
-        `jobs`, `rate` and `executor` are those of `build_index`. With text keys, `convert` needs one job.
-        """
-        from pytikv.model.inferred.changes.migrating import RowMigration
-
-        pace, names = Pace(batch, jobs, rate, executor), listed("drop", drop)
-
-        async def migrate(core: AsyncTransactionClient) -> Progress:
-            await refuse_managed(await core.snapshot(), self.rows.schema.place, "migrate")
-            return await RowMigration(core, self.rows, pace, on_progress).migrate(convert, drop=names)
-
-        return self._run_job("migrate", db, migrate)
 
     @overload  # generated
     def truncate(
@@ -339,21 +275,6 @@ class TableUpkeep(Generic[R]):
         return await (await self.rows.on(db.snapshot())).catalog.report(backend_of(db))
 
     @overload  # generated
-    def needs_migration(self, db: TransactionClient) -> bool: ...
-    @overload
-    def needs_migration(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, bool]: ...
-    def needs_migration(self, db: Any) -> Any:
-        """Return whether a row has an older version than the table. Reads until it finds one, and writes nothing."""
-        return self._run_job("needs_migration", db, self._needs_migration, writes=False)
-
-    async def _needs_migration(self, db: AsyncTransactionClient) -> bool:
-        if not self.rows.codec.version or await is_managed(await db.snapshot(), self.rows.schema.place):
-            return False
-        from pytikv.model.inferred.changes.migrating import RowMigration
-
-        return await RowMigration(db, self.rows, Pace(), None).needs_migration()
-
-    @overload  # generated
     def watch(self, db: TransactionClient, **options: Unpack[WatchOptions]) -> Watch[RecordChange[R]]: ...
     @overload
     def watch(self, db: AsyncTransactionClient, **options: Unpack[WatchOptions]) -> AsyncWatch[RecordChange[R]]: ...
@@ -361,7 +282,7 @@ class TableUpkeep(Generic[R]):
         """Return the committed changes of the rows, for a `with` statement: one for each row and transaction.
 
         The options, methods and errors are those of the client's `watch`, except the range. Every write is a change,
-        even if the record stays equal, as with `migrate`. A row that expires changes only when it is swept or replaced.
+        even if the record stays equal. A row that expires changes only when it is swept or replaced.
 
         With field groups, an unordered watch reads the groups of each change from the store. If that fails, the error
         is raised, and the next call tries again.

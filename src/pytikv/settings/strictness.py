@@ -47,18 +47,6 @@ class Hazard(enum.Enum):
         "`check` finds that the indexes of two tables have the same text keys.",
         "One of the tables was moved to another prefix, and `check` must now repair the other.",
     )
-    UNREVIEWED_CHANGE = (
-        "The class of a table without migrations has changed in a way that can give wrong values.",
-        "A script repairs rows with the changed class, before `pytikv table accept`.",
-    )
-    LAZY_UPGRADE = (
-        "A table declares `upgrade=`, which converts rows when they are read.",
-        "`pytikv table apply` stores the converted rows, so that `upgrade=` can be removed.",
-    )
-    CONVERTING_MIGRATION = (
-        "`migrate` gets `convert=`, which can miss rows that are written meanwhile.",
-        "All other writers are stopped.",
-    )
 
     def __init__(self, finding: str, correct_use: str) -> None:
         self.finding = finding

@@ -32,7 +32,6 @@ from pytikv.backup.store.marking import unfinished
 from pytikv.backup.store.occupancy import observe_target
 from pytikv.backup.store.passes import Steps, run_pass, try_workers
 from pytikv.backup.store.references import References
-from pytikv.backup.store.reviews import Reviews
 from pytikv.backup.store.stores import LARGE_AT_ONCE, Store, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, Writer
@@ -145,11 +144,8 @@ def _restore_from(folder: Folder, request: RestoreRequest, job: Job) -> Report:
                 _warn_of_sequences(selection, source)
             references = References(store, selection.spans, plan.moves)
             references.before(_saved_tables(source, selection))
-            reviews = Reviews(store, selection.spans, plan.moves)
-            reviews.before()
             with writer.finishing():
                 _write(plan, source, writer, references, job)
-            reviews.after()
             references.after()
         return _result(plan, source, job)
 

@@ -144,8 +144,8 @@ class Mirror:
         if repairs := comparing.repairs(source, Timestamp(self.position), self._store, spans, job):
             self._store.txn.run(self._apply, repairs, self.marker, **write_options())
             logger.warning(
-                "a program has changed the catalog or the description of a table in %s, as reading it with another "
-                "declaration does. They are the source's again, so run `pytikv table plan` there",
+                "a program of an earlier pytikv has changed the catalog or the description of a table in %s by reading "
+                "it with another declaration. They are the source's again: run `pytikv doctor --tables MODULE` there",
                 self._store,
             )
             outwait_catalogs()

@@ -22,11 +22,12 @@ from pytikv.model.upkeep.footprint import Footprint, Place, footprint
 _EVERYTHING: Final = Span("txn", b"", b"")
 
 _Edit = Callable[[Collection[Pair], Values, int], dict[bytes, bytes]]
-_TABLE_APPLY: Final = "`pytikv table apply`"
+_APPLY: Final = "`pytikv schema apply` with its `finish`"
+_ADOPT_AND_APPLY: Final = f"`pytikv schema make initial --from-store`, and then {_APPLY}"
 
 
 def _apply_command(table: Footprint) -> str:
-    return "`pytikv schema apply` with its `finish`" if table.is_managed else _TABLE_APPLY
+    return _APPLY if table.is_owned else _ADOPT_AND_APPLY
 
 
 class References:
@@ -112,7 +113,7 @@ class References:
         for child, parent in sorted(linked & self._pairs):
             yield (
                 f"table {label(child)} refers to table {label(parent)}, and they were not restored whole from one "
-                f"moment, so rows may lack their parents: run {commands.get(child, _TABLE_APPLY)}, which checks that"
+                f"moment, so rows may lack their parents: run {commands[child]}, which checks that"
             )
 
     def _removals(self) -> Iterator[str]:

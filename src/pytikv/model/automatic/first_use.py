@@ -13,10 +13,11 @@ from pytikv.client.txn.for_tables.access import Reader, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.automatic import additions, earlier
 from pytikv.model.automatic.earlier import Past
-from pytikv.model.catalog import groups
+from pytikv.model.catalog import groups, link_refusals
+from pytikv.model.catalog.advice import ADOPT
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import Leases
-from pytikv.model.catalog.linking import Linking
+from pytikv.model.catalog.linking import Linking, read_links_to
 from pytikv.model.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.stored_schema import read_schema, write_schema
@@ -36,10 +37,7 @@ from pytikv.observe.redaction import free_of_values
 
 T = TypeVar("T")
 
-_TAKE_OVER: Final = (
-    "run pytikv schema make initial --from-store, then schema apply and schema finish. After that, schema make NAME "
-    "writes the migration for the change"
-)
+_TAKE_OVER: Final = f"run {ADOPT}. After that, schema make NAME writes the migration for the change"
 _AS_STORED: Final = "Declare the table as it is stored"
 
 
@@ -114,6 +112,10 @@ class FirstUse:
             elif row.is_automatic and (stored := await read_schema(snapshot, self._place)):
                 await self._store_additions(backend, stored, row, builds)
 
+    async def check_first_write(self, reader: Reader, row: CatalogRow) -> None:
+        """Raise the SchemaError that a write would get from a table without a schema. Writes nothing."""
+        await self._first_schema(reader, row)
+
     async def _store_first(self, backend: TxnBackend, snapshot: Reader, row: CatalogRow) -> None:
         # A refused class must leave no trace, so it is tried before the steps that prepare the catalog row.
         is_new = (await self._first_schema(snapshot, row))[1] is None
@@ -122,7 +124,7 @@ class FirstUse:
         if has_parents or not is_new:
             await transitions.introduce()
         if has_parents:
-            await Linking(self._declaration, backend, transitions).introduce(warns=False)
+            await Linking(self._declaration, backend, transitions).introduce()
         if not is_new and self._declaration.groups:
             await transitions.add_groups()
         await transitions.change(self._write_first)
@@ -140,6 +142,9 @@ class FirstUse:
 
     async def _first_schema(self, reader: Reader, row: CatalogRow) -> tuple[StoredSchema, Past | None]:
         """Return the schema to store, and the past of the table unless it is new. Raises SchemaError."""
+        if self._rows.schema.expires is not None and row.children:
+            for stored in await read_links_to(reader, self._place):
+                raise link_refusals.expiring_parent(stored.link)
         described = await read_stored(reader, self._place)
         first_rows = [value async for _, value in reader.scan(*prefix_range(self._place.rows_head), limit=1)]
         # All versions but the first store a description before they write, so such a table has no running writer.

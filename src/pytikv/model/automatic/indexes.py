@@ -10,7 +10,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.stored_schema import read_schema, write_schema
-from pytikv.model.catalog.transitions import SchemaChanged, Transitions, refuse_managed
+from pytikv.model.catalog.transitions import SchemaChanged, Transitions, refuse_owned
 from pytikv.model.managed.binding import rows_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas.evolution import check_schema
@@ -35,7 +35,7 @@ async def drop_index(
 ) -> Progress:
     """Delete the entries of an index that the class does not declare, and remove it from the stored schema."""
     place, snapshot = declared.schema.place, await db.snapshot()
-    await refuse_managed(snapshot, place, "drop_index")
+    await refuse_owned(snapshot, place, "drop_index")
     if name in declared.schema.indexes:
         raise InvalidArgument(
             f"table {place.name!r} still declares index {name!r}: remove it from the declaration in every program, "

@@ -1,10 +1,8 @@
 """Compare a declaration with a catalog row: what a writer must maintain, and what a reader may use. No I/O.
 
-A writer maintains every live index of the catalog. If it does not declare one, or declares it otherwise, it follows the
-catalog's form, provided that the index consists of plain fields that its class has. A writer can also maintain
-an index over fields that its class lacks; see `borrowed`. Otherwise the index is *blocked*: it must be taken out of use
-before the write. A writer also maintains its declared indexes that are not live, so that unique values are checked
-among the rows that it writes.
+A writer maintains every live index of the catalog; `managed.rows` computes that from the stored schema. For a table
+without a schema, `Declaration.duty` reconstructs the indexes that the class does not declare from the catalog's forms.
+An index is *blocked* if it does not consist of plain fields that the class has. The class then cannot store its schema.
 """
 
 from __future__ import annotations
@@ -33,32 +31,19 @@ from pytikv.model.records.fields import property_of
 from pytikv.model.records.renames import stored_renames, to_fields
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import IndexSchema
-from pytikv.model.storage.upgrades import Upgrades
 
 
 class IndexStatus(NamedTuple):
     """The state of an index, and the reason if it is not ready.
 
     `state` is ``ready``, ``unbuilt`` (new, or half built), ``changed`` (its entries belong to another declaration),
-    ``outdated`` (a program wrote rows and could not maintain it), ``unmigrated`` (an upgrade changes its values in rows
-    that are not migrated yet) or ``undeclared`` (only the store has it).
+    ``outdated`` (a program wrote rows and could not maintain it), ``unmigrated`` (an upgrade may change its values in
+    rows that are not converted yet) or ``undeclared`` (only the store has it).
     """
 
     state: str
     reason: str = ""
-
-
-class Borrowed(NamedTuple):
-    """A borrowed index, with the layout and the row decoder of the small class that was built for it."""
-
-    layout: Layout
-    stored: StoredRows[Any]
-    takes_new_rows: bool
-    """Whether the writer may add rows without the `lacking` fields: these have defaults that the index accepts."""
-    lacking: frozenset[str]
-    """The indexed fields that the writer's class lacks, by the lender's names."""
 
 
 class Duty(NamedTuple):
@@ -76,12 +61,6 @@ class Duty(NamedTuple):
     """The live indexes and version marks that the writer cannot maintain, each with the reason."""
     moved: str
     """Why the rows are not where the writer expects them, or empty."""
-    renamed: Mapping[str, str]
-    """Maps the names that only other releases use to this release's names. An update must write both."""
-    leaves_notes: bool
-    """Whether a release with upgrades needs a note of each row that the writer stores; see `upgrade_proofs`."""
-    new_groups: frozenset[str]
-    """The declared groups that the writer must announce before it writes; see `groups`."""
     other_groups: frozenset[str]
     """The groups that only other releases declare. Their values must be deleted with a row."""
     unchecked: frozenset[str]
@@ -93,25 +72,12 @@ class Duty(NamedTuple):
     is_copy: bool
     """Whether the table was restored under another name."""
     schema: str = ""
-    """The digest of the stored schema, if the table is managed."""
-    borrowed: Mapping[str, Borrowed] = {}
-    """The indexes that a writer computes from stored values. They are not in `layout`."""
-    first: tuple[Any, ...] = ()
-    """The participants that the catalog's rules put before those of the table; see `rows.participants`."""
-    last: tuple[Any, ...] = ()
-    """Likewise, those that need the final records."""
+    """The digest of the stored schema, if the table has one."""
 
     @property
     def indexes(self) -> Mapping[str, IndexSchema]:
         """All indexes to maintain."""
-        if not self.borrowed:
-            return self.layout.schema.indexes
-        others = {name: one.layout.schema.indexes[name] for name, one in self.borrowed.items()}
-        return {**self.layout.schema.indexes, **others}
-
-    def layout_of(self, index: str) -> Layout:
-        """Return the layout that has one of the `indexes`."""
-        return self.borrowed[index].layout if index in self.borrowed else self.layout
+        return self.layout.schema.indexes
 
     def covers(self, later: Duty) -> bool:
         """Tell whether writes that were made for this duty also fulfil a later one."""
@@ -121,7 +87,6 @@ class Duty(NamedTuple):
             and not later.blocked
             and not later.moved
             and later.other_groups <= self.other_groups
-            and self.leaves_notes >= later.leaves_notes
             and all(mine.get(name) == wanted[name] for name in later.live)
             and later.unsettled & later.live <= self.unsettled
             and later.children <= self.children
@@ -174,12 +139,6 @@ class Declaration:
             return self.records.part(name) is not None and name not in self.renames(row)
 
         return difference(stored, declared, has_field, row.renamed)
-
-    def refusing(self, own: Upgrades | None, lost: frozenset[int]) -> Upgrades | None:
-        """Return the table's `own` upgrades, so that they refuse the rows which need one of the `lost` versions."""
-        if not lost:
-            return own
-        return (own or Upgrades({}, self.schema, self.records, self.codec)).refusing(max(lost))
 
     @property
     def marks(self) -> list[str]:
@@ -305,9 +264,6 @@ class Declaration:
             layout = type(layout)(dataclasses.replace(self.schema, indexes=indexes), self.records, self.codec)
         ready = frozenset(name for name in indexes if row.indexes.get(name) == READY)
         usable = {name: row.since.get(name, 0) for name in self.forms if self.state(row, name) == READY}
-        known = self.stored_names | self.renamed.keys()
-        renamed = {old: new for old, new in row.renamed.items() if old not in known}
-        renamed |= {new: old for old, new in row.renamed.items() if old in known and new not in known}
         return Duty(
             layout=layout,
             live=frozenset(indexes.keys() & row.live()),
@@ -316,9 +272,6 @@ class Declaration:
             unsettled=_unique(indexes) - ready,
             blocked=blocked,
             moved=self.moved(row),
-            renamed=renamed,
-            leaves_notes=any(self.version < int(version) for version in row.noted),
-            new_groups=groups.unsettled(row.rows, self.groups),
             other_groups=frozenset(row.rows.get("groups", {}).keys() - self.groups.keys()),
             unchecked=_unique(self.schema.indexes).difference(usable),
             links=(*self.declared_links(row), *(self._other_links(row) if row.links else ())),

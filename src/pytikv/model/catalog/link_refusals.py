@@ -17,7 +17,7 @@ def expiring_parent(link: Link) -> SchemaError:
     """A table with `expires` is a parent."""
     return SchemaError(
         f"the rows of table {link.target.place.name!r} cannot expire, because {_reference(link)} needs them: remove "
-        "expires, or remove the reference and run pytikv table apply"
+        "expires, or remove the reference with a migration"
     )
 
 
@@ -25,16 +25,15 @@ def no_index(link: Link) -> SchemaError:
     """A parent row is deleted, and its children cannot be found."""
     return SchemaError(
         f"rows of table {link.target.place.name!r} cannot be deleted, because {_reference(link)} has no index that "
-        "is ready: run pytikv schema apply, or without migrations pytikv table apply. If the reference has a new "
-        "field, do so when the old release has stopped"
+        "is ready: build one with pytikv table build-index, or with pytikv schema apply if the table has migrations"
     )
 
 
 def needed_index(link: Link, index: str) -> SchemaError:
     """The only index of a link is dropped."""
     return SchemaError(
-        f"index {index!r} was not dropped, because {_reference(link)} needs it: first run pytikv table apply, with "
-        "another index that begins with its fields or without the reference"
+        f"index {index!r} was not dropped, because {_reference(link)} needs it: first build another index that "
+        "begins with its fields, or remove the reference with a migration"
     )
 
 
@@ -50,5 +49,5 @@ def parent_in_use(link: Link, done: str) -> SchemaError:
     first = "delete the children" if link.child == link.target.place else f"empty table {child!r}"
     return ParentInUse(
         f"table {parent!r} was not {done}, because {_reference(link)} refers to its rows: first {first}, set "
-        f"{link.name!r} to None in its rows, or remove the reference, with a migration or pytikv table apply"
+        f"{link.name!r} to None in its rows, or remove the reference with a migration"
     )

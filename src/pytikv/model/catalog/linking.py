@@ -7,9 +7,8 @@ a lease, so a second transaction dates the link a lease ahead. A search for orph
 from __future__ import annotations
 
 import contextlib
-import logging
 from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, run_alone, snapshot_at
@@ -22,8 +21,6 @@ from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import Transitions, is_empty
 from pytikv.model.storage.place import Place
 
-logger: Final = logging.getLogger("pytikv")
-
 
 class Linking:
     """Changes the links of one declared table, in transactions of its own."""
@@ -34,8 +31,8 @@ class Linking:
         self._backend = backend
         self._transitions = transitions or Transitions(declaration, backend)
 
-    async def introduce(self, *, warns: bool = True) -> None:
-        """Before a first write, make the declared links ready if the table is empty. Otherwise `apply` must."""
+    async def introduce(self) -> None:
+        """Before a first write, make the declared links ready if the table is empty. Otherwise a migration must."""
         snapshot = snapshot_at(self._backend, None)
         stored = await read_links(snapshot, self._place)
         found = {link: stored_like(link, stored) for link in self._declaration.parents}
@@ -46,16 +43,9 @@ class Linking:
             if await is_empty(snapshot, self._declaration.layout.everything()):
                 announced = await self.announce(list(due))
                 await self.outwait(announced)
-                if await self.finish(announced, None):
-                    return
+                await self.finish(announced, None)
             elif lost := [one.link for one in due.values() if one and (not one.is_listed or one.link.known == UNDATED)]:
                 await self.announce(lost)
-        for link in due if warns else ():
-            logger.warning(
-                "the reference %r of table %r is not checked, so there may be rows without a parent: run pytikv table "
-                "apply",
-                *(link.name, self._place.name),
-            )
 
     async def announce(self, links: Sequence[Link]) -> list[Link]:
         """Store links, or bring the stored ones up to date. Return those that are unchecked, as they are stored."""
@@ -228,9 +218,9 @@ async def read_links_to(reader: Reader, parent: Place) -> list[StoredLink]:
 
 
 async def managed_rank(backend: TxnBackend, place: Place) -> int:
-    """Count a managed table and those that it refers to, directly or not. Return 0 if it has no references at all.
+    """Count a table and those that it refers to, directly or not. Return 0 if it has no references at all.
 
-    The result for a table without migrations is 0 too, and takes a request only if it was never used.
+    The result for a table without a schema is 0 too, and takes a request only if it was never used.
     """
     latest = Leases.of(backend, place.catalog_key).latest
     if latest.value is not None and not latest.row.schema:

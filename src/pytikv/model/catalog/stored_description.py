@@ -1,4 +1,4 @@
-"""Read the description of a table without migrations. `inferred.catalog.descriptions` writes it."""
+"""Read the description of a table that pytikv 0.6 or earlier has written."""
 
 from __future__ import annotations
 

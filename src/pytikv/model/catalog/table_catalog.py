@@ -3,10 +3,10 @@
 An index is right, or a query that needs it raises SchemaError. Three parts ensure that:
 
 * A reader uses an index only if a view of the catalog row (`leases`) shows it as ready at the reader's timestamp.
-  A reader that upgrades rows also needs a proof that this changes no entry (`upgrade_proofs`).
+  A reader that upgrades rows uses no index while a row may await an upgrade.
   A serializable commit reads the index again, so the index must still be ready then.
-* A writer takes its `Duty` from a view at its first write. It first takes the indexes out of use that it cannot
-  maintain. Its commit checks the catalog again if the view has run out (`_Guard`).
+* A writer takes its `Duty` from a view at its first write. Its commit checks the catalog again if the view has run
+  out (`_Guard`).
 * Whoever changes the row waits for the views of others to run out (`transitions`). Nobody changes it in a copy that
   follows, whose writers would not see that (`followed`).
 
@@ -48,8 +48,9 @@ from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.observe.redaction import free_of_values
 from pytikv.settings.strictness import Hazard, report
+from pytikv.types import MAX_TIMESTAMP
 
-_UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade changes its values in rows that are not migrated yet")
+_UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade may change its values in rows that are not converted yet")
 
 
 class Catalog:
@@ -66,7 +67,7 @@ class Catalog:
         self.ignored: IgnoredRules | None = None
         """The SQL rules of the class that have no effect."""
         self.record_checks: RecordChecks | None = None
-        """What reads must check. The rules set it once any store needs it, so other tables pay nothing."""
+        """What reads must check. Only a class with validators has any, so other tables pay nothing."""
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
         """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
         self._fitting: tuple[Callable[[], object], Leases, View | None] = (lambda: None, Leases(b""), None)
@@ -105,17 +106,16 @@ class Catalog:
         """Return what writers must maintain according to a view."""
         return self._duties(view.value)
 
-    async def _admit(self, backend: TxnBackend) -> None:
+    def _report_ignored(self, backend: TxnBackend) -> None:
         if self.ignored is not None:
             self.ignored.report(strict=backend.config.strict)
-        await self.rules.admit(backend)
 
     async def _view(self, backend: TxnBackend, moment: int) -> View:
         """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""
         last_backend, leases, view = self._fitting
         if view is not None and last_backend() is backend and leases.cached(moment) is view:
             return view
-        await self._admit(backend)
+        self._report_ignored(backend)
         leases = Leases.of(backend, self.key)
         view = leases.cached(moment) or await leases.view(backend, moment)
         if await self.rules.fits(backend, view):
@@ -125,10 +125,11 @@ class Catalog:
         return await self.load(backend)
 
     async def load(self, backend: TxnBackend) -> View:
-        """Note the declaration in the row, and return the row as it is now. Raises SchemaError like `_view`."""
-        await self._admit(backend)
+        """Return the row as it is now. Raises SchemaError like `_view`."""
+        self._report_ignored(backend)
         leases = Leases.of(backend, self.key)
-        view = await self.rules.introduce(backend, await leases.read(backend))
+        view = await leases.read(backend)
+        await self.rules.refuse_misfit(backend, view)
         leases.introduced.add(self.identity)
         return view
 
@@ -162,22 +163,19 @@ class Catalog:
         view = leases.cached(txn.start_ts)
         if view is None or self.identity not in leases.introduced:
             return None
-        duty = self.rules.known_duty(backend, leases, view, self.duty_of(view))
+        duty = self.rules.known_duty(view, self.duty_of(view))
         if duty is None or duty.schema != self.declaration.digest:
             return None
         conditions[self] = _Guard(self, backend, leases, view, duty)
         return duty
 
-    async def duty(self, txn: AsyncTransaction, *, is_upkeep: bool = False) -> Duty:
-        """Return what the writes of a transaction must maintain. It commits only if that is still enough.
-
-        `is_upkeep`: the transaction only rewrites rows, so it gets no warning about unique indexes.
-        """
+    async def duty(self, txn: AsyncTransaction) -> Duty:
+        """Return what the writes of a transaction must maintain. It commits only if that is still enough."""
         if (duty := self.known_duty(txn)) is not None:
             return duty
         backend = backend_of(txn)
         view = await self._view(backend, txn.start_ts)
-        view, duty = await self.rules.prepare_writes(backend, view, self.duty_of(view), is_upkeep=is_upkeep)
+        view, duty = await self.rules.prepare_writes(backend, view, self.duty_of(view))
         if duty.schema != self.declaration.digest:
             raise _changed("schema", self._schema.name)
         conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, duty)
@@ -193,10 +191,7 @@ class Catalog:
         # Any other change of the row now conflicts with the transaction, so its guard needs no lease.
         guard = conditions_of(txn).pop(self, None)
         if isinstance(guard, _Guard):
-            duty = self.declaration.duty(row)
-            if guard.duty.borrowed:
-                duty = await self.rules.duty_at_commit(backend_of(txn), row, row, duty)
-            guard.check(duty)
+            guard.check(self.declaration.duty(row))
 
     # --- readers ------------------------------------------------------------------------------------------------------
 
@@ -253,7 +248,7 @@ class Catalog:
         if self.may_read(txn):
             return
         backend = backend_of(txn)
-        await self._admit(backend)
+        self._report_ignored(backend)
         leases = Leases.of(backend, self.key)
         view = await leases.view_for(txn)
         if view.row.schema and self._ends_with_adoption:
@@ -276,9 +271,14 @@ class Catalog:
                 f"index {index!r} of table {self._schema.name!r} was built after this transaction or snapshot began: "
                 "begin a new one"
             )
-        if self.declaration.upgrades_to and await self.rules.is_unmigrated(backend, view.row, index, moment):
+        if self._awaits_upgrade(view.row, moment):
             return self._not_ready(view.row, index, _UNMIGRATED)
         return None
+
+    def _awaits_upgrade(self, row: CatalogRow, moment: int) -> bool:
+        """Return True if the declaration has upgrades that a row may have needed at a timestamp."""
+        version = self.declaration.upgrades_to
+        return bool(version) and row.oldest_version(moment) < version
 
     async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
         """Tell whether the first use of the table makes all its indexes ready."""
@@ -302,13 +302,10 @@ class Catalog:
         return free_of_values(error)
 
     async def doubt(self, txn: Reader, index: str) -> None:
-        """Report an entry that does not match its row. Raises SchemaError if an upgrade may be the reason."""
+        """Report an entry that does not match its row."""
         if reads_newest(txn) or has_writes(txn):
             return  # the row may have changed since the entry was read
-        backend, moment = backend_of(txn), await read_ts(txn)
-        row = (await self._view(backend, moment)).row
-        if self.declaration.upgrades_to and self.rules.blame_upgrade(backend, row, index, moment):
-            raise self._not_ready(row, index, _UNMIGRATED)
+        backend = backend_of(txn)
         doubted = Leases.of(backend, self.key).doubted
         if backend.config.strict or index not in doubted:
             text = self._wrong_entry(index)
@@ -333,17 +330,14 @@ class Catalog:
         states = {name: self.declaration.state(row, name) for name in self._schema.indexes}
         if set(states.values()) != {READY} and await self._is_new(backend, view, None):
             return dict.fromkeys(states, READY)
-        return states | dict.fromkeys(await self._unmigrated(backend, row, tries_upgrades=True), MISSING)
+        return states | dict.fromkeys(self._unmigrated(row), MISSING)
 
-    async def report(self, backend: TxnBackend, *, tries_upgrades: bool = True) -> dict[str, IndexStatus]:
-        """Return the status of the declared indexes, and of those that only the store has. Writes nothing.
-
-        Without `tries_upgrades` no rows are read, so an index that an upgrade changes may be reported as ready.
-        """
+    async def report(self, backend: TxnBackend) -> dict[str, IndexStatus]:
+        """Return the status of the declared indexes, and of those that only the store has. Writes nothing."""
         view = await Leases.of(backend, self.key).read(backend)
         names = [*self._schema.indexes, *view.row.index_states]
         report = {name: self.declaration.status(view.row, name) for name in names}
-        unmigrated = await self._unmigrated(backend, view.row, tries_upgrades=tries_upgrades)
+        unmigrated = self._unmigrated(view.row)
         moved = self.declaration.moved(view.row)
         is_ready = not moved and all(report[name].state == "ready" for name in self._schema.indexes)
         if not is_ready and await self._is_new(backend, view, None):
@@ -352,11 +346,11 @@ class Catalog:
             self.refuse_moved(moved)
         return report | dict.fromkeys(unmigrated, _UNMIGRATED)
 
-    async def _unmigrated(self, backend: TxnBackend, row: CatalogRow, *, tries_upgrades: bool) -> list[str]:
-        # Only a table without migrations can have upgrades.
-        if not self.declaration.upgrades_to:
+    def _unmigrated(self, row: CatalogRow) -> list[str]:
+        """Return the ready indexes that an upgrade may change."""
+        if not self._awaits_upgrade(row, MAX_TIMESTAMP):
             return []
-        return await self.rules.unmigrated(backend, row, tries_upgrades=tries_upgrades)
+        return [name for name in self._schema.indexes if row.indexes.get(name) == READY]
 
 
 class _Guard(LeasedCondition):
@@ -378,8 +372,7 @@ class _Guard(LeasedCondition):
             # A test suite has deleted all keys. The next write stores the schema again.
             self._view = view._replace(row=self._view.row)
             return
-        duty = self._catalog.duty_of(view)
-        self.check(await self._catalog.rules.duty_at_commit(self._backend, self._view.row, view.row, duty))
+        self.check(self._catalog.duty_of(view))
         self._view = view
 
     def check(self, duty: Duty) -> None:

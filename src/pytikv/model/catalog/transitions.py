@@ -16,7 +16,7 @@ from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.catalog import groups, link_refusals
 from pytikv.model.catalog.duties import Declaration, first_rows
 from pytikv.model.catalog.followed import Followed, is_followed, refuse_followed
-from pytikv.model.catalog.leases import Leases, is_alone, lease
+from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, is_catalog, marked_version
 from pytikv.model.errors import SchemaError
@@ -51,8 +51,8 @@ async def is_owned(reader: Reader, place: Place) -> bool:
     return bool(row.schema) and not row.is_automatic
 
 
-async def refuse_managed(reader: Reader, place: Place, operation: str) -> None:
-    """Raise SchemaError if a call that goes by a declaration meets a managed table."""
+async def refuse_owned(reader: Reader, place: Place, operation: str) -> None:
+    """Raise SchemaError if a call that goes by a declaration meets a table that a migration owns."""
     if await is_owned(reader, place):
         raise SchemaError(
             f"table {place.name!r} is managed by migrations, so {operation} does not work on it: write a migration "
@@ -251,36 +251,6 @@ class Transitions:
         if began:
             await self._leases.outwait(self._backend, (LEAVING, *began.items()))
             await self.change(end)
-
-    async def ask_for_notes(self) -> None:
-        """Make older releases leave a note of each row that they write, and store from which timestamp on all do.
-
-        Does nothing in a store that a follower writes to, because the releases write to its source.
-        """
-        version, wait = str(self._declaration.upgrades_to), 0 if is_alone(self._backend) else lease()
-
-        async def ask(txn: AsyncTransaction, row: CatalogRow) -> None:
-            row.noted.setdefault(version, 0)
-
-        async def date(txn: AsyncTransaction, row: CatalogRow) -> None:
-            # This transaction began after the request was committed, so views without it end within a lease.
-            if row.noted.get(version) == 0:
-                row.noted[version] = int(txn.start_ts) + wait
-
-        with contextlib.suppress(Followed):
-            await self.change(ask)
-            if not wait:
-                await self._leases.outwait(self._backend)
-            await self.change(date)
-
-    async def end_notes(self) -> None:
-        """Withdraw the requests for notes that a finished migration has made needless."""
-
-        async def end(txn: AsyncTransaction, row: CatalogRow) -> None:
-            oldest = row.oldest_version(txn.start_ts)
-            row.noted = {version: since for version, since in row.noted.items() if int(version) > oldest}
-
-        await self.change(end)
 
     async def remove(self, name: str) -> None:
         """Remove an index from the row, and wait until only programs that declare it write entries.

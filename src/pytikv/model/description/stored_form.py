@@ -145,7 +145,7 @@ def decode(value: bytes, place: Place) -> Stored:
             earlier, releases = tuple(held.get("earlier", ())), dict(held.get("releases", {}))
             return Stored(_description(held, place), str(held["digest"]), earlier, releases)
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
-        raise SchemaError(f"table {name!r} has a damaged description ({error!r}): run pytikv table apply") from error
+        raise SchemaError(f"table {name!r} has a damaged description ({error!r}): restore it from a backup") from error
     raise SchemaError(f"table {name!r} has a description of format {held['format']!r}: upgrade pytikv")
 
 

@@ -1,7 +1,7 @@
 """The description of a table as an immutable value. No I/O.
 
-It comes from a declaration (`inferred.description.declared`) or from the store (`stored_form`). Types are JSON Schemas
-(`field_types`). Functions cannot be described, so it has their fingerprints (`inferred.description.fingerprints`).
+It is made from a schema (`reflection.managed`), or an earlier version of pytikv has stored it (`stored_form`). Types
+are JSON Schemas (`field_types`).
 """
 
 from __future__ import annotations

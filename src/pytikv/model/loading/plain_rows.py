@@ -70,7 +70,7 @@ class PlainRows:
     def _suffice_for(self, rows: Rows[Any], duty: Duty) -> bool:
         if rows is not self._rows and rows.writer.recoder is None:
             return False
-        if duty.layout is not rows.writer.encoder.layout or duty.leaves_notes or duty.links:
+        if duty.layout is not rows.writer.encoder.layout or duty.links:
             return False
         return all(one.allows_plain_rows for one in rows.writer.way.participants_for(duty))
 

@@ -248,9 +248,6 @@ class BoundDeclaration(Declaration):
             unsettled=frozenset(unique.keys() & kept.keys()) - ready,
             blocked={},
             moved="",
-            renamed={},
-            leaves_notes=False,
-            new_groups=frozenset(),
             other_groups=frozenset((*self.stored_schema.groups, *row.rows.get("groups", ()))).difference(self.groups),
             unchecked=unchecked,
             links=tuple(filter(None, map(self._own_link, row.links_of(self.schema.place)))),
@@ -302,19 +299,13 @@ class _BoundRules(Rules):
         if misfit := self._misfit(view.row):
             raise self._declaration.stored_schema.error(misfit)
 
-    async def introduce(self, backend: TxnBackend, view: View) -> View:
-        await self.refuse_misfit(backend, view)
-        return view
-
-    def known_duty(self, backend: TxnBackend, leases: Leases, view: View, duty: Duty) -> Duty | None:
+    def known_duty(self, view: View, duty: Duty) -> Duty | None:
         return None if view.row.new_fields and self._writes_new_fields(view.row) else duty
 
     def _writes_new_fields(self, row: CatalogRow) -> bool:
         return not self._declaration.all_names.isdisjoint(row.new_fields)
 
-    async def prepare_writes(
-        self, backend: TxnBackend, view: View, duty: Duty, *, is_upkeep: bool
-    ) -> tuple[View, Duty]:
+    async def prepare_writes(self, backend: TxnBackend, view: View, duty: Duty) -> tuple[View, Duty]:
         """Wait until no program can commit under a schema that lacks a field of this class."""
         own = self._declaration
         if view.row.schema != own.digest or not self._writes_new_fields(view.row):
@@ -331,9 +322,8 @@ class _BoundRules(Rules):
         view = await leases.read(backend)
         return view, own.duty(view.row)
 
-    def digest(self, index: str | None = None) -> str:
-        # An index keeps its definition for as long as it has its name.
-        return self._declaration.digest if index is None else ""
+    def digest(self) -> str:
+        return self._declaration.digest
 
 
 class BoundCatalog(Catalog):

@@ -11,7 +11,7 @@ count, because its queries use no others. Otherwise a new index of one service c
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -68,15 +68,6 @@ class ValidatorCheck(RecordChecks):
         self._encode = codec.translated.library.Encoder(enc_hook=str).encode
 
     # --- `RecordChecks` -----------------------------------------------------------------------------------------------
-
-    def are_due(self, backend: TxnBackend) -> bool:
-        """Return False: updates need no check."""
-        return False
-
-    def require_update(
-        self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], replaced: Collection[str]
-    ) -> None:
-        """Allow the update. It takes its entries from the values that it stores, and is how a row gets repaired."""
 
     def require(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
         """Raise RowError if the validators have changed the key or the entries. With `strict=False`, warn."""

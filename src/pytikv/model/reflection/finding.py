@@ -32,7 +32,7 @@ from pytikv.model.storage.tuples import Desc, decode, prefix_range
 
 _SAMPLE: Final = 256
 _ENDS: Final = 16
-_ADVICE: Final = "A write by its program, or pytikv table apply, stores the description"
+_ADVICE: Final = "The next write by its program stores a schema"
 
 
 async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflection:

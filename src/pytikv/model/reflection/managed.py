@@ -1,26 +1,28 @@
-"""Reflect a managed table from its stored schema. No I/O."""
+"""Describe and reflect a table by its schema. No I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
 
 from pytikv.model.description.field_types import REFERENCE
 from pytikv.model.description.message_types import described
-from pytikv.model.description.value import Description, FieldDescription, IndexDescription
+from pytikv.model.description.value import Description, FieldDescription, IndexDescription, RefDescription
 from pytikv.model.managed.message_classes import class_of, message_of
 from pytikv.model.managed.message_merging import Purger
 from pytikv.model.managed.structs import declaration_of
 from pytikv.model.managed.translation import Context, Members, RecordTranslation
+from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY
 from pytikv.model.reflection.dicts import row_of_message
+from pytikv.model.schemas.declared import schema_of_fields
 from pytikv.model.schemas.fields import Field, Record, by_name
 from pytikv.model.schemas.fit import fit
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.types import Type, is_record, map_records, record_name
-from pytikv.model.storage.table_schema import DeclaredTable
+from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema
 
 _OPTIONS = (
     *("name", "prefix", "keys", "key", "shards", "codec", "compress", "has_extras", "groups"),
@@ -37,14 +39,44 @@ def description_of(schema: StoredSchema) -> Description:
         )
         for name, one in schema.fields.items()
     }
-    indexes = {
-        name: IndexDescription(name, one.parts, one.is_unique, one.covering, one.each, one.where is not None)
-        for name, one in schema.indexes.items()
-    }
+    indexes = _indexes_of(schema.indexes)
     options = {name: getattr(schema, name) for name in _OPTIONS}
     if schema.codec == "protobuf":
         return Description(indexes=indexes, **described(message_of(schema, schema.fields)[0].view, {}), **options)
     return Description(fields=fields, definitions=definitions, indexes=indexes, **options)
+
+
+def declared_description(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> Description:
+    """Describe a declaration, given the arguments of its `Table`. It has no fields if no schema can express them."""
+    schema = schema_of_fields(table, records, options)
+    refs = [
+        RefDescription(fields, getattr(ref.parent, "name", ref.parent), ref.on_delete)
+        for fields, ref in options["refs"].items()
+    ]
+    return Description(
+        name=table.name,
+        prefix=table.prefix,
+        keys=table.place.keys,
+        key=table.key,
+        shards=table.shards,
+        codec=options["codec"] or records.default_codec,
+        fields={} if schema is None else description_of(schema).fields,
+        indexes=_indexes_of(table.indexes),
+        groups=table.groups,
+        expires=table.expires,
+        version=options["version"],
+        revision=options["revision"],
+        updated=options["updated"],
+        refs=tuple(sorted(refs)),
+        ids=options["ids"] and options["ids"].blocks.name,
+    )
+
+
+def _indexes_of(indexes: Mapping[str, IndexSchema]) -> dict[str, IndexDescription]:
+    return {
+        name: IndexDescription(name, one.parts, one.is_unique, one.covering, one.each, one.where is not None)
+        for name, one in indexes.items()
+    }
 
 
 def _described(type_: Type, definitions: dict[str, Type], around: dict[str, str]) -> Type:

@@ -175,10 +175,6 @@ class _Rules(Rules):
         self._schema = schema
         self._reflection = reflection
 
-    async def introduce(self, backend: TxnBackend, view: View) -> View:
-        await self.refuse_misfit(backend, view)
-        return view
-
     async def fits(self, backend: TxnBackend, view: View) -> bool:
         then, now = self._reflection.catalog.rows, view.row.rows
         has_groups = self._schema.groups.keys() >= set(now.get("groups", ()))
@@ -188,7 +184,7 @@ class _Rules(Rules):
         if not await self.fits(backend, view):
             raise SchemaError(f"table {self._schema.name!r} has another key or other groups by now: reflect it again")
 
-    def digest(self, index: str | None = None) -> str:
+    def digest(self) -> str:
         return digest_of(self._reflection.description)
 
 
@@ -198,7 +194,9 @@ class _Catalog(Catalog):
         return view if await self.rules.fits(backend, view) else await self.load(backend)
 
     async def load(self, backend: TxnBackend) -> View:
-        return await self.rules.introduce(backend, await Leases.of(backend, self.key).read(backend))
+        view = await Leases.of(backend, self.key).read(backend)
+        await self.rules.refuse_misfit(backend, view)
+        return view
 
     async def doubt(self, txn: Reader, index: str) -> None:
         """Do nothing. The class may compute an entry from other values than those that are stored."""

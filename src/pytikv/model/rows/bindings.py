@@ -52,6 +52,9 @@ class AutomaticSchemas(Protocol[T_co]):
     async def store(self, backend: TxnBackend, builds: str | None) -> None:
         """Store the schema of the class, or its additions."""
 
+    async def check_first_write(self, reader: Reader, row: CatalogRow) -> None:
+        """Raise the SchemaError that a write would get from a table without a schema."""
+
 
 def _cache_key(row: CatalogRow) -> str:
     # A migration may take a schema over without changing it, after which classes can no longer extend it.
@@ -125,6 +128,11 @@ class Bindings(Generic[T]):
             await self._store(backend_of(txn), builds)
             rows = await self.on(txn)
         return rows
+
+    async def check_first_write(self, txn: Reader, row: CatalogRow) -> None:
+        """Raise the SchemaError that a write would get from a table without a schema. Writes nothing."""
+        automatic = await self._automatic(backend_of(txn))
+        await automatic.check_first_write(txn, row)
 
     async def _store(self, backend: TxnBackend, builds: str | None) -> None:
         automatic = await self._automatic(backend)

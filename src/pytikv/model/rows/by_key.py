@@ -122,7 +122,7 @@ class Rows(Generic[R]):
         return self if schema is None or self.bind is None else self.bind(schema)
 
     async def _readable(self, txn: Reader) -> Rows[R]:
-        """Like `on`, followed by `require_table`. For a table without migrations, it costs only the latter."""
+        """Like `on`, followed by `require_table`. For a table without a schema, it costs only the latter."""
         if not self.bindings.has_schemas:
             if self.catalog.may_read(txn):
                 return self
@@ -196,7 +196,7 @@ class Rows(Generic[R]):
         row_key = self.layout.row_key(encoded)
         value = await txn.get(row_key)
         if not self.catalog.may_read(txn):
-            # Asking this only now costs the reads of a table without migrations nothing.
+            # Asking this only now costs the reads of a table without a schema nothing.
             rows = await self._readable(txn)
             if rows is not self:
                 return await rows.get(txn, key)

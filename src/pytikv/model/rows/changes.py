@@ -176,7 +176,7 @@ class Write(Generic[R]):
 
     def owner(self, index: str, key: bytes, value: bytes) -> bytes:
         """Return the encoded key of an entry's row. It is empty if the entry cannot be read."""
-        layout = self.duty.layout_of(index)
+        layout = self.duty.layout
         try:
             return layout.encoded_key(layout.read_entry(layout.schema.indexes[index], key, value)[0])
         except RowError:
@@ -251,7 +251,7 @@ def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
     requested = [row.new for row in write.rows if row.new is not None]
     if len(write.rows) > 1:
         write.rows = list({row.row_key: row for row in write.rows}.values())
-    if write.kind == UPDATE and (encoder.can_drift or duty.renamed):
+    if write.kind == UPDATE and encoder.can_drift:
         for row, new in write.written():
             assert row.old is not None
             encoder.suit_other_releases(row.old, new, write.seen, duty)
@@ -295,8 +295,5 @@ def decide(write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:
             pairs |= {key: value for key, value in row.new.puts.items() if key not in row.kept}
         elif row.new is not None:
             pairs |= row.new.puts
-    if write.duty.leaves_notes:
-        note_key = write.encoder.layout.note_key
-        pairs |= {note_key(row.row_key): write.start_ts.to_bytes(8) for row, _ in write.written()}
     pairs |= write.changes
     return pairs

@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from pytikv.client.txn.for_tables.access import backend_of, guard_read, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.model.catalog.duties import Borrowed, Duty
+from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
 from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE, Drift, drift_of, with_record
@@ -89,11 +89,6 @@ async def _old_entries(write: Write[Any], pending: Pending, rows: list[RowChange
     if not old:
         return found
     found |= await OldEntries(write, pending).of(old)
-    for index in write.duty.borrowed.values():
-        # The decoded records lack the fields of this index, so pass only the stored values.
-        bare = [StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]) for row in old]
-        for row_key, entries in (await OldEntries(write, pending, index).of(bare)).items():
-            found[row_key] += entries
     return found
 
 
@@ -103,7 +98,7 @@ def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[by
     # The program may have changed the record of a batch since its entries were computed.
     if (write.kind != UPDATE and not write.records) or not write.encoder.is_direct:
         return {}
-    if duty.borrowed or layout.sees_records or write.encoder.can_drift or len(duty.ready) < len(layout.schema.indexes):
+    if layout.sees_records or write.encoder.can_drift or len(duty.ready) < len(layout.schema.indexes):
         return {}
     found = {}
     for row in rows:
@@ -173,12 +168,9 @@ class UncheckedValues(Participant):
     def decide(self, write: Write[Any]) -> None:
         if write.source == UPKEEP or not write.written():
             return
-        schema, maintained = write.encoder.schema, write.duty.layout.schema.indexes
         claimed = {entry.index_name for row in write.rows for entry in row.claims}
-        for name in sorted(write.duty.unchecked):
-            # The entries of an index with another stored declaration do not tell which values are new.
-            if name in claimed or (not write.duty.schema and maintained[name] != schema.indexes[name]):
-                raise _not_built(schema.name, name)
+        for name in sorted(write.duty.unchecked & claimed):
+            raise _not_built(write.encoder.schema.name, name)
 
 
 def _not_built(table: str, index: str) -> SchemaError:
@@ -221,8 +213,6 @@ async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
     Such an entry remains if a program changes or deletes the row while the index is missing.
     """
     layout, stored = write.duty.layout, write.encoder.entry_rows
-    if (borrowed := write.duty.borrowed.get(entry.index_name)) is not None:
-        layout, stored = borrowed.layout, borrowed.stored
     owner = write.owner(entry.index_name, entry.key, write.seen[entry.key] or b"")
     place = layout.row_key(owner)
     value = owner and (await pending.read([place])).get(place)
@@ -236,16 +226,14 @@ async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
 
 
 class OldEntries:
-    """Finds the index entries of one write's old rows: in the indexes of its duty, or in one `borrowed` index."""
+    """Finds the index entries of one write's old rows in the indexes of its duty."""
 
-    def __init__(self, write: Write[Any], pending: Pending, borrowed: Borrowed | None = None) -> None:
+    def __init__(self, write: Write[Any], pending: Pending) -> None:
         self._txn, self._read = pending.txn, pending.read
         self._pending = pending
         self._rows, self._stored = write.encoder, write.encoder.entry_rows
         self._duty, self._layout, self._owner = write.duty, write.duty.layout, write.owner
         self._can_drift = write.encoder.can_drift
-        if borrowed is not None:
-            self._layout, self._stored, self._can_drift = borrowed.layout, borrowed.stored, False
 
     async def of(self, rows: Sequence[StoredRow]) -> dict[bytes, list[Entry]]:
         """Return the entries that stored rows have, by the stored keys of the rows."""

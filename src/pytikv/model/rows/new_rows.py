@@ -198,10 +198,6 @@ class Encoder(Generic[R]):
             patch = self.codec.encode(row.record, fields, is_group=True)
             values: list[bytes | None] = [*(row.puts[place] for place in places), patch]
             row.puts.update(self._merged(places, values, row.record, row.record, 0))
-        # A release that declares a field as renamed reads its old name first.
-        for place in places if duty.renamed else ():
-            if (value := seen.get(place)) is not None:
-                row.puts[place] = self.codec.mirrored(value, row.puts[place], duty.renamed)
 
     def like_update(self, old: StoredRow, row: NewRow[R], seen: Seen, duty: Duty) -> NewRow[R]:
         """Return the row of a put as an update would store it, with the version and the unknown fields of `old`."""

@@ -11,7 +11,7 @@ import operator
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
-from pytikv.client.txn.for_tables.access import backend_of, write_all
+from pytikv.client.txn.for_tables.access import write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
@@ -40,8 +40,7 @@ class PlainUpdates(Generic[R]):
     def are_possible(self, duty: Duty) -> bool:
         """Tell whether the transaction can make plain updates under its duty."""
         rows, schema = self._rows, self._rows.schema
-        checks = rows.catalog.record_checks
-        if self._txn.is_pessimistic or (checks is not None and checks.are_due(backend_of(self._txn))):
+        if self._txn.is_pessimistic:
             return False
         # Each row must be one map, whose entries follow from its stored fields.
         if schema.is_text or schema.groups or rows.records.kind in ("protobuf", "reflected"):
@@ -49,54 +48,13 @@ class PlainUpdates(Generic[R]):
         if rows.layout.sees_records or rows.writer.encoder.can_drift:
             return False
         # No other release may need anything from the write.
-        if duty.layout is not rows.layout or duty.leaves_notes or duty.renamed or duty.other_groups:
+        if duty.layout is not rows.layout or duty.other_groups:
             return False
         if not duty.ready.issuperset(schema.indexes):
             return False
         if any(field not in self._fixed for link in duty.links for field in link.fields):
             return False
         return all(one.allows_plain_updates for one in rows.writer.way.participants_for(duty))
-
-    async def migrate(self, values: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-        """Write rows of older versions with the present one. Return the new values of the rows that were plain."""
-        written = self._with_new_heads(values)
-        for row_key, stored in values.items():
-            if row_key in written:
-                continue
-            try:
-                value = self._migrated(stored)
-            except RowError:
-                continue
-            if value is not None:
-                written[row_key] = value
-        await write_all(self._txn, written)
-        return written
-
-    def _with_new_heads(self, values: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-        """Return the new values of those rows that the class would store alike, apart from the version."""
-        codec, stored = self._codec, list(values.values())
-        head = codec.head_like(stored[0])
-        if head is None or self._rows.stored.is_old(stored[0]) or (records := codec.decode_page(stored, head)) is None:
-            return {}
-        try:
-            # A decoded record may lack its defaults until it is settled.
-            again = [value or codec.encode(record) for record, value in map(codec.settled, records)]
-        except RowError:
-            return {}
-        triples = zip(values, stored, again, strict=True)
-        return {row_key: new for row_key, old, new in triples if new == codec.head + old[len(head) :]}
-
-    def _migrated(self, stored: bytes) -> bytes | None:
-        codec = self._codec
-        (upgraded,) = self._rows.stored.upgraded((stored,))
-        old = codec.decode_one(upgraded)
-        new, value = codec.settled(old)
-        value = value or codec.encode(new)
-        if codec.opened(value) != codec.opened(upgraded):
-            value = self._merged(upgraded, old, new, ())
-        # An upgrade or a default may have given the row other entries.
-        before = codec.stored_part(stored, self._fixed)
-        return value if before is not None and before == codec.stored_part(value, self._fixed) else None
 
     async def change(
         self, values: Mapping[bytes, bytes], compute: Callable[[R], Changes]

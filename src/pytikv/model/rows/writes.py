@@ -12,7 +12,6 @@ import weakref
 from collections.abc import Iterable
 from typing import Any, Final, TypeVar
 
-from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import (
     backend_of,
     fits_one_request,
@@ -28,7 +27,6 @@ from pytikv.errors import KeyExists
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.catalog.referrers import due_children
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.rules import RecordChecks
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError, RowExists, UniqueViolation
 from pytikv.model.records.codecs import RowCodec
@@ -71,8 +69,8 @@ class Way:
 
     def participants_for(self, duty: Duty) -> list[Participant]:
         """Return the rules that take part in the writes of a duty, in their order."""
-        # The rules that keep what other releases have stored come last, because they need the final records.
-        candidates = (*duty.first, *self.participants, *duty.last, self._others)
+        # The rule for rows of other versions comes last, because it needs the final records.
+        candidates = (*self.participants, self._others)
         return [one for one in candidates if one.takes_part(duty)]
 
     def _new_steps(self, duty: Duty) -> Steps:
@@ -215,23 +213,10 @@ class Way:
             await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
             write.find_old_rows()
         if write.kind == UPDATE:
-            if (checks := self._catalog.record_checks) is not None:
-                self._check_old_rows(checks, write, backend_of(pending.txn))
             apply_updates(write, write_limit_bytes(pending.txn))
             for row in write.rows:
                 assert row.old is not None
                 self._others.note(pending.txn, row.row_key, row.old.values[0])
-
-    def _check_old_rows(self, checks: RecordChecks, write: Write[R], backend: TxnBackend) -> None:
-        """Refuse to update a row that an unaccepted validator or hook would read with changed values.
-
-        An update may go ahead if it replaces all of these values with constants.
-        """
-        options = write.options
-        for row in write.rows:
-            assert row.old is not None
-            fields, compute = (options.fields, options.compute) if row.fields is None else (row.fields, row.compute)
-            checks.require_update(backend, row.row_key, row.old.values, () if compute else fields)
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""

@@ -28,7 +28,7 @@ def schema_of(table: Any) -> StoredSchema:
 def declared_schema(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema:
     """Return the schema of a declaration, from its checked parts and the arguments of its `Table`.
 
-    The missing value of a field is its constant default. Raises SchemaError for what a managed table cannot have.
+    The missing value of a field is its constant default. Raises SchemaError for what a schema cannot express.
     """
     for reason in _refusals(table, records, options):
         raise SchemaError(f"table {table.name!r} cannot have migrations, because {reason}")
@@ -55,6 +55,14 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
         expires=table.expires,
         ids=options["ids"] and options["ids"].blocks.name,
     )
+
+
+def schema_of_fields(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema | None:
+    """Like `declared_schema`, without indexes, checks and upgrades. None if no schema can express even the rest."""
+    try:
+        return declared_schema(dataclasses.replace(table, indexes={}, checks={}), records, {**options, "upgrade": {}})
+    except SchemaError:
+        return None
 
 
 def inexpressible(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> str:

@@ -1,6 +1,6 @@
-"""Upgrade rows of older versions of a class as they are read. No I/O.
+"""Apply the upgrade functions that the rows of a table of pytikv 0.6 or earlier still await. No I/O.
 
-    Table("user", User, key="id", version=3, upgrade={1: to_version_2, 2: to_version_3})
+`CreateTable(upgrade=)` stores the results. Until then, `Table(upgrade=)` can read such a table.
 
 The function of version n is applied to each row that was stored with version n or an earlier one, in the order of the
 versions. It works on the stored fields and not on a record, so an old row need not fit today's class.
@@ -11,7 +11,7 @@ A renamed field is there under all its names, with the value that a reader gets.
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from pytikv._support.interrupts import pass_interrupt
@@ -20,31 +20,10 @@ from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.renames import names_for, resolved, stored_renames, with_old_names
-from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema
+from pytikv.model.storage.table_schema import DeclaredTable
 
 UpgradeFunction = Callable[[Any], Any]
 """Takes the stored fields of a row as a dict and returns those of the next version. For protobuf: the message."""
-
-
-class Upgrade:
-    """A function for the `upgrade` of a table, with the fields that it may set or remove.
-
-    Queries use indexes over other fields at once. With a bare function, they must first try it on all older rows.
-    Reading a row raises RowError if the function changes a field that is not in `changes`.
-    """
-
-    __slots__ = ("changes", "function")
-
-    def __init__(self, function: UpgradeFunction, *, changes: Iterable[str]) -> None:
-        names = [changes] if isinstance(changes, str) or not isinstance(changes, Iterable) else list(changes)
-        if not callable(function) or not all(isinstance(name, str) for name in names):
-            raise SchemaError("Upgrade takes a function and names of fields: Upgrade(to_version_2, changes=['cents'])")
-        self.function = function
-        self.changes = frozenset(names)
-
-    def __call__(self, row: Any) -> Any:
-        """Return the upgraded row."""
-        return self.function(row)
 
 
 class Upgrades:
@@ -70,37 +49,8 @@ class Upgrades:
         self._records = records
         self._codec = codec
         self._renames = stored_renames(codec.renamed, records.wire_names)
-        self.lost = -1
-        """The highest version whose function is gone."""
         self.version = max(functions, default=-1) + 1
         """The version of an upgraded row. Later versions need no function."""
-
-    def has(self, version: int) -> bool:
-        """Tell whether a version has a function."""
-        return version in dict(self._functions)
-
-    def functions_for(self, stored: int) -> list[tuple[int, UpgradeFunction]]:
-        """Return the functions that a row of some version needs, each with its own version."""
-        return [(version, function) for version, function in self._functions if version >= stored]
-
-    def refusing(self, lost: int) -> Upgrades:
-        """Return upgrades that refuse the rows up to a version, whose function an earlier release had."""
-        changed = copy.copy(self)
-        changed.lost = lost
-        return changed
-
-    def _field(self, stored_name: str) -> str:
-        return self._codec.renamed.get(stored_name) or self._codec.body.present_name(stored_name)
-
-    def may_change(self, index: IndexSchema) -> bool:
-        """Tell whether the entries of an index may change, as far as the upgrades declare their changes."""
-        used = index.read_fields
-        if index.runs_code(self._records.fields):
-            return True  # a function or a property may read any field
-        return any(
-            not isinstance(function, Upgrade) or not used.isdisjoint(map(self._field, function.changes))
-            for _, function in self._functions
-        )
 
     def is_due(self, value: bytes) -> bool:
         """Tell whether a stored value needs an upgrade."""
@@ -108,7 +58,7 @@ class Upgrades:
             version = self._codec.version_of(value)
         except RowError:
             return False  # decoding the value reports the damage
-        return version < self.version or version <= self.lost
+        return version < self.version
 
     def applied(self, values: Sequence[bytes]) -> bytes:
         """Return an upgraded row as a single value, from all its values, the main one first. Raises RowError."""
@@ -116,11 +66,6 @@ class Upgrades:
 
         codec, is_message = self._codec, self._records.kind == "protobuf"
         stored = codec.version_of(values[0])
-        if stored <= self.lost:
-            raise self._records.error(
-                f"has a stored row of version {stored}, which needs upgrade[{self.lost}] of an earlier release: "
-                "add that function to upgrade= again"
-            )
         row: Any = codec.decode(values) if is_message else plain_fields(codec, self._records, values)
         for version, function in self._functions:
             if version >= stored and self._renames:
@@ -137,7 +82,6 @@ class Upgrades:
         """Return the checked result of one function."""
         # A tuple in a key is stored as a list, which the function could change in place.
         kind, key = type(row), [copy.deepcopy(part) if type(part) is list else part for part in self._key(row)]
-        before = copy.deepcopy(row) if isinstance(function, Upgrade) else None
         try:
             row = function(row)
         except Exception as error:
@@ -148,9 +92,6 @@ class Upgrades:
             raise self._records.error(f"needs a {kind.__name__} from upgrade[{version}], not {shown(row)}")
         if self._key(row) != key:
             raise self._records.error(f"has a stored row whose key upgrade[{version}] changed")
-        if isinstance(function, Upgrade) and (name := self._undeclared_change(function, before, row)):
-            text = f"has a stored row in which upgrade[{version}] changed {name!r}: add the field to its changes"
-            raise self._records.error(text)
         return row
 
     def _called_with_all_names(self, version: int, function: UpgradeFunction, stored: dict[str, Any]) -> Any:
@@ -171,22 +112,6 @@ class Upgrades:
             elif held:
                 row[field] = before[field]
         return with_old_names(row, self._renames)
-
-    def _undeclared_change(self, upgrade: Upgrade, before: Any, after: Any) -> str:
-        """Return a field that an upgrade has changed without declaring it, or an empty text."""
-        if not isinstance(before, dict):
-            before, after = ({field.name: value for field, value in one.ListFields()} for one in (before, after))
-        declared = set(map(self._field, upgrade.changes))
-        # A function may leave out some names of a renamed field.
-        for name in before.keys() - after.keys():
-            others = [one for one in after if self._field(one) == self._field(name)]
-            after = {**after, name: after[others[0]]} if others else after
-        # Items are compared, not values, so that a missing field differs from None and NaN equals itself.
-        for one, other in ((before, after), (after, before)):
-            for name, value in one.items():
-                if (name, value) not in other.items() and self._field(name) not in declared:
-                    return str(name)
-        return ""
 
     def _key(self, row: Any) -> list[Any]:
         if not isinstance(row, dict):

@@ -140,9 +140,8 @@ class Build(TableJob):
             await self._transitions.finish({self._name: self._began}, check=job.ledger.fence.check)
 
         ledger = await stored_ledger(self._db, self._schema.place, self._label, self._began)
-        # The entries of an earlier call do not fit a corrected condition or property.
-        code = self._catalog.rules.digest(self._name)
-        ledger.options = {"the code of the index": code}
+        # An earlier version stored a fingerprint here for an index with code. Such a build must start again.
+        ledger.options = {"the code of the index": ""}
         self._fence = ledger.fence
         # Versions up to 0.3.0 keep their position in the catalog.
         after = (await self._db.run(self._catalog.read)).work.get(f"build {self._name}")
@@ -235,7 +234,7 @@ class Build(TableJob):
         due = [row.encoded_key for row in rows if row.row_key in upgraded or self._is_unstable(row)]
         if not due:
             return rows, False
-        await self._catalog.duty(txn, is_upkeep=True)
+        await self._catalog.duty(txn)
         updated = await self._rows.writer.update_rows(txn, due, {})
         written = {row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)] for row in updated}
         if self._schema.expires is not None:

@@ -203,7 +203,6 @@ class Check(TableJob):
             catalog = await self._db.run(self._catalog.read)
             if self._declaration.moved(catalog):
                 await self._catalog.require_table(await self._db.snapshot())
-            await self._catalog.rules.learn_upgrades(self._backend, catalog)
         if finds_orphans:
             self._links = self._declaration.duty(catalog).links
         names = [name for name in indexes if self._declaration.state(catalog, name) == READY]

@@ -48,8 +48,13 @@ class Footprint(NamedTuple):
 
     @property
     def is_managed(self) -> bool:
-        """Whether the notes include a schema and the record of migrations."""
+        """Whether the notes include a schema."""
         return bool(CatalogRow.decode(self.catalog).schema)
+
+    @property
+    def is_owned(self) -> bool:
+        """Whether a migration has created or adopted the table."""
+        return self.is_managed and not CatalogRow.decode(self.catalog).is_automatic
 
 
 def footprint(place: Place, catalog: bytes | None) -> Footprint:
@@ -117,8 +122,3 @@ def sequence_key(name: str, prefix: bytes) -> bytes:
 def later_sequence(one: bytes | None, other: bytes) -> bytes:
     """Return that of two values of a sequence which has handed out more ids."""
     return other if one is None or decode(one)[0] < decode(other)[0] else one
-
-
-def is_inferred(catalog: bytes | None) -> bool:
-    """Tell whether a value is the catalog row of a table without migrations."""
-    return is_catalog(catalog) and not CatalogRow.decode(catalog).schema

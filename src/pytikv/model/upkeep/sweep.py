@@ -176,7 +176,7 @@ class Sweep(TableJob):
         super().__init__(for_deleting(db), rows, pace, on_progress)
         self._name = expiry_index(rows)
         self._steps = Steps(self._db, pace.batch)
-        self._guard = SweepGuard(rows, allows_new=unattended is None)
+        self._guard = SweepGuard(rows)
         self._unattended = unattended
         self._seen = self._deleted = 0
 

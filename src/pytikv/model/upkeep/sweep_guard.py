@@ -1,7 +1,7 @@
-"""Keeps a sweep from deleting live rows, and from writing to a range that is being restored.
+"""Keeps a sweep from writing to a range that is being restored, or with a class that no longer fits the schema.
 
-A declaration may be older than the applied release, so the stored description says whether rows expire. A restore or a
-copy fails if another program writes to its range. Both can change while a sweep runs, so each transaction checks them.
+A restore or a copy fails if another program writes to its range. One can begin while a sweep runs, so each transaction
+checks for it.
 """
 
 from __future__ import annotations
@@ -30,14 +30,10 @@ class SweepRefused(SchemaError):
 
 
 class SweepGuard:
-    """The checks of the sweeps of one declared table.
+    """The checks of the sweeps of one declared table."""
 
-    With `allows_new`, a declaration that has never been applied may have another expiry than the stored description.
-    """
-
-    def __init__(self, rows: Rows[Any], *, allows_new: bool = False) -> None:
+    def __init__(self, rows: Rows[Any]) -> None:
         self._rows = rows
-        self._allows_new = allows_new
         self._place = rows.schema.place
 
     async def ranges(self, reader: Reader) -> list[Range]:
@@ -45,29 +41,22 @@ class SweepGuard:
         row = CatalogRow.decode(await reader.get(self._place.catalog_key))
         return self._place.ranges({*self._rows.schema.indexes, *row.index_states})
 
-    async def other_expiry(self, reader: Reader) -> str:
-        """Say how the stored description differs from the declaration in its expiry. Return "" if it does not."""
-        rows = await self._rows.on(reader)
-        return await rows.catalog.rules.other_expiry(reader, allows_new=self._allows_new)
-
     async def check(self, reader: Reader) -> None:
         """Raise SweepRefused unless the table may be swept."""
         try:
             run = await unfinished_run(reader, await self.ranges(reader))
-            difference = await self.other_expiry(reader)
+            await self._rows.on(reader)
         except (SchemaError, StorageError) as error:
             raise self._refusal(str(error), "run pytikv doctor") from None
         if run:
             raise self._refusal(f"the store has {run}", "finish that first")
-        if difference:
-            raise self._refusal(difference, "sweep with the newest release, after pytikv table apply")
 
     async def run(self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts) -> T:
         """Do the work of a transaction between two checks."""
-        # On a half-restored table, the work itself could fail or store a description.
+        # On a half-restored table, the work itself could fail or store a schema.
         await self.check(txn)
         result = await work(txn, *args)
-        # `apply` and the restore of a table write this key, so they conflict with a commit after the second check.
+        # The restore of a table writes this key, so it conflicts with a commit after the second check.
         await txn.lock_keys([self._place.description_key])
         await self.check(snapshot_at(backend_of(txn), None))
         return result

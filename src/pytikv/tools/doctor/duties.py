@@ -109,17 +109,15 @@ def tables(found: ev.Tables) -> list[Finding]:
 
 
 def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
-    label, apply = table.label, _command("table", "apply", "--tables", module)
-    advice = f"{_command('table', 'plan', '--tables', module)} lists the differences"
-    if table.is_managed:
-        apply, advice = _command("schema", "apply"), f"{_command('schema', 'status')} lists the migrations that are due"
+    label, apply = table.label, _command("schema", "apply")
+    advice = f"{_command('schema', 'status')} lists the migrations that are due"
+    if not table.is_owned:
+        make = _command("schema", "make", "initial", "--from-store", "--tables", module)
+        apply = f"{make}, then {apply} and {_command('schema', 'finish')}"
+        advice = "if these are the tables of the newest release, follow the advice in the error"
     yield from _of_migrations(table)
     if table.mismatch:
         yield Finding(WARNING, f"table {label!r} cannot be used", (table.mismatch,), advice, Kind.TABLE_MISMATCH, label)
-    if table.other_expiry:
-        title = f"table {label!r} is not swept, because its declared expiry is not the stored one"
-        advice = f"give `maintain` and `doctor` the tables of the newest release. If they have them, run {apply}"
-        yield Finding(WARNING, title, (table.other_expiry,), advice, Kind.TABLE_MISMATCH, label)
     for index in table.indexes:
         yield _of_index(table, index, module)
     for name, _, reason in table.references:
@@ -152,12 +150,13 @@ def _of_index(table: ev.TableState, index: ev.Unready, module: str) -> Finding:
     if index.state == "undeclared":
         # This is normal while two releases run, and only costs writes.
         return Finding(INFO, f"{what} is not declared", (), f"when no release uses it, run {drop}")
-    if table.is_managed:
+    if table.is_owned:
         advice = f"unless a migration is running, run {_command('schema', 'status')}, which says what is due"
     elif index.state == "leaving":
         advice = f"run {drop}"
     else:
-        advice = f"unless a build is running, run {_command('table', 'apply', '--tables', module)}"
+        build = _command("table", "build-index", table.name, index.name, "--tables", module)
+        advice = f"unless a build is running, run {build}"
     return Finding(WARNING, f"{what} is not ready", shown, advice, Kind.INDEX_NOT_READY, f"{table.label}.{index.name}")
 
 

@@ -211,12 +211,12 @@ class TableState(NamedTuple):
 
     Attributes:
         label: The name, with the prefix if that is needed to tell tables apart.
-        mismatch: Why the declaration or the stored description does not fit the rows.
+        mismatch: Why the declaration does not fit the schema or the rows.
         expired: The least number of expired rows, if they pile up. Otherwise 0.
         unswept_s: Seconds since the last sweep that has stored its position, or None.
         is_written: Whether the table is in the range of an unfinished restore or copy.
-        other_expiry: How the expiry of the stored description differs from the declared one.
         ranges: Where its keys are.
+        is_owned: Whether a migration has created or adopted the table.
         migrations: What is left of each migration file, with the command for it as its state.
     """
 
@@ -229,9 +229,8 @@ class TableState(NamedTuple):
     unswept_s: float | None = None
     is_written: bool = False
     is_declared: bool = True
-    other_expiry: str = ""
     ranges: tuple[tuple[bytes, bytes], ...] = ()
-    is_managed: bool = False
+    is_owned: bool = False
     migrations: tuple[Unready, ...] = ()
 
 

@@ -1,28 +1,27 @@
 """Collect evidence about tables: unready indexes, references and migrations, and expired rows. Writes nothing.
 
 A table costs some reads of single keys, and at most `PILE` entries of its expiry index. No more than a few rows are
-read. The tables that are not declared are searched for, and judged by their stored descriptions.
+read. The tables that are not declared are searched for, and judged by their stored schemas.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.snapshot import AsyncSnapshot
-from pytikv.model import SchemaError, Table
+from pytikv.model import IndexStatus, SchemaError, Table
 from pytikv.model.catalog.linking import read_links
 from pytikv.model.catalog.row import BUILDING, LEAVING, READY, CatalogRow
-from pytikv.model.catalog.transitions import is_empty, is_managed
+from pytikv.model.catalog.transitions import is_owned
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, decode, file_of, folder_key
 from pytikv.model.storage.place import Place
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
 from pytikv.model.upkeep.footprint import TEXT_CATALOGS
 from pytikv.model.upkeep.sweep import backlog
-from pytikv.model.upkeep.sweep_guard import SweepGuard
 from pytikv.observe.redaction import quoting
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.evidence import Unready
@@ -81,42 +80,28 @@ async def _search(
 async def _declared(db: AsyncTransactionClient, label: str, table: Table[Any]) -> ev.TableState:
     snapshot, place = await db.snapshot(), table.schema.place
     row = CatalogRow.decode(await snapshot.get(place.catalog_key))
-    if not row.schema:
-        return await _inferred(db, label, table)
-    state = await _described(db, StoredTable(place.name, place.prefix, place.keys, [], row.index_states))
+    if row.schema:
+        state = await _described(db, StoredTable(place.name, place.prefix, place.keys, [], row.index_states))
+    else:
+        ranges = tuple(place.ranges({*table.schema.indexes, *row.index_states}))
+        state = ev.TableState(label, table.name, references=await _unchecked_links(snapshot, place), ranges=ranges)
+    state = state._replace(label=label, is_declared=True)
     try:
-        await table.rows.on(snapshot)
-    except SchemaError as error:
-        state = state._replace(mismatch=str(error))
-    return state._replace(label=label, is_declared=True)
-
-
-async def _inferred(db: AsyncTransactionClient, label: str, table: Table[Any]) -> ev.TableState:
-    from pytikv.model.inferred.changes.planning import LinkSteps
-
-    state = ev.TableState(label, table.name, ranges=tuple(table.schema.place.ranges(table.schema.indexes)))
-    snapshot, catalog, guard = await db.snapshot(), table.rows.catalog, SweepGuard(table.rows)
-    try:
-        state = state._replace(ranges=tuple(await guard.ranges(snapshot)))
-        if difference := await guard.other_expiry(snapshot):
-            # If the declaration is out of date, the advice for its indexes would bring its expiry back.
-            return state._replace(other_expiry=difference)
-        # Trying the upgrades could read all rows.
-        report = await catalog.report(backend_of(db), tries_upgrades=False)
-        row = CatalogRow.decode(await snapshot.get(catalog.key))
-        links = LinkSteps(table, row, await read_links(snapshot, table.schema.place))
+        rows = await table.rows.on(snapshot)
+        if not state.is_owned:
+            state = state._replace(indexes=_unready(await rows.catalog.report(backend_of(db))))
+        if not row.schema:
+            state = await _with_expired_rows(db, state, table)
+            await table.rows.bindings.check_first_write(snapshot, row)
     except SchemaError as error:
         return state._replace(mismatch=str(error))
-    indexes = [ev.Unready(name, *status) for name, status in report.items() if status.state != "ready"]
+    return state
 
-    unchecked = list(links.to_store(has_rows=True))
-    # The first write to an empty table stores its references.
-    if unchecked and await is_empty(snapshot, table.rows.layout.ranges(None)):
-        unchecked = list(links.to_store(has_rows=False))
-    references = [ev.Unready(name, "unchecked", reason) for name, reason in unchecked]
 
-    state = state._replace(indexes=tuple(indexes), references=tuple(references))
-    return await _with_expired_rows(db, state, table)
+def _unready(report: Mapping[str, IndexStatus]) -> tuple[Unready, ...]:
+    # The table's mismatch has the advice for the indexes that await an upgrade.
+    statuses = {name: status for name, status in report.items() if status.state not in ("ready", "unmigrated")}
+    return tuple(Unready(name, *status) for name, status in statuses.items())
 
 
 async def _described(db: AsyncTransactionClient, stored: StoredTable) -> ev.TableState:
@@ -126,12 +111,12 @@ async def _described(db: AsyncTransactionClient, stored: StoredTable) -> ev.Tabl
         if state != READY
     ]
     snapshot = await db.snapshot()
-    references = await _unchecked_links(snapshot, stored)
+    references = await _unchecked_links(snapshot, stored.place)
     state = ev.TableState(escape(stored.prefix) + stored.name, stored.name, tuple(indexes), references)
     state = state._replace(ranges=tuple(stored.place.ranges(stored.indexes)), is_declared=False)
-    state = state._replace(is_managed=await is_managed(snapshot, stored.place))
+    state = state._replace(is_owned=await is_owned(snapshot, stored.place))
     try:
-        if state.is_managed:
+        if state.is_owned:
             state = state._replace(migrations=await unfinished_migrations(snapshot, stored.place))
         table = await Table.reflect(db, stored.name, prefix=stored.prefix)
     except SchemaError as error:
@@ -139,8 +124,8 @@ async def _described(db: AsyncTransactionClient, stored: StoredTable) -> ev.Tabl
     return await _with_expired_rows(db, state, table)
 
 
-async def _unchecked_links(snapshot: AsyncSnapshot, stored: StoredTable) -> tuple[ev.Unready, ...]:
-    links = await read_links(snapshot, stored.place)
+async def _unchecked_links(snapshot: AsyncSnapshot, place: Place) -> tuple[ev.Unready, ...]:
+    links = await read_links(snapshot, place)
     reason = "its rows were not checked for missing parents"
     return tuple(ev.Unready(one.link.name, "unchecked", reason) for one in links if not one.is_ready)
 

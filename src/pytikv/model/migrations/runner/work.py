@@ -186,7 +186,7 @@ class Work:
         if len(parent.rows.get("fields", ())) != len(ref.fields):
             raise self._schema.error(
                 f"the store has no table {ref.parent!r} whose key fits {', '.join(ref.fields)}: first apply the "
-                "migrations that create it, or run pytikv table apply if it has none"
+                "migrations that create it, or write a row to it if it has none"
             )
         return link_of(self._schema, ref, parent)
 

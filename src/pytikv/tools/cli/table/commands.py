@@ -16,9 +16,8 @@ from pytikv.tools.cli.table.changes import delete, drop, put, truncate, update
 from pytikv.tools.cli.table.files import export, load
 from pytikv.tools.cli.table.listing import ls, show
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags
-from pytikv.tools.cli.table.plan import accept, apply, plan
 from pytikv.tools.cli.table.typed_module import types
-from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, migrate, split, sweep
+from pytikv.tools.cli.table.upkeep import build_index, check, drop_index, split, sweep
 
 if TYPE_CHECKING:
     from pytikv.model import Explanation, Table
@@ -149,8 +148,8 @@ def _show_rows(
 
 
 _FOR_ROWS = [get, put, update, delete, query]
-_FOR_TABLES = [truncate, drop, plan, accept, apply, check, build_index, drop_index, migrate, split, sweep, load, export]
-_EXAMPLES = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table plan --tables shop.tables"]
+_FOR_TABLES = [truncate, drop, check, build_index, drop_index, split, sweep, load, export]
+_EXAMPLES = ["pytikv table ls", "pytikv table query user email^=ann", "pytikv table check --tables shop.tables"]
 
 
 @command(*_EXAMPLES, panels={"Tables": [ls, show, *_FOR_ROWS, *_FOR_TABLES, types]})
@@ -158,7 +157,7 @@ def table(ctx: typer.Context) -> None:
     """Work with tables of typed records.
 
     --tables (or PYTIKV_TABLES) names the Python module that declares them: an import path or a file. ls, show,
-    get, query and export also work without it.
+    get, query and export also work without it. To change the fields or constraints of a table, see `pytikv schema`.
     """
     if ctx.invoked_subcommand is None:
         output.line(ctx.get_help())

@@ -1,4 +1,4 @@
-"""`table check`, `build-index`, `drop-index`, `migrate` and `sweep`: maintenance of tables in use."""
+"""`table check`, `build-index`, `drop-index` and `sweep`: maintenance of tables in use."""
 
 from __future__ import annotations
 
@@ -190,26 +190,6 @@ def drop_index(
         )
     record = {"table": name, "index": index, "entries": progress.changed}
     text = f"index {index} is dropped: {progress.changed:,} entries deleted"
-    output.result(record, text, as_json=flags.as_json)
-
-
-@command("pytikv table migrate user")
-def migrate(
-    name: NameArgument,
-    pace: PaceFlags = PaceFlags(),
-    workers: WorkerFlags = WorkerFlags(),
-    flags: TableFlags = TableFlags(),
-) -> None:
-    """Rewrite the rows of older versions of the class. After an interruption, run the command again to continue.
-
-    Removed fields and groups are deleted, and new fields get their defaults.
-    """
-    table = find_table(flags.tables, name)
-    with flags.connect() as db, job_options(pace, workers, flags) as options, output.task(f"migrate {name}") as update:
-        progress = table.migrate(db, on_progress=lambda at: update(detail=f"{at.rows:,} rows"), **options)
-    record = {"table": name, "version": table.version, "rows": progress.rows, "written": progress.changed}
-    seen = output.amount(progress.rows, "row")
-    text = f"table {name} has version {table.version}: {seen} seen, {progress.changed:,} written"
     output.result(record, text, as_json=flags.as_json)
 
 

@@ -1,1 +1,0 @@
-"""Compare a declaration with what the store remembers, before a program reads or writes."""

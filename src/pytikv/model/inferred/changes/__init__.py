@@ -1,1 +1,0 @@
-"""Changes of a declaration: `plan` finds the steps, and `apply` carries them out."""

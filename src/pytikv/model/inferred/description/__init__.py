@@ -1,1 +1,0 @@
-"""Describe a declaration with its code, and compare descriptions. No I/O."""

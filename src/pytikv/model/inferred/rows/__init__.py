@@ -1,1 +1,0 @@
-"""What the reads and writes of a client do for the other classes of their table."""
