@@ -28,7 +28,7 @@ from pytikv.model.queries.running import index_scan
 from pytikv.transfer import csv_rows
 from tests.backup.running import command
 from tests.jobs.counting import call, stored_jobs
-from tests.model.inferred.changed_tables import record
+from tests.support.changed_tables import record
 from tests.support.frozen import backdate, freeze, opened, reserved_pairs
 from tests.support.released_items import Item, Shelf, items, with_reference
 from tests.support.sample_paths import JOBS_0_4

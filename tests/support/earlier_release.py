@@ -15,9 +15,8 @@ import msgspec
 import pydantic
 from typing_extensions import TypedDict
 
-from pytikv.model import Index, Table, Upgrade, apply
+from pytikv.model import Index, Table
 from pytikv.proto import metapb_pb2
-from tests.support.waivers import plan
 
 T = TypeVar("T")
 Status = enum.Enum("Status", "NEW PAID")
@@ -83,7 +82,7 @@ class Tagged(msgspec.Struct, tag=True, omit_defaults=True, rename="upper"):
 
 def tables():
     """Return each table with a record."""
-    upgrade = {1: Upgrade(dict, changes=["size"])}
+    upgrade = {1: dict}
     partial = Index("size", where=lambda row: row.id > 0)
     plain = Plain(1, 1, Status.PAID, Right.WRITE, Span("a", 1), (Box(1), Box("a")), {}, token=uuid.UUID(int=1))
     return [
@@ -93,20 +92,3 @@ def tables():
         (Table("tagged", Tagged, key="id"), Tagged(1)),
         (Table("peer", metapb_pb2.Peer, key="id"), metapb_pb2.Peer(id=1)),
     ]
-
-
-def act(db, action):
-    """Do one thing to all tables, and check that they have their records."""
-    for table, record in tables():
-        if action == "write":
-            table.put(db, record)
-        if action == "apply":
-            apply(db, [table])
-        assert table.select().all(db) == [record]
-        assert all(table.select().using(name).count(db) == 1 for name in table.schema.indexes)
-        assert Table.reflect(db, table.name).get(db, 1)["id"] == 1
-
-
-def listed(db):
-    """Return the actions that `plan` lists for each table."""
-    return {table.name: [step.action for step in plan(db, [table])] for table, _ in tables()}

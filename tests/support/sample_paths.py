@@ -1,8 +1,12 @@
-"""Where the frozen samples of earlier releases are. The tests beside each sample say how it was written."""
+"""Where the frozen samples of earlier releases are. Do not renew them.
+
+Version 0.4.0 wrote `FACTS_0_4`, with the facts and reviews in its catalogs and descriptions. Version 0.3.0 wrote
+`REVIEWS_0_3`, with reviews, releases and references. The tests beside the other samples say how these were written.
+"""
 
 from tests.support.paths import ROOT
 
 JOBS_0_4 = ROOT / "tests/jobs/samples-0.4.0"
-FACTS_0_4 = ROOT / "tests/model/inferred/samples-0.4.0"
-REVIEWS_0_3 = ROOT / "tests/model/inferred/released_sample.json"
+FACTS_0_4 = ROOT / "tests/model/automatic/samples-0.4.0"
+REVIEWS_0_3 = ROOT / "tests/model/automatic/released_sample.json"
 EARLIER_DESCRIPTIONS = ROOT / "tests/model/description/earlier_descriptions.json"

@@ -6,7 +6,6 @@ import json
 from pytikv.model import Table
 from pytikv.model.storage import registry
 from tests.support.table_parts import catalog_key_of
-from tests.support.waivers import plan
 
 NAME, CREDIT, CENTS = ("name", str, ""), ("credit", float, 0), ("cents", int, 0)
 

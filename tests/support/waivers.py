@@ -2,8 +2,6 @@
 
 import pytest
 
-from pytikv import model
-
 WARNINGS = "declares upgrade=|can give wrong values|convert can miss rows"
 """The warnings that stand for these refusals. `test_waived_checks` asserts them."""
 
@@ -26,14 +24,3 @@ def waived(test):
     for mark in WAIVED:
         test = mark(test)
     return test
-
-
-def plan(db, tables, **options):
-    """Like `pytikv.model.plan`, without the step that refuses every table with `upgrade=`."""
-    return [step for step in model.plan(db, tables, **options) if "declares upgrade=" not in step.reason]
-
-
-def accept_all(db, table):
-    """Accept every change for which a table or one of its writes is refused."""
-    if subjects := [step.subject for step in plan(db, [table]) if step.is_refused]:
-        model.accept(db, [table], subjects)

@@ -7,7 +7,7 @@ import pytest
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import Migrations, SchemaError
 from pytikv.model.catalog.leases import Leases
-from tests.model.inferred.changed_tables import db, table
+from tests.support.changed_tables import db, table
 
 __all__ = ["db"]
 

@@ -17,7 +17,7 @@ from pytikv.model import (
     apply,
     columns,
 )
-from tests.model.inferred.changed_tables import record, table
+from tests.support.changed_tables import record, table
 
 pytestmark = pytest.mark.long(after=1)
 

@@ -27,7 +27,10 @@ UpgradeFunction = Callable[[Any], Any]
 
 
 class Upgrades:
-    """The upgrade functions of one table. Immutable. Raises SchemaError."""
+    """The upgrade functions of one table. Immutable. Raises SchemaError.
+
+    `lost` is the highest version whose function an earlier release had, but `functions` lacks. Its rows are refused.
+    """
 
     def __init__(
         self,
@@ -35,6 +38,8 @@ class Upgrades:
         schema: DeclaredTable,
         records: Records[Any],
         codec: RowCodec[Any],
+        *,
+        lost: int = -1,
     ) -> None:
         place, version = f"table {schema.name!r}", codec.version
         if not isinstance(functions, Mapping) or not all(map(callable, functions.values())):
@@ -49,6 +54,7 @@ class Upgrades:
         self._records = records
         self._codec = codec
         self._renames = stored_renames(codec.renamed, records.wire_names)
+        self._lost = lost
         self.version = max(functions, default=-1) + 1
         """The version of an upgraded row. Later versions need no function."""
 
@@ -58,7 +64,7 @@ class Upgrades:
             version = self._codec.version_of(value)
         except RowError:
             return False  # decoding the value reports the damage
-        return version < self.version
+        return version < self.version or version <= self._lost
 
     def applied(self, values: Sequence[bytes]) -> bytes:
         """Return an upgraded row as a single value, from all its values, the main one first. Raises RowError."""
@@ -66,6 +72,11 @@ class Upgrades:
 
         codec, is_message = self._codec, self._records.kind == "protobuf"
         stored = codec.version_of(values[0])
+        if stored <= self._lost:
+            raise self._records.error(
+                f"has a stored row of version {stored}, which needs upgrade[{self._lost}] of an earlier release: "
+                "add that function to upgrade= again"
+            )
         row: Any = codec.decode(values) if is_message else plain_fields(codec, self._records, values)
         for version, function in self._functions:
             if version >= stored and self._renames:

@@ -11,10 +11,10 @@ import pytest
 from pytikv import model
 from pytikv.model import Index, Ref, SchemaError, Table, columns
 from tests.jobs.counting import stored_jobs
-from tests.model.inferred.changed_tables import table
 from tests.model.managed import stores
 from tests.model.migrations.runner.shop import ORDER, USER, User, fill, pairs, users
 from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
+from tests.support.changed_tables import table
 from tests.support.frozen import opened
 from tests.support.paths import ROOT
 from tests.support.sample_paths import EARLIER_DESCRIPTIONS, FACTS_0_4, JOBS_0_4, REVIEWS_0_3

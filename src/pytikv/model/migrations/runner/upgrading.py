@@ -41,9 +41,11 @@ class RowUpgrade:
         self._codec = RowCodec(
             rows.records, schema.codec, version=schema.version, renamed=renamed, compress=schema.compress
         )
-        upgrades = Upgrades(functions, dataclasses.replace(rows.schema, is_text=False), rows.records, self._codec)
         used = {*past.row.stored_memory.get("upgrades", ()), *(past.description.upgrades if past.description else ())}
-        self._upgrades = upgrades.refusing(max(used - functions.keys(), default=-1))
+        lost = max(used - functions.keys(), default=-1)
+        self._upgrades = Upgrades(
+            functions, dataclasses.replace(rows.schema, is_text=False), rows.records, self._codec, lost=lost
+        )
         self._position = past.row.work.get(f"{MIGRATE_POSITION}{schema.version}")
         self._groups = [None, *rows.schema.groups]
         self._group_of = {name: field.group for field in schema.fields.values() for name in field.stored_names}
