@@ -10,7 +10,7 @@ import msgspec
 import pydantic
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from pytikv.model import Desc, Index, Table
+from pytikv.model import Desc, Index, Table, columns
 
 FIELDS = ("id", "email", "age", "city", "score", "tags", "photo", "note")
 
@@ -86,17 +86,15 @@ def plain(record: Any) -> dict[str, Any]:
     return found
 
 
-def is_adult(user: Any) -> bool:
-    return bool(user.age >= 2)
-
-
 def make_table(kind: str, codec: str | None = None, **options: Any) -> Table[Any]:
     """A table with every kind of index."""
+    cls = options.pop("cls", CLASSES[kind])
+    is_adult = columns(cls).age >= 2
     key = options.pop("key", "id")
     groups = {"photo": ["photo"], "rest": ["note"]} if options.pop("groups", False) else None
     return Table(
         "user",
-        options.pop("cls", CLASSES[kind]),
+        cls,
         key=key,
         unique=["email", Index("city", Desc("age"), unique=True, name="one_adult", where=is_adult)],
         index=[
