@@ -197,7 +197,6 @@ def load(
         concurrency: Number of transactions at once, 1 to 1024.
         on_progress: Function that is called with the report as it grows.
         drop_columns: Columns that match no field and may be left out, such as "note" or "address.floor", or True.
-            These are not matched by their spelling, so True drops "Date added" if `date_added` is optional.
         reset_fields: Fields that may lose their stored values if the source lacks them, such as "address.zip", or True.
             Naming the field of `updated=` lets the load move the time of an unchanged row back.
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
@@ -207,8 +206,7 @@ def load(
         rate: The most rows per second, of all workers together. None: no limit.
 
     Raises:
-        IncompleteWrite: The load has stopped at a bad row, at an error of the store, or before a loss that was not
-            allowed. Its `result` is the report.
+        IncompleteWrite: It has stopped at a bad row, an error or a loss that was not allowed. `result` is the report.
         InvalidArgument: The columns do not fit the class, or the load allows no `checkpoint` or no `executor`.
         WorkerFailed: A worker has died.
         ConfigError: The format needs an extra that is not installed.

@@ -77,10 +77,14 @@ def test_a_load_matches_the_column_that_it_would_refuse(db, source):
     assert orders.select().all(db) == [Order(1, "a", "today")]
 
 
-def test_a_load_that_may_drop_any_column_does_not_guess(db, source):
-    report = load(db, orders, source({"id": 1, "order_id": "a", "Date added": "today"}), drop_columns=True)
-    assert orders.select().all(db) == [Order(1, "a")]
-    assert report.notes == ["the source lacks 'date_added': new rows get defaults"]
+def test_a_load_that_may_drop_any_column_keeps_one_that_spells_a_field(db, source):
+    load(db, orders, source({"id": 1, "order_id": "a", "Date added": "today", "note": "x"}), drop_columns=True)
+    assert orders.select().all(db) == [Order(1, "a", "today")]
+
+
+def test_a_load_that_may_drop_any_column_drops_another_spelling_beside_the_field(db, source):
+    load(db, orders, source({"id": 1, "Order ID": "b", "order_id": "a", "Date added": "today"}), drop_columns=True)
+    assert orders.select().all(db) == [Order(1, "a", "today")]
 
 
 def test_a_column_to_drop_is_never_matched(db, source):
@@ -150,7 +154,7 @@ def test_a_header_in_a_file_with_given_columns_is_reported(db, tmp_path):
 
 
 def spellings(*fields):
-    return Spellings(Wanted(fields), fields, is_kept=lambda name: False, is_listed=lambda name: False)
+    return Spellings(Wanted(fields), fields, keeps_any=False, may_drop=lambda name: False, is_listed=lambda name: False)
 
 
 @pytest.mark.parametrize(

@@ -256,8 +256,8 @@ def test_rows_are_loaded_again_if_a_dropped_column_is_matched_by_its_spelling(db
     source.write_text("id,Date added\n" + "".join(f"{id},today\n" for id in range(60)))
     with options_for(way, tmp_path) as options:
         with pytest.raises(Stop):
-            load(db, users, source, drop_columns=True, on_progress=stop_at(5), **options)
-        report = load(db, users, source, drop_columns=is_still_dropped, **options)
+            load(db, users, source, drop_columns=["Date added"], on_progress=stop_at(5), **options)
+        report = load(db, users, source, drop_columns=["Date added"] if is_still_dropped else True, **options)
     assert users.select().values("date_added").all(db) == ["date_added" if is_still_dropped else "today"] * 60
     assert bool(report.skipped) == is_still_dropped
 

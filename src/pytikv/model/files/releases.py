@@ -160,7 +160,7 @@ class Release:
 
     def would_respell(self, name: str) -> bool:
         """Return True if the load would take a column of a file for another spelling of a field; see `spellings`."""
-        if self.may_drop(name):
+        if self.lists_to_drop(name):
             return False
         names = {**self._other_names, **{field: field for field in self.records.fields}}
         letters = letters_of(name)

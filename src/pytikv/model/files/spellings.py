@@ -1,7 +1,8 @@
 """Match columns such as `Date added`, `orderID` or `_id` to their fields. No I/O.
 
-This is the second step, after names and aliases have been matched. It only acts on a source that the load would
-otherwise refuse. A match is a guess, so it does not override `drop_columns`.
+This is the second step, after names and aliases have been matched. It only acts on a source that lacks a required
+field, or of which the load would otherwise leave out a column. A match is a guess, so it does not override a name in
+`drop_columns`.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ GIVE_ALIAS: Final = "give its field an alias in pydantic"
 class Spellings:
     """The other spellings of the fields of one load.
 
-    `is_kept` tells whether the load goes on if a column matches no field, and `is_listed` whether the caller has named
-    the column as one to drop.
+    `keeps_any` says that the class takes columns that match no field. `may_drop` tells whether the load may leave out a
+    column, and `is_listed` whether the caller has named it as one to drop.
     """
 
     def __init__(
@@ -31,12 +32,14 @@ class Spellings:
         wanted: Wanted,
         required: Collection[str],
         *,
-        is_kept: Callable[[str], bool],
+        keeps_any: bool,
+        may_drop: Callable[[str], bool],
         is_listed: Callable[[str], bool],
     ) -> None:
         self._known = frozenset(wanted.known)
         self._required = frozenset(required)
-        self._is_kept = is_kept
+        self._keeps_any = keeps_any
+        self._may_drop = may_drop
         self._is_listed = is_listed
         self._fields: dict[str, set[str]] = {}
         for name, field in (*zip(wanted.known, wanted.known, strict=True), *wanted.aliases):
@@ -45,13 +48,15 @@ class Spellings:
 
     def columns(self, columns: Sequence[str]) -> tuple[str, ...]:
         """Return the columns with the names of their fields. Two columns of one field get the same name."""
-        if not self._is_refused(columns):
+        if not self._needs_matching(columns):
             return tuple(columns)
         taken = {name.removesuffix(AS_JSON): name for name in columns if name in self._known}
+        exact = frozenset(taken)
         found = []
         for name in columns:
             field = self._field_of(name)
-            if field is None:
+            # A column that may be dropped does not compete with the field's own column.
+            if field is None or (field in exact and self._may_drop(name)):
                 found.append(name)
             else:
                 suffix = AS_JSON if name.endswith(AS_JSON) else ""
@@ -63,11 +68,13 @@ class Spellings:
         given = set(columns)
         return {name: field for name in columns if (field := self._field_of(name)) and field in given}
 
-    def _is_refused(self, columns: Sequence[str]) -> bool:
+    def _needs_matching(self, columns: Sequence[str]) -> bool:
         given = {name.removesuffix(AS_JSON) for name in columns if name in self._known}
         if not given or not given >= self._required:
             return True
-        return not all(self._is_kept(name) for name in columns if name and name not in self._known)
+        if self._keeps_any:
+            return False
+        return not all(self._is_listed(name) for name in columns if name and name not in self._known)
 
     def _field_of(self, name: str) -> str | None:
         if name in self._known or self._is_listed(name):

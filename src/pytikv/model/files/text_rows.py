@@ -137,7 +137,8 @@ class TextRows(Generic[R]):
         return Spellings(
             wanted,
             required,
-            is_kept=lambda name: keeps_any or release is None or release.may_drop(name),
+            keeps_any=keeps_any or release is None,
+            may_drop=lambda name: release is not None and release.may_drop(name),
             is_listed=lambda name: release is not None and release.lists_to_drop(name),
         )
 
