@@ -37,6 +37,7 @@ def test_rows_come_in_the_order_of_the_index_or_in_the_given_one(query):
         "visit age>=25 city=b": [7, 9, 11],
         "visit --order-by age": [12, 10, 11, 8, 9, 7],
         "visit --order-by age --reverse": [7, 9, 8, 11, 10, 12],
+        "visit city=b --order-by city --reverse": [11, 9, 7],
         "visit --index city --reverse": [11, 9, 7, 12, 10, 8],
         "visit tags^=t1": [7, 10],
         "visit tags=t0x..t2x": [9, 12, 7, 10],

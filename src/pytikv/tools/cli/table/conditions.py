@@ -45,7 +45,7 @@ def query_of(table: Table[Any], words: Sequence[str], order_by: Sequence[str], *
     """Return the query for conditions, the values of `--order-by` and `--reverse`. Raises Failure and RowError.
 
     `select` refuses a limit if the index would choose the rows. The command always has a limit, and only shows rows, so
-    it accepts the order of the index: for all rows without `--order-by`, and otherwise for ties.
+    it accepts the order of the index without `--order-by`, and otherwise any order of ties.
     """
     types = table.queries.types
     conditions = tuple(part for one in conditions_of(table, words) for part in checked_conditions(types.records, one))
@@ -53,9 +53,9 @@ def query_of(table: Table[Any], words: Sequence[str], order_by: Sequence[str], *
         check_constants(types, condition)
     if not order_by:
         return Query(conditions, reverse=reverse, follows_path=True)
-    columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc") != reverse) for word in order_by]
+    columns = [(table.c[word.removesuffix(":desc")], word.endswith(":desc")) for word in order_by]
     order = [Desc(column) if is_descending else column for column, is_descending in columns]
-    return Query(conditions, checked_order(types, order), takes_any_rows=True)
+    return Query(conditions, checked_order(types, order), reverse=reverse, takes_any_rows=True)
 
 
 @contextlib.contextmanager
@@ -181,8 +181,6 @@ def _in_range(types: FieldTypes[Any], field: str, low: object, high: object) -> 
     if field not in types.by_element or inside.constant():
         return inside
     return HasElement(types.of(field).subject, inside)
-
-
 
 
 def _check_habits(found: re.Match[str], *, is_json: bool) -> None:
