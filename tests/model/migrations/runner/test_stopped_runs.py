@@ -237,6 +237,66 @@ def test_a_backfill_that_was_added_to_an_applied_migration_is_no_stopped_run(sho
     assert (column(db, "cents"), leftovers(db)) == ([0, 100, 200, 300, 400], [])
 
 
+RESUMING = """
+def resume(db):
+    table = Table("user", Row, key="id")
+    for row in table.select().allow_scan().all(db):
+        if row.id == 3 and os.environ.get("FAULT"):
+            raise getattr(builtins, os.environ["FAULT"])
+        if not row.cents:
+            table.update(db, row.id, cents=row.credit * 100)
+"""
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+@pytest.mark.parametrize("fault", [KeyboardInterrupt, ValueError, SystemExit])
+def test_a_function_that_has_not_returned_is_compared_too(shop, db, monkeypatch, fault, is_written):
+    code = "import builtins, os" + CODE + RESUMING
+    monkeypatch.setenv("FAULT", fault.__name__)
+    with pytest.raises(fault):
+        shop.write(2, ADD, f'Run(resume, "user"), {DROP}', code).apply(db, stopped=True)
+    monkeypatch.delenv("FAULT")
+    code = code.replace("row.id == 3", "row.id == 4")
+    shop.write(2, ADD, f'Run(resume, "user"), {DROP}', code)
+    if is_written:
+        users().update(db, 1, credit=99)
+    # Like a kill, SystemExit leaves no checksums.
+    if is_written or fault is SystemExit:
+        with pytest.raises(SchemaError, match="killed" if fault is SystemExit else "the row with the key 1"):
+            shop.apply(db, stopped=True)
+        shop.write(
+            2,
+            ADD,
+            f'Run(resume, "user"), Run(resume_again, "user"), {DROP}',
+            code + "def resume_again(db): convert(db)",
+        )
+    shop.apply(db, stopped=True)
+    assert (column(db, "cents"), leftovers(db)) == ([0, 9900 if is_written else 100, 200, 300, 400], [])
+
+
+COPYING = """
+Copy = dataclasses.make_dataclass("Copy", [("id", int), ("user", int)])
+
+def copy(db):
+    found = Table("user", Row, key="id").select().allow_scan().all(db)
+    Table("order", Copy, key="id", index=["user"]).put_many(db, [Copy(row.id, row.credit) for row in found])
+
+def double(row):
+    return {"user": 2 * row["user"]}
+"""
+
+
+def test_later_steps_on_the_other_tables_of_a_function_are_repeated_too(shop, db):
+    steps = 'Run(copy, ["user", "order"]), Backfill("order", double)'
+    interrupt_stopped(shop.write(2, ADD, steps, CODE + COPYING), db)
+    users().update(db, 0, credit=99)
+    with pytest.raises(SchemaError) as refusal:
+        shop.apply(db, stopped=True)
+    follow_advice(shop, refusal.value)
+    shop.apply(db, stopped=True)
+    assert [row["user"] for row in rows(db, "order")] == [198, 2, 4, 6, 8]
+
+
 def test_a_row_that_was_deleted_after_a_function_has_copied_it_counts(shop, db):
     with pytest.raises(KeyboardInterrupt):
         write(shop, RUN).apply(db, stopped=True, on_progress=stop_at(1))
@@ -302,5 +362,14 @@ def test_an_undisturbed_run_finishes_after_a_kill_at_any_commit(shop, db, monkey
         write(shop, first, 'Backfill("user", shout)').apply(db, stopped=True, batch=3)
     for number, ts in enumerate(moments):
         with store_with(dict(db.snapshot(ts).scan())) as survivor:
-            shop.apply(survivor, stopped=True, batch=2)
+            copy = shop.release(2)
+            if any(
+                step.state == "running" and step.description.startswith("run")
+                for step in copy.status(survivor)[-1].steps
+            ):
+                try:
+                    copy.apply(survivor, stopped=True, dry_run=True)
+                except SchemaError as error:
+                    follow_advice(copy, error)
+            copy.apply(survivor, stopped=True, batch=2)
             assert (rows(survivor), leftovers(survivor)) == (rows(db), []), number

@@ -319,14 +319,24 @@ class Runner:
         """Record that the function of a `Run` has returned, or has raised an error. That is raised again."""
         with contextlib.suppress(StateChanged):
             if error is not None:
-                await self._record_failed_call(call)
+                await self._record_unfinished_call(call)
                 await self._fail(call.state, call.task, error)
                 return
             await record_rows(self._db, self._folder, call.state, call.task, self._options.pace.batch)
             await self._commit(call.state, effects.completed(self._folder, call.state, call.task))
             self._report(call.state, [call.task], NO_ROWS)
 
-    async def _record_failed_call(self, call: FunctionCall) -> None:
+    async def interrupt_call(self, call: FunctionCall) -> None:
+        """Record the rows after Ctrl-C in the function of a `Run`, if it belongs to a stopped run."""
+        if any(checksums_for(call.state, call.task, place) for place in call.task.places):
+            logger.warning(
+                "storing checksums of the rows, so that apply --stopped can continue. After another Ctrl-C, it will "
+                "have to convert the rows again"
+            )
+            with contextlib.suppress(StateChanged):
+                await self._record_unfinished_call(call)
+
+    async def _record_unfinished_call(self, call: FunctionCall) -> None:
         """Keep the next run from taking the function's writes for those of another program."""
         # Without these checksums the next run is refused, which is safe. The function's own error matters more.
         with contextlib.suppress(TikvError):

@@ -26,12 +26,12 @@ from pytikv.model.storage.walk import Spans, batches, repeatable
 def checksums_for(state: State, task: Task, place: Place) -> Checksums | None:
     """Return where a running step must store its checksums, or None unless it is a data step of a stopped run."""
     run = state.stopped_runs.get(place)
-    since = run.steps.get(stopped_runs.name_of(task)) if run else None
+    since = run.steps.get(stopped_runs.name_of(task)) if run and task.is_data else None
     return None if since is None else Checksums(place, since)
 
 
 async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, task: Task, batch: int) -> None:
-    """Store the checksums of the tables of a `Run` whose function has ended. Raises StateChanged."""
+    """Store the checksums of the tables of a `Run` whose function has returned or raised. Raises StateChanged."""
 
     async def write(txn: AsyncTransaction, checksums: Checksums, rows: Sequence[StoredRow]) -> None:
         if await read_state(txn, folder) != state:
@@ -60,7 +60,8 @@ async def refuse_stale_conversions(db: AsyncTransactionClient, folder: Folder, s
             continue
         final = stopped_runs.conversions(folder, state, place, run)
         if final and (evidence := await _Comparison(db, folder, state, place, run, batch).first_difference(final)):
-            raise stopped_runs.stale_conversion(folder, state, place, final, evidence)
+            stale = stopped_runs.with_dependents(folder, state, final)
+            raise stopped_runs.stale_conversion(folder, state, stale, evidence)
 
 
 class _Comparison:
@@ -75,21 +76,30 @@ class _Comparison:
         self._batch = batch
         self._schema = state.schemas[place]
         self._record = state.records[place]
-        done = {stopped_runs.name_of(task) for task in folder.tasks if task.key in self._record.done}
-        self._last_done = max((since for name, since in run.steps.items() if name in done), default=0)
+        passed = [task for task in folder.tasks if task.is_data and not self._is_partial(task)]
+        whole = set(map(stopped_runs.name_of, passed))
+        self._last_whole = max((since for name, since in run.steps.items() if name in whole), default=0)
+
+    def _is_partial(self, task: Task) -> bool:
+        """Return True for an unfinished backfill. Any other step may have converted all rows, if it has begun."""
+        return bool(task.job) and task.key not in self._record.done
 
     async def first_difference(self, final: Sequence[Task]) -> str:
         """Describe why the results of some steps cannot be trusted, or return an empty string."""
-        unfinished = [task for task in final if task.key not in self._record.done]
-        for task in unfinished:
+        partial = list(filter(self._is_partial, final))
+        for task in partial:
             spans = await BackfillJob(self._db, task).passed_ranges()
             if evidence := await self._compare(spans, self._run.steps[task.job]):
                 return evidence
-        if len(unfinished) == len(final):
+        if len(partial) == len(final):
             return ""
         # A `Run` may have copied a row elsewhere, so its deletion counts too. An expired row may vanish at any time.
         counts_rows = any(not task.job for task in final) and self._schema.expires is None
-        return await self._compare([prefix_range(self._place.rows_head)], self._last_done, counts_rows=counts_rows)
+        evidence = await self._compare([prefix_range(self._place.rows_head)], self._last_whole, counts_rows=counts_rows)
+        is_in_function = not final[-1].job and final[-1].key not in self._record.done
+        if evidence and is_in_function and not await Checksums(self._place, self._last_whole).count(self._db):
+            return "it was killed before it could store checksums, so programs may have written the rows since"
+        return evidence
 
     async def _compare(self, spans: Spans, first: int, *, counts_rows: bool = False) -> str:
         """Each row must be as the step with the timestamp `first` has left it, or a later step."""

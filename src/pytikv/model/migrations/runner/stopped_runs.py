@@ -25,8 +25,8 @@ _NO_RUN: Final = StoppedRun((), {})
 
 
 def name_of(task: Task) -> str:
-    """Return the name of a data step in a `StoppedRun`. That of a backfill survives a correction of its function."""
-    return task.job or task.key
+    """Return the name of a data step in a `StoppedRun`. It survives a correction of the step's function."""
+    return task.job or f"{file_of(task.key)}/{'after' if task.is_after else 'before'}.{_function_name(task)}"
 
 
 def unfinished_run(folder: Folder, state: State, place: Place) -> StoppedRun | None:
@@ -91,7 +91,7 @@ def _unfinished_tasks(folder: Folder, state: State, place: Place) -> list[Task]:
 
 
 def has_converted(state: State, task: Task, place: Place) -> bool:
-    """Return True if a data step has passed rows that it will not visit again. An unfinished `Run` starts over."""
+    """Return True if the table's record shows that a data step has passed rows that it will not visit again."""
     record = state.records[place]
     return task.key in record.done or task.job in record.backfills
 
@@ -155,7 +155,10 @@ def conversions(folder: Folder, state: State, place: Place, run: StoppedRun) -> 
     tasks = [task for task in folder.tasks if task.file <= last and task.key not in skipped]
     found = []
     for at, task in enumerate(tasks):
-        if not (task.is_data and name_of(task) in run.steps and has_converted(state, task, place)):
+        if not (task.is_data and place in task.places and name_of(task) in run.steps):
+            continue
+        # A backfill without a job starts over. The function of a `Run` may skip the rows that it has converted.
+        if task.job and not has_converted(state, task, place):
             continue
         later = [one for one in tasks[at + 1 :] if folder.canceller_of(one) is None]
         is_repeated = any(one.is_data and place in one.places and _repeats(one, task) for one in later)
@@ -164,6 +167,20 @@ def conversions(folder: Folder, state: State, place: Place, run: StoppedRun) -> 
         is_source_dropped = bool(drops) and all(state.is_running(one) or not state.is_pending(one) for one in drops)
         if not is_repeated and not is_source_dropped:
             found.append(task)
+    return found
+
+
+def with_dependents(folder: Folder, state: State, stale: Sequence[Task]) -> list[Task]:
+    """Add the later conversions whose input or results a repetition of the `stale` ones may change, in any table."""
+    converted: set[str] = set()
+    for place in state.records:
+        if run := unfinished_run(folder, state, place):
+            converted.update(task.key for task in conversions(folder, state, place, run))
+    found, changed = list[Task](), set[Place]()
+    for task in folder.tasks:
+        if task in stale or (task.key in converted and not changed.isdisjoint(task.places)):
+            found.append(task)
+            changed.update(task.places)
     return found
 
 
@@ -178,11 +195,11 @@ def _function_name(task: Task) -> str:
     return task.step.function.__name__
 
 
-def stale_conversion(folder: Folder, state: State, place: Place, stale: Sequence[Task], evidence: str) -> SchemaError:
+def stale_conversion(folder: Folder, state: State, stale: Sequence[Task], evidence: str) -> SchemaError:
     """Return the error for converted rows that may have been written since the interruption."""
     done = " and ".join(f"`{task}`" for task in stale)
-    steps = " and ".join(_repetition(task, place) for task in stale)
-    file, position = _position_behind(folder, state, place, stale[-1])
+    steps = " and ".join(map(_repetition, stale))
+    file, position = _position_behind(folder, state, stale[-1])
     skips = " ".join(f"--skip {file}.{_function_name(task)}{_AGAIN}" for task in stale)
     return SchemaError(
         f"the result of {done} may be out of date: apply --stopped was interrupted, and {evidence}. To convert the "
@@ -191,11 +208,12 @@ def stale_conversion(folder: Folder, state: State, place: Place, stale: Sequence
     )
 
 
-def _position_behind(folder: Folder, state: State, place: Place, task: Task) -> tuple[str, str]:
+def _position_behind(folder: Folder, state: State, task: Task) -> tuple[str, str]:
     """Return the first migration and position behind a step where `history` still accepts a new step.
 
     Any step that has yet to run may need the results of the repetition.
     """
+    place = next(place for place in task.places if place in state.records)
     later = range(task.file, len(folder.names))
     file = next((file for file in later if not _is_finished(folder, state, place, file)), task.file)
     if file == task.file and (task.is_after or file >= state.records[place].position.applied - 1):
@@ -204,8 +222,8 @@ def _position_behind(folder: Folder, state: State, place: Place, task: Task) -> 
     return folder.names[file], f"at the start of `{steps}`"
 
 
-def _repetition(task: Task, place: Place) -> str:
+def _repetition(task: Task) -> str:
     function = _function_name(task) + _AGAIN
     if task.job:
-        return f"Backfill({place.name!r}, {function})"
+        return f"Backfill({task.place.name!r}, {function})"
     return f"Run({function}, {[one.name for one in task.places]!r})"
