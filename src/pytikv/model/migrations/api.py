@@ -21,6 +21,7 @@ from pytikv.model.migrations.runner.calls import run_async, run_blocking
 from pytikv.model.migrations.runner.loop import Options
 from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
+from pytikv.model.migrations.runner.stopped_runs import AGAIN
 from pytikv.model.migrations.runner.stops import warn_of_prefixes
 from pytikv.model.migrations.runner.store import folder_and_state
 from pytikv.model.migrations.runner.tasks import Folder, skip_name
@@ -133,7 +134,8 @@ class Migrations:
         enforced. Other errors of a file's functions are raised as they are.
 
         After an interruption of `stopped=True`, a call without it raises SchemaError. So does a call that resumes
-        the run after a converted row was written. Its message says how to convert the rows again.
+        the run after a converted row was written. Its message says how to convert the rows again. If the results are
+        up to date, give `skip` the name of the step with the suffix `_again` instead.
         """
         return self._run(db, "stopped" if _flag("stopped", stopped) else "apply", dict(options))
 
@@ -203,10 +205,11 @@ def _checked(folder: Folder, command: Command, given: dict[str, Any]) -> Options
         if name.startswith("on_") and value is not None and not callable(value):
             raise WrongType(f"{name} must be a function, not {type(value).__name__}")
     skip = listed("skip", given.pop("skip", ()))
+    known = {name + suffix for name in filter(None, map(skip_name, folder.tasks)) for suffix in ("", AGAIN)}
     for name in skip:
         # The store may still need a file that was squashed.
         may_be_replaced = any(one.replaced for one in folder.migrations) and not str(name).startswith(folder.names)
-        if not may_be_replaced and name not in filter(None, map(skip_name, folder.tasks)):
+        if not may_be_replaced and not (isinstance(name, str) and name in known):
             raise InvalidArgument(
                 f"cannot skip {name!r}: name a file and the function of its step, as in FILE.FUNCTION"
             )

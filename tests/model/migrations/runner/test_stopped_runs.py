@@ -13,7 +13,7 @@ from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.model import SchemaError, Table
 from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
 from tests.model.migrations.runner.commits import at_commits, store_with
-from tests.model.migrations.runner.shop import ORDER, USER, Order, User, column, fill, orders, pairs, rows, users
+from tests.model.migrations.runner.shop import ORDER, RAISE, USER, Order, User, column, fill, orders, pairs, rows, users
 from tests.support.stopped_jobs import interrupt
 
 pytestmark = pytest.mark.long(after=3)
@@ -297,9 +297,29 @@ def test_later_steps_on_the_other_tables_of_a_function_are_repeated_too(shop, db
     assert [row["user"] for row in rows(db, "order")] == [198, 2, 4, 6, 8]
 
 
+def test_a_row_that_was_corrected_for_a_failed_step_needs_no_edit_of_the_migration(shop, db):
+    shop.write(2, "", 'Backfill("user", add_one), AddCheck("user", "small", c.credit < 5)', RAISE)
+    with pytest.raises(SchemaError, match=r"Correct the rows.*--skip 0002_step\.add_one_again"):
+        shop.apply(db, stopped=True)
+    users().update(db, 4, credit=0)
+    with pytest.raises(SchemaError, match=r"out of date.*If you know.*--skip 0002_step\.add_one_again"):
+        shop.apply(db, stopped=True)
+    shop.apply(db, stopped=True, skip=["0002_step.add_one_again"])
+    assert (column(db), leftovers(db), shop.states(db)) == ([1, 2, 3, 4, 0], [], ["finished"] * 2)
+
+
+@pytest.mark.parametrize(("last", "is_scanned"), [("", False), (INDEX, True)])
+def test_a_function_needs_checksums_only_if_the_run_could_be_interrupted_behind_it(shop, db, last, is_scanned):
+    with pytest.raises(KeyboardInterrupt):
+        write(shop, RUN, last=last).apply(db, stopped=True, on_progress=stop_at(1))
+    assert any(key.startswith(all_checksums(PLACE)) for key in pairs(db)) == is_scanned
+    shop.apply(db, stopped=True)
+    assert (column(db, "cents"), leftovers(db)) == ([0, 100, 200, 300, 400], [])
+
+
 def test_a_row_that_was_deleted_after_a_function_has_copied_it_counts(shop, db):
     with pytest.raises(KeyboardInterrupt):
-        write(shop, RUN).apply(db, stopped=True, on_progress=stop_at(1))
+        write(shop, RUN, INDEX).apply(db, stopped=True, on_progress=stop_at(1))
     users().delete(db, 4)
     with pytest.raises(SchemaError, match="rows were deleted"):
         shop.apply(db, stopped=True)

@@ -12,6 +12,7 @@ from pytikv.model.migrations.runner.history import place_for_function
 from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
+from pytikv.model.migrations.runner.stopped_runs import conversions, waiver_options
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
 from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.migrations.steps.fields import AddField, DropField
@@ -166,6 +167,13 @@ def within_step(error: str) -> str:
 
 def after_failure(folder: Folder, state: State, task: Task) -> str:
     """Return what to do about a step that has failed and was taken back."""
+    advice = _how_to_correct(folder, state, task)
+    if converted := [one for place in task.places for one in conversions(folder, state, place)]:
+        advice += f". If you correct a converted row while all programs stay stopped, pass {waiver_options(converted)}"
+    return advice
+
+
+def _how_to_correct(folder: Folder, state: State, task: Task) -> str:
     advice = "Correct the rows or the step, and run the command again"
     if task.kind is not Kind.STEP:
         return advice

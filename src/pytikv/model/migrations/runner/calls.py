@@ -37,8 +37,8 @@ def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> lis
                     _call_plain(db, call)
             except Exception as error:
                 run(runner.end_call(call, error))
-            except KeyboardInterrupt:
-                run(runner.interrupt_call(call))
+            except KeyboardInterrupt as interrupt:
+                run(runner.interrupt_call(call, interrupt))
                 raise
             else:
                 run(runner.end_call(call, None))

@@ -69,6 +69,8 @@ class FunctionCall(NamedTuple):
     function: Callable[..., object]
     state: State
     task: Task
+    later: Sequence[Task]
+    """The tasks that are planned behind it."""
     ending_cascades: Mapping[Place, Collection[tuple[str, ...]]]
     """The references that its deletes must not follow; see `dependence.ending_cascades`."""
 
@@ -168,7 +170,7 @@ class Runner:
         elif any(record.needs_wait for record in state.records.values()) and not self._skips_waits(state, task):
             await self._outwait(state)
         elif isinstance(task.step, Run):
-            return FunctionCall(task.step.function, state, task, ending_cascades(self._folder, state, task))
+            return FunctionCall(task.step.function, state, task, tasks[1:], ending_cascades(self._folder, state, task))
         else:
             with self._leases_for(state, task):
                 await self._work(state, task)
@@ -208,7 +210,7 @@ class Runner:
         if self._has_checked_conversions or self._options.command == "apply":
             return
         try:
-            await refuse_stale_conversions(self._db, self._folder, state, self._options.pace.batch)
+            await refuse_stale_conversions(self._db, self._folder, state, self._options.pace.batch, self._options.skip)
         except SchemaError:
             await self._require(state)
             raise
@@ -227,14 +229,19 @@ class Runner:
         return new
 
     async def _complete_first(self, state: State, tasks: Sequence[Task]) -> None:
-        new, done = state, list[Task]()
-        for task in tasks:
-            if self._has_work(new, task):
-                break
-            new = effects.completed(self._folder, new, task)
-            done.append(task)
+        new, done = self._up_to_work(state, tasks)
         await self._commit(state, new)
         self._report(state, done, NO_ROWS)
+
+    def _up_to_work(self, state: State, tasks: Sequence[Task]) -> tuple[State, list[Task]]:
+        """Return the state after the first tasks that have no work, and these tasks."""
+        done = []
+        for task in tasks:
+            if self._has_work(state, task):
+                break
+            state = effects.completed(self._folder, state, task)
+            done.append(task)
+        return state, done
 
     async def _begin(self, state: State, task: Task) -> None:
         if task.kind is Kind.END_ADOPTION and self._options.on_plan is None:
@@ -319,28 +326,40 @@ class Runner:
         """Record that the function of a `Run` has returned, or has raised an error. That is raised again."""
         with contextlib.suppress(StateChanged):
             if error is not None:
-                await self._record_unfinished_call(call)
+                await self._record_unfinished_call(call, error)
                 await self._fail(call.state, call.task, error)
                 return
-            await record_rows(self._db, self._folder, call.state, call.task, self._options.pace.batch)
-            await self._commit(call.state, effects.completed(self._folder, call.state, call.task))
-            self._report(call.state, [call.task], NO_ROWS)
+            new, done = effects.completed(self._folder, call.state, call.task), [call.task]
+            if self._has_checksums(call):
+                # If the run ends in the same commit, no later call could compare the rows.
+                new, following = self._up_to_work(new, call.later)
+                done += following
+                if any(stopped_runs.conversions(self._folder, new, place) for place in call.task.places):
+                    await record_rows(self._db, self._folder, call.state, call.task, self._options.pace)
+            await self._commit(call.state, new)
+            self._report(call.state, done, NO_ROWS)
 
-    async def interrupt_call(self, call: FunctionCall) -> None:
-        """Record the rows after Ctrl-C in the function of a `Run`, if it belongs to a stopped run."""
-        if any(checksums_for(call.state, call.task, place) for place in call.task.places):
-            logger.warning(
-                "storing checksums of the rows, so that apply --stopped can continue. After another Ctrl-C, it will "
-                "have to convert the rows again"
-            )
-            with contextlib.suppress(StateChanged):
-                await self._record_unfinished_call(call)
+    async def interrupt_call(self, call: FunctionCall, interrupt: KeyboardInterrupt) -> None:
+        """Record that the function of a `Run` has got Ctrl-C."""
+        with contextlib.suppress(StateChanged):
+            await self._record_unfinished_call(call, interrupt)
 
-    async def _record_unfinished_call(self, call: FunctionCall) -> None:
+    def _has_checksums(self, call: FunctionCall) -> bool:
+        return any(checksums_for(call.state, call.task, place) for place in call.task.places)
+
+    async def _record_unfinished_call(self, call: FunctionCall, error: BaseException) -> None:
         """Keep the next run from taking the function's writes for those of another program."""
+        if not self._has_checksums(call):
+            return
+        logger.warning(
+            "`%s` has raised %s. Storing checksums of the rows now, so that the next apply --stopped can tell whether "
+            "a program has written them. Ctrl-C skips this",
+            call.task,
+            type(error).__name__,
+        )
         # Without these checksums the next run is refused, which is safe. The function's own error matters more.
         with contextlib.suppress(TikvError):
-            await record_rows(self._db, self._folder, call.state, call.task, self._options.pace.batch)
+            await record_rows(self._db, self._folder, call.state, call.task, self._options.pace)
 
     async def _fail(self, state: State, task: Task, error: Exception) -> None:
         """Take a failed step back. Then raise its error, unless a later file cancels the step."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+import dataclasses
+from collections.abc import AsyncIterator, Collection, Sequence
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
@@ -17,10 +18,11 @@ from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.store import StateChanged, read_state
 from pytikv.model.migrations.runner.tasks import Folder, Task
 from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
-from pytikv.model.storage.walk import Spans, batches, repeatable
+from pytikv.model.storage.walk import Found, Pace, Spans, batches
 
 
 def checksums_for(state: State, task: Task, place: Place) -> Checksums | None:
@@ -30,35 +32,48 @@ def checksums_for(state: State, task: Task, place: Place) -> Checksums | None:
     return None if since is None else Checksums(place, since)
 
 
-async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, task: Task, batch: int) -> None:
+async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, task: Task, pace: Pace) -> None:
     """Store the checksums of the tables of a `Run` whose function has returned or raised. Raises StateChanged."""
-
-    async def write(txn: AsyncTransaction, checksums: Checksums, rows: Sequence[StoredRow]) -> None:
-        if await read_state(txn, folder) != state:
-            raise StateChanged
-        await txn.lock_keys([folder.record_key])
-        await checksums.write(txn, rows)
-
     for place in task.places:
-        checksums = checksums_for(state, task, place)
-        if checksums is None:
-            continue
-        # An earlier call of the function may have been interrupted here.
-        await repeatable(db, write, checksums, [])
-        await delete_checksums(db, checksums.head)
-        async for _, rows in _whole_rows(db, state.schemas[place], [prefix_range(place.rows_head)], batch):
-            await repeatable(db, write, checksums, rows)
+        if checksums := checksums_for(state, task, place):
+            await _record_table(db, folder, state, checksums, pace)
 
 
-async def refuse_stale_conversions(db: AsyncTransactionClient, folder: Folder, state: State, batch: int) -> None:
-    """Raise SchemaError unless the rows that an unfinished stopped run has converted are unchanged."""
+async def _record_table(
+    db: AsyncTransactionClient, folder: Folder, state: State, checksums: Checksums, pace: Pace
+) -> None:
+    place, snapshot = checksums.place, await db.snapshot()
+    stored = shared_rows(state.schemas[place]).stored
+    if await read_state(snapshot, folder) != state:
+        raise StateChanged
+    record = await snapshot.get(place.migrations_key)
+
+    async def step(txn: AsyncTransaction, pairs: Sequence[Found], position: bytes | None) -> int:
+        # Another runner may have completed the step, and programs may be writing again.
+        if await txn.get(place.migrations_key) != record:
+            raise StateChanged
+        await checksums.write(txn, await stored.whole(txn.batch_get, [stored.at(*pair) for pair in pairs]))
+        return 0
+
+    # An earlier call of the function may have stored some.
+    await delete_checksums(db, checksums.head)
+    walk = Walk(db, dataclasses.replace(pace, executor=None), place=place)
+    await walk.run([prefix_range(place.rows_head)], step)
+
+
+async def refuse_stale_conversions(
+    db: AsyncTransactionClient, folder: Folder, state: State, batch: int, skip: Collection[str]
+) -> None:
+    """Raise SchemaError unless the rows that an unfinished stopped run has converted are unchanged, or in `skip`."""
     # A table that is being dropped is closed to writers.
     closed = {task.place for task in folder.tasks if task.is_drop and state.is_running(task)}
     for place in state.records:
         run = stopped_runs.unfinished_run(folder, state, place)
         if run is None or place in closed:
             continue
-        final = stopped_runs.conversions(folder, state, place, run)
+        final = [
+            one for one in stopped_runs.conversions(folder, state, place) if stopped_runs.waiver_of(one) not in skip
+        ]
         if final and (evidence := await _Comparison(db, folder, state, place, run, batch).first_difference(final)):
             stale = stopped_runs.with_dependents(folder, state, final)
             raise stopped_runs.stale_conversion(folder, state, stale, evidence)

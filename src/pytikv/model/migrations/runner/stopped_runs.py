@@ -15,11 +15,11 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.dependence import has_release
 from pytikv.model.migrations.runner.records import StoppedRun, file_of
 from pytikv.model.migrations.runner.state import State
-from pytikv.model.migrations.runner.tasks import Folder, Task
+from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
 from pytikv.model.migrations.steps.data import DataStep
 from pytikv.model.storage.place import Place
 
-_AGAIN: Final = "_again"
+AGAIN: Final = "_again"
 """The suffix of a function that converts the rows of another function again."""
 _NO_RUN: Final = StoppedRun((), {})
 
@@ -148,8 +148,11 @@ def refuse_plain_apply(folder: Folder, state: State) -> None:
             )
 
 
-def conversions(folder: Folder, state: State, place: Place, run: StoppedRun) -> list[Task]:
+def conversions(folder: Folder, state: State, place: Place) -> list[Task]:
     """Return the data steps of a run that have passed rows, and that could be repeated although no later step does."""
+    run = unfinished_run(folder, state, place) if place in state.records else None
+    if run is None:
+        return []
     last = max(file for file, name in enumerate(folder.names) if name in _migrations_of(run))
     skipped = state.records[place].skipped
     tasks = [task for task in folder.tasks if task.file <= last and task.key not in skipped]
@@ -172,10 +175,7 @@ def conversions(folder: Folder, state: State, place: Place, run: StoppedRun) -> 
 
 def with_dependents(folder: Folder, state: State, stale: Sequence[Task]) -> list[Task]:
     """Add the later conversions whose input or results a repetition of the `stale` ones may change, in any table."""
-    converted: set[str] = set()
-    for place in state.records:
-        if run := unfinished_run(folder, state, place):
-            converted.update(task.key for task in conversions(folder, state, place, run))
+    converted = {task.key for place in state.records for task in conversions(folder, state, place)}
     found, changed = list[Task](), set[Place]()
     for task in folder.tasks:
         if task in stale or (task.key in converted and not changed.isdisjoint(task.places)):
@@ -187,7 +187,7 @@ def with_dependents(folder: Folder, state: State, stale: Sequence[Task]) -> list
 def _repeats(later: Task, task: Task) -> bool:
     # Functions of different migrations may share a name by chance.
     name, later_name = _function_name(task), _function_name(later)
-    return later_name == name + _AGAIN or (later_name == name and later.file == task.file)
+    return later_name == name + AGAIN or (later_name == name and later.file == task.file)
 
 
 def _function_name(task: Task) -> str:
@@ -195,16 +195,28 @@ def _function_name(task: Task) -> str:
     return task.step.function.__name__
 
 
+def waiver_of(task: Task) -> str:
+    """Return the name in `skip` that says that the results of a step are up to date. It needs no step of that name."""
+    return skip_name(task) + AGAIN
+
+
+def waiver_options(tasks: Sequence[Task]) -> str:
+    """Return the command's options for `waiver_of`."""
+    return " ".join(dict.fromkeys(f"--skip {waiver_of(task)}" for task in tasks))
+
+
 def stale_conversion(folder: Folder, state: State, stale: Sequence[Task], evidence: str) -> SchemaError:
     """Return the error for converted rows that may have been written since the interruption."""
     done = " and ".join(f"`{task}`" for task in stale)
     steps = " and ".join(map(_repetition, stale))
     file, position = _position_behind(folder, state, stale[-1])
-    skips = " ".join(f"--skip {file}.{_function_name(task)}{_AGAIN}" for task in stale)
+    skips = " ".join(f"--skip {file}.{_function_name(task)}{AGAIN}" for task in stale)
     return SchemaError(
         f"the result of {done} may be out of date: apply --stopped was interrupted, and {evidence}. To convert the "
         f"rows again, add {steps} to {file} {position}, and run apply with --stopped (stopped=True). The new function "
-        f"also gets the rows that are already converted. A database that has finished {file} then needs {skips}"
+        "also gets the rows that are already converted, so it must not convert a value twice. A database that has "
+        f"finished {file} then needs {skips} once. If you know that the results are up to date, as after your own "
+        f"correction of a row, add no step and pass {waiver_options(stale)} (skip=[...])"
     )
 
 
@@ -223,7 +235,7 @@ def _position_behind(folder: Folder, state: State, task: Task) -> tuple[str, str
 
 
 def _repetition(task: Task) -> str:
-    function = _function_name(task) + _AGAIN
+    function = _function_name(task) + AGAIN
     if task.job:
         return f"Backfill({task.place.name!r}, {function})"
     return f"Run({function}, {[one.name for one in task.places]!r})"
