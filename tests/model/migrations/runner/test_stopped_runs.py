@@ -317,6 +317,27 @@ def test_a_function_needs_checksums_only_if_the_run_could_be_interrupted_behind_
     assert (column(db, "cents"), leftovers(db)) == ([0, 100, 200, 300, 400], [])
 
 
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_later_migration_may_undo_an_interrupted_run(shop, db, is_stopped):
+    interrupt_stopped(write(shop, BACKFILL), db)
+    users().update(db, 0, credit=99)
+    keep = 'AddField("user", "credit", int, missing=0, cancels="0002_step")'
+    with pytest.raises(SchemaError, match="unfinished apply --stopped"):
+        shop.write(3, keep).apply(db)
+    shop.write(3, f'Cancel("0002_step", "to_cents"), {keep}', 'DropField("user", "cents")').apply(
+        db, stopped=is_stopped
+    )
+    shop.finish(db)
+    assert (column(db), leftovers(db), set(shop.states(db))) == ([99, 1, 2, 3, 4], [], {"finished"})
+
+
+def test_a_conversion_that_is_skipped_is_not_compared(shop, db):
+    interrupt_stopped(write(shop, BACKFILL, last=""), db)
+    users().update(db, 0, credit=99)
+    shop.apply(db, stopped=True, skip=["0002_step.to_cents"])
+    assert (column(db, "cents"), leftovers(db)) == ([0, 100, 0, 0, 0], [])
+
+
 def test_a_row_that_was_deleted_after_a_function_has_copied_it_counts(shop, db):
     with pytest.raises(KeyboardInterrupt):
         write(shop, RUN, INDEX).apply(db, stopped=True, on_progress=stop_at(1))

@@ -16,7 +16,7 @@ from pytikv.model.migrations.runner.records import StoppedRun
 from pytikv.model.migrations.runner.scans import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.store import StateChanged, read_state
-from pytikv.model.migrations.runner.tasks import Folder, Task
+from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.place import Place
@@ -71,12 +71,15 @@ async def refuse_stale_conversions(
         run = stopped_runs.unfinished_run(folder, state, place)
         if run is None or place in closed:
             continue
-        final = [
-            one for one in stopped_runs.conversions(folder, state, place) if stopped_runs.waiver_of(one) not in skip
-        ]
+        final = [task for task in stopped_runs.conversions(folder, state, place) if not _is_waived(state, task, skip)]
         if final and (evidence := await _Comparison(db, folder, state, place, run, batch).first_difference(final)):
             stale = stopped_runs.with_dependents(folder, state, final)
             raise stopped_runs.stale_conversion(folder, state, stale, evidence)
+
+
+def _is_waived(state: State, task: Task, skip: Collection[str]) -> bool:
+    is_left_out = skip_name(task) in skip and state.is_pending(task)
+    return is_left_out or stopped_runs.waiver_of(task) in skip
 
 
 class _Comparison:

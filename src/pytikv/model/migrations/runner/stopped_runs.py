@@ -141,21 +141,30 @@ def refuse_plain_apply(folder: Folder, state: State) -> None:
     for place in state.records:
         run = unfinished_run(folder, state, place)
         # The release of a migration that was applied before the run may be deployed, and must be able to start.
-        if run and (files := _unfinished_files(folder, state, place, run.files)):
+        files = _unfinished_files(folder, state, place, run.files) if run else []
+        if files and not _is_undone(folder, state, files):
             raise SchemaError(
                 f"{files[0]} belongs to an unfinished apply --stopped, so its release cannot start yet: stop all "
                 "programs that use the tables, and run apply with --stopped (stopped=True) again"
             )
 
 
+def _is_undone(folder: Folder, state: State, files: Collection[str]) -> bool:
+    """Return True if later migrations cancel all that some have yet to do, and all conversions of the run."""
+    pending = [task for task in folder.tasks if folder.names[task.file] in files and state.is_pending(task)]
+    has_conversions = any(conversions(folder, state, place) for place in state.records)
+    return not has_conversions and all(map(folder.canceller_of, pending))
+
+
 def conversions(folder: Folder, state: State, place: Place) -> list[Task]:
-    """Return the data steps of a run that have passed rows, and that could be repeated although no later step does."""
+    """Return the data steps of a run that have passed rows, and that no later step repeats, cancels or makes final."""
     run = unfinished_run(folder, state, place) if place in state.records else None
     if run is None:
         return []
     last = max(file for file, name in enumerate(folder.names) if name in _migrations_of(run))
     skipped = state.records[place].skipped
     tasks = [task for task in folder.tasks if task.file <= last and task.key not in skipped]
+    tasks = [task for task in tasks if folder.canceller_of(task) is None]
     found = []
     for at, task in enumerate(tasks):
         if not (task.is_data and place in task.places and name_of(task) in run.steps):
@@ -163,7 +172,7 @@ def conversions(folder: Folder, state: State, place: Place) -> list[Task]:
         # A backfill without a job starts over. The function of a `Run` may skip the rows that it has converted.
         if task.job and not has_converted(state, task, place):
             continue
-        later = [one for one in tasks[at + 1 :] if folder.canceller_of(one) is None]
+        later = tasks[at + 1 :]
         is_repeated = any(one.is_data and place in one.places and _repeats(one, task) for one in later)
         # After these drops the old release cannot run, and the function may have lost its input.
         drops = [one for one in later if one.is_drop and one.place in task.places]
