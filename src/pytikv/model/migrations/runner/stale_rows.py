@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+import dataclasses
+from collections.abc import AsyncIterator, Collection, Sequence
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
@@ -15,52 +16,70 @@ from pytikv.model.migrations.runner.records import StoppedRun
 from pytikv.model.migrations.runner.scans import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.store import StateChanged, read_state
-from pytikv.model.migrations.runner.tasks import Folder, Task
+from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
 from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
-from pytikv.model.storage.walk import Spans, batches, repeatable
+from pytikv.model.storage.walk import Found, Pace, Spans, batches
 
 
 def checksums_for(state: State, task: Task, place: Place) -> Checksums | None:
     """Return where a running step must store its checksums, or None unless it is a data step of a stopped run."""
     run = state.stopped_runs.get(place)
-    since = run.steps.get(stopped_runs.name_of(task)) if run else None
+    since = run.steps.get(stopped_runs.name_of(task)) if run and task.is_data else None
     return None if since is None else Checksums(place, since)
 
 
-async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, task: Task, batch: int) -> None:
-    """Store the checksums of the tables of a `Run` whose function has ended. Raises StateChanged."""
-
-    async def write(txn: AsyncTransaction, checksums: Checksums, rows: Sequence[StoredRow]) -> None:
-        if await read_state(txn, folder) != state:
-            raise StateChanged
-        await txn.lock_keys([folder.record_key])
-        await checksums.write(txn, rows)
-
+async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, task: Task, pace: Pace) -> None:
+    """Store the checksums of the tables of a `Run` whose function has returned or raised. Raises StateChanged."""
     for place in task.places:
-        checksums = checksums_for(state, task, place)
-        if checksums is None:
-            continue
-        # An earlier call of the function may have been interrupted here.
-        await repeatable(db, write, checksums, [])
-        await delete_checksums(db, checksums.head)
-        async for _, rows in _whole_rows(db, state.schemas[place], [prefix_range(place.rows_head)], batch):
-            await repeatable(db, write, checksums, rows)
+        if checksums := checksums_for(state, task, place):
+            await _record_table(db, folder, state, checksums, pace)
 
 
-async def refuse_stale_conversions(db: AsyncTransactionClient, folder: Folder, state: State, batch: int) -> None:
-    """Raise SchemaError unless the rows that an unfinished stopped run has converted are unchanged."""
+async def _record_table(
+    db: AsyncTransactionClient, folder: Folder, state: State, checksums: Checksums, pace: Pace
+) -> None:
+    place, snapshot = checksums.place, await db.snapshot()
+    stored = shared_rows(state.schemas[place]).stored
+    if await read_state(snapshot, folder) != state:
+        raise StateChanged
+    record = await snapshot.get(place.migrations_key)
+
+    async def step(txn: AsyncTransaction, pairs: Sequence[Found], position: bytes | None) -> int:
+        # Another runner may have completed the step, and programs may be writing again.
+        if await txn.get(place.migrations_key) != record:
+            raise StateChanged
+        await checksums.write(txn, await stored.whole(txn.batch_get, [stored.at(*pair) for pair in pairs]))
+        return 0
+
+    # An earlier call of the function may have stored some.
+    await delete_checksums(db, checksums.head)
+    walk = Walk(db, dataclasses.replace(pace, executor=None), place=place)
+    await walk.run([prefix_range(place.rows_head)], step)
+
+
+async def refuse_stale_conversions(
+    db: AsyncTransactionClient, folder: Folder, state: State, batch: int, skip: Collection[str]
+) -> None:
+    """Raise SchemaError unless the rows that an unfinished stopped run has converted are unchanged, or in `skip`."""
     # A table that is being dropped is closed to writers.
     closed = {task.place for task in folder.tasks if task.is_drop and state.is_running(task)}
     for place in state.records:
         run = stopped_runs.unfinished_run(folder, state, place)
         if run is None or place in closed:
             continue
-        final = stopped_runs.conversions(folder, state, place, run)
+        final = [task for task in stopped_runs.conversions(folder, state, place) if not _is_waived(state, task, skip)]
         if final and (evidence := await _Comparison(db, folder, state, place, run, batch).first_difference(final)):
-            raise stopped_runs.stale_conversion(folder, state, place, final, evidence)
+            stale = stopped_runs.with_dependents(folder, state, final)
+            raise stopped_runs.stale_conversion(folder, state, stale, evidence)
+
+
+def _is_waived(state: State, task: Task, skip: Collection[str]) -> bool:
+    is_left_out = skip_name(task) in skip and state.is_pending(task)
+    return is_left_out or stopped_runs.waiver_of(task) in skip
 
 
 class _Comparison:
@@ -75,21 +94,30 @@ class _Comparison:
         self._batch = batch
         self._schema = state.schemas[place]
         self._record = state.records[place]
-        done = {stopped_runs.name_of(task) for task in folder.tasks if task.key in self._record.done}
-        self._last_done = max((since for name, since in run.steps.items() if name in done), default=0)
+        passed = [task for task in folder.tasks if task.is_data and not self._is_partial(task)]
+        whole = set(map(stopped_runs.name_of, passed))
+        self._last_whole = max((since for name, since in run.steps.items() if name in whole), default=0)
+
+    def _is_partial(self, task: Task) -> bool:
+        """Return True for an unfinished backfill. Any other step may have converted all rows, if it has begun."""
+        return bool(task.job) and task.key not in self._record.done
 
     async def first_difference(self, final: Sequence[Task]) -> str:
         """Describe why the results of some steps cannot be trusted, or return an empty string."""
-        unfinished = [task for task in final if task.key not in self._record.done]
-        for task in unfinished:
+        partial = list(filter(self._is_partial, final))
+        for task in partial:
             spans = await BackfillJob(self._db, task).passed_ranges()
             if evidence := await self._compare(spans, self._run.steps[task.job]):
                 return evidence
-        if len(unfinished) == len(final):
+        if len(partial) == len(final):
             return ""
         # A `Run` may have copied a row elsewhere, so its deletion counts too. An expired row may vanish at any time.
         counts_rows = any(not task.job for task in final) and self._schema.expires is None
-        return await self._compare([prefix_range(self._place.rows_head)], self._last_done, counts_rows=counts_rows)
+        evidence = await self._compare([prefix_range(self._place.rows_head)], self._last_whole, counts_rows=counts_rows)
+        is_in_function = not final[-1].job and final[-1].key not in self._record.done
+        if evidence and is_in_function and not await Checksums(self._place, self._last_whole).count(self._db):
+            return "it was killed before it could store checksums, so programs may have written the rows since"
+        return evidence
 
     async def _compare(self, spans: Spans, first: int, *, counts_rows: bool = False) -> str:
         """Each row must be as the step with the timestamp `first` has left it, or a later step."""

@@ -15,18 +15,18 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.dependence import has_release
 from pytikv.model.migrations.runner.records import StoppedRun, file_of
 from pytikv.model.migrations.runner.state import State
-from pytikv.model.migrations.runner.tasks import Folder, Task
+from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
 from pytikv.model.migrations.steps.data import DataStep
 from pytikv.model.storage.place import Place
 
-_AGAIN: Final = "_again"
+AGAIN: Final = "_again"
 """The suffix of a function that converts the rows of another function again."""
 _NO_RUN: Final = StoppedRun((), {})
 
 
 def name_of(task: Task) -> str:
-    """Return the name of a data step in a `StoppedRun`. That of a backfill survives a correction of its function."""
-    return task.job or task.key
+    """Return the name of a data step in a `StoppedRun`. It survives a correction of the step's function."""
+    return task.job or f"{file_of(task.key)}/{'after' if task.is_after else 'before'}.{_function_name(task)}"
 
 
 def unfinished_run(folder: Folder, state: State, place: Place) -> StoppedRun | None:
@@ -91,7 +91,7 @@ def _unfinished_tasks(folder: Folder, state: State, place: Place) -> list[Task]:
 
 
 def has_converted(state: State, task: Task, place: Place) -> bool:
-    """Return True if a data step has passed rows that it will not visit again. An unfinished `Run` starts over."""
+    """Return True if the table's record shows that a data step has passed rows that it will not visit again."""
     record = state.records[place]
     return task.key in record.done or task.job in record.backfills
 
@@ -141,23 +141,38 @@ def refuse_plain_apply(folder: Folder, state: State) -> None:
     for place in state.records:
         run = unfinished_run(folder, state, place)
         # The release of a migration that was applied before the run may be deployed, and must be able to start.
-        if run and (files := _unfinished_files(folder, state, place, run.files)):
+        files = _unfinished_files(folder, state, place, run.files) if run else []
+        if files and not _is_undone(folder, state, files):
             raise SchemaError(
                 f"{files[0]} belongs to an unfinished apply --stopped, so its release cannot start yet: stop all "
                 "programs that use the tables, and run apply with --stopped (stopped=True) again"
             )
 
 
-def conversions(folder: Folder, state: State, place: Place, run: StoppedRun) -> list[Task]:
-    """Return the data steps of a run that have passed rows, and that could be repeated although no later step does."""
+def _is_undone(folder: Folder, state: State, files: Collection[str]) -> bool:
+    """Return True if later migrations cancel all that some have yet to do, and all conversions of the run."""
+    pending = [task for task in folder.tasks if folder.names[task.file] in files and state.is_pending(task)]
+    has_conversions = any(conversions(folder, state, place) for place in state.records)
+    return not has_conversions and all(map(folder.canceller_of, pending))
+
+
+def conversions(folder: Folder, state: State, place: Place) -> list[Task]:
+    """Return the data steps of a run that have passed rows, and that no later step repeats, cancels or makes final."""
+    run = unfinished_run(folder, state, place) if place in state.records else None
+    if run is None:
+        return []
     last = max(file for file, name in enumerate(folder.names) if name in _migrations_of(run))
     skipped = state.records[place].skipped
     tasks = [task for task in folder.tasks if task.file <= last and task.key not in skipped]
+    tasks = [task for task in tasks if folder.canceller_of(task) is None]
     found = []
     for at, task in enumerate(tasks):
-        if not (task.is_data and name_of(task) in run.steps and has_converted(state, task, place)):
+        if not (task.is_data and place in task.places and name_of(task) in run.steps):
             continue
-        later = [one for one in tasks[at + 1 :] if folder.canceller_of(one) is None]
+        # A backfill without a job starts over. The function of a `Run` may skip the rows that it has converted.
+        if task.job and not has_converted(state, task, place):
+            continue
+        later = tasks[at + 1 :]
         is_repeated = any(one.is_data and place in one.places and _repeats(one, task) for one in later)
         # After these drops the old release cannot run, and the function may have lost its input.
         drops = [one for one in later if one.is_drop and one.place in task.places]
@@ -167,10 +182,21 @@ def conversions(folder: Folder, state: State, place: Place, run: StoppedRun) -> 
     return found
 
 
+def with_dependents(folder: Folder, state: State, stale: Sequence[Task]) -> list[Task]:
+    """Add the later conversions whose input or results a repetition of the `stale` ones may change, in any table."""
+    converted = {task.key for place in state.records for task in conversions(folder, state, place)}
+    found, changed = list[Task](), set[Place]()
+    for task in folder.tasks:
+        if task in stale or (task.key in converted and not changed.isdisjoint(task.places)):
+            found.append(task)
+            changed.update(task.places)
+    return found
+
+
 def _repeats(later: Task, task: Task) -> bool:
     # Functions of different migrations may share a name by chance.
     name, later_name = _function_name(task), _function_name(later)
-    return later_name == name + _AGAIN or (later_name == name and later.file == task.file)
+    return later_name == name + AGAIN or (later_name == name and later.file == task.file)
 
 
 def _function_name(task: Task) -> str:
@@ -178,24 +204,37 @@ def _function_name(task: Task) -> str:
     return task.step.function.__name__
 
 
-def stale_conversion(folder: Folder, state: State, place: Place, stale: Sequence[Task], evidence: str) -> SchemaError:
+def waiver_of(task: Task) -> str:
+    """Return the name in `skip` that says that the results of a step are up to date. It needs no step of that name."""
+    return skip_name(task) + AGAIN
+
+
+def waiver_options(tasks: Sequence[Task]) -> str:
+    """Return the command's options for `waiver_of`."""
+    return " ".join(dict.fromkeys(f"--skip {waiver_of(task)}" for task in tasks))
+
+
+def stale_conversion(folder: Folder, state: State, stale: Sequence[Task], evidence: str) -> SchemaError:
     """Return the error for converted rows that may have been written since the interruption."""
     done = " and ".join(f"`{task}`" for task in stale)
-    steps = " and ".join(_repetition(task, place) for task in stale)
-    file, position = _position_behind(folder, state, place, stale[-1])
-    skips = " ".join(f"--skip {file}.{_function_name(task)}{_AGAIN}" for task in stale)
+    steps = " and ".join(map(_repetition, stale))
+    file, position = _position_behind(folder, state, stale[-1])
+    skips = " ".join(f"--skip {file}.{_function_name(task)}{AGAIN}" for task in stale)
     return SchemaError(
         f"the result of {done} may be out of date: apply --stopped was interrupted, and {evidence}. To convert the "
         f"rows again, add {steps} to {file} {position}, and run apply with --stopped (stopped=True). The new function "
-        f"also gets the rows that are already converted. A database that has finished {file} then needs {skips}"
+        "also gets the rows that are already converted, so it must not convert a value twice. A database that has "
+        f"finished {file} then needs {skips} once. If you know that the results are up to date, as after your own "
+        f"correction of a row, add no step and pass {waiver_options(stale)} (skip=[...])"
     )
 
 
-def _position_behind(folder: Folder, state: State, place: Place, task: Task) -> tuple[str, str]:
+def _position_behind(folder: Folder, state: State, task: Task) -> tuple[str, str]:
     """Return the first migration and position behind a step where `history` still accepts a new step.
 
     Any step that has yet to run may need the results of the repetition.
     """
+    place = next(place for place in task.places if place in state.records)
     later = range(task.file, len(folder.names))
     file = next((file for file in later if not _is_finished(folder, state, place, file)), task.file)
     if file == task.file and (task.is_after or file >= state.records[place].position.applied - 1):
@@ -204,8 +243,8 @@ def _position_behind(folder: Folder, state: State, place: Place, task: Task) -> 
     return folder.names[file], f"at the start of `{steps}`"
 
 
-def _repetition(task: Task, place: Place) -> str:
-    function = _function_name(task) + _AGAIN
+def _repetition(task: Task) -> str:
+    function = _function_name(task) + AGAIN
     if task.job:
-        return f"Backfill({place.name!r}, {function})"
+        return f"Backfill({task.place.name!r}, {function})"
     return f"Run({function}, {[one.name for one in task.places]!r})"
