@@ -77,7 +77,7 @@ class Backfill(DataStep):
 
 
 class Run(DataStep):
-    """Call `function(db)` with `strict=True`. It runs at least once, so it must be safe to repeat.
+    """Call `function(db)`. It runs at least once, so it must be safe to repeat.
 
     `tables` names the tables that it uses. To write them, declare them in the file, with the fields that it needs.
     """
