@@ -50,7 +50,7 @@ class Checksums(NamedTuple):
         values += [value for _, value in await read_batch(reader, [(last, prefix_range(self.head)[1])], None, 1)]
         return {value[at : at + _SIZE] for value in values for at in range(0, len(value), _SIZE)}
 
-    async def count(self, db: AsyncTransactionClient) -> int:
+    async def count_rows(self, db: AsyncTransactionClient) -> int:
         """Return how many rows have a checksum."""
         size = 0
         async for _, found in batches(db, [prefix_range(self.head)], BATCH):

@@ -115,7 +115,7 @@ class _Comparison:
         counts_rows = any(not task.job for task in final) and self._schema.expires is None
         evidence = await self._compare([prefix_range(self._place.rows_head)], self._last_whole, counts_rows=counts_rows)
         is_in_function = not final[-1].job and final[-1].key not in self._record.done
-        if evidence and is_in_function and not await Checksums(self._place, self._last_whole).count(self._db):
+        if evidence and is_in_function and not await Checksums(self._place, self._last_whole).count_rows(self._db):
             return "it was killed before it could store checksums, so programs may have written the rows since"
         return evidence
 
@@ -131,7 +131,7 @@ class _Comparison:
                 if checksum_of(row) not in known:
                     return self._describe(row, first)
             count += len(rows)
-        if counts_rows and count < await Checksums(self._place, first).count(self._db):
+        if counts_rows and count < await Checksums(self._place, first).count_rows(self._db):
             return "rows were deleted since"
         return ""
 
