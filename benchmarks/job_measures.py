@@ -1,4 +1,4 @@
-"""How much faster 8 jobs build an index, migrate and check than one, if the neutral server responds after 5 ms.
+"""How much faster 8 jobs build an index and check than one, if the neutral server responds after 5 ms.
 
 Each run has a table of its own, in one region. The time of a build does not include the 2 s in which it waits for
 other programs to notice the index.
@@ -72,13 +72,12 @@ def lines(rows: int, count: int) -> list[Line]:
 
 def _seconds(db: pytikv.TransactionClient, rows: int, jobs: int) -> dict[str, float]:
     name = f"user_{uuid.uuid4().hex[:6]}"
-    plain, table = Table(name, User, key="id"), Table(name, User, key="id", index=["city"], version=1)
+    plain, table = Table(name, User, key="id"), Table(name, User, key="id", index=["city"])
     with db.batch() as writer:
         for number in range(rows):
             writer.put(plain, User(number, f"user{number}@example.org", f"city {number % 1000}"))
     return {
         "build_index": _timed(lambda: table.build_index(db, "city", jobs=jobs).changed, rows) - LEASE_S,
-        "migrate": _timed(lambda: table.migrate(db, jobs=jobs).changed, rows),
         "check": _timed(lambda: table.check(db, jobs=jobs).entries, rows),
     }
 

@@ -1,4 +1,4 @@
-"""Compares the CPU time of writes to a managed table with that of the same class without migrations.
+"""Compares the CPU time of writes after migrations with that of a table whose first write has stored its schema.
 
 python benchmarks/managed_cpu.py [ROUNDS [PART OF A CASE'S NAME]]
 
@@ -154,8 +154,8 @@ def lines(rounds: int, chosen: str = "") -> list[Line]:
             continue
         with pytikv.connect("embedded://:memory:") as db:
             _migrate(db, case)
-            times = _times(db, [_table(name, case.writer, case.options) for name in ("managed", "unbound")], rounds)
-        found += [_line(f"{call} with {title}", times[call, "managed"], times[call, "unbound"]) for call in _CALLS]
+            times = _times(db, [_table(name, case.writer, case.options) for name in ("managed", "automatic")], rounds)
+        found += [_line(f"{call} with {title}", times[call, "managed"], times[call, "automatic"]) for call in _CALLS]
     return found
 
 

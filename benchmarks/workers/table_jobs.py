@@ -12,8 +12,8 @@ from typing import Any
 import pytikv
 from pytikv.model import Table
 
-JOBS = ("build", "check", "backfill", "migrate", "upgrade", "delete")
-"""In the order in which they can run. `upgrade` is a migration with a function."""
+JOBS = ("build", "check", "backfill", "delete")
+"""In the order in which they can run."""
 
 
 @dataclasses.dataclass
@@ -33,11 +33,6 @@ def add_slug(order: Order) -> dict[str, str]:
     return {"slug": f"order-{order.id}"}
 
 
-def capitalize(row: dict[str, Any]) -> dict[str, Any]:
-    """The function of the upgrade."""
-    return row | {"status": row["status"].capitalize()}
-
-
 def new_jobs(db: pytikv.TransactionClient, rows: int) -> dict[str, Callable[..., Any]]:
     """Fill a new table, and return its jobs."""
     prefix, ends = uuid.uuid4().hex[:6].encode(), datetime.now(UTC) + timedelta(days=1)
@@ -49,18 +44,12 @@ def new_jobs(db: pytikv.TransactionClient, rows: int) -> dict[str, Callable[...,
     with db.batch() as writer:
         for at in range(rows):
             writer.put(first, Order(at, at % 977, "open", "x" * 290, ends + timedelta(seconds=at)))
-    table, newer = declare(index=["customer"]), declare(index=["customer"], version=1)
-    newest = declare(index=["customer"], version=2, upgrade={1: capitalize})
-    last = declare(index=["customer"], version=2)
-    # A table with `upgrade` needs `strict=False`. Version 0.3.0 would change the isolation with it.
-    lenient = db.with_options(strict=False, isolation="serializable")
+    table = declare(index=["customer"])
     return {
         "build": lambda **options: table.build_index(db, "customer", **options),
         "check": lambda **options: table.check(db, **options),
         "backfill": lambda **options: table.select().allow_scan().backfill(db, add_slug, **options),
-        "migrate": lambda **options: newer.migrate(db, **options),
-        "upgrade": lambda **options: newest.migrate(lenient, **options),
-        "delete": lambda **options: last.select().allow_scan().delete_in_steps(db, **options),
+        "delete": lambda **options: table.select().allow_scan().delete_in_steps(db, **options),
     }
 
 

@@ -87,11 +87,6 @@ def has_pydantic_init(cls: Any) -> bool:
     return bool(getattr(cls, "__pydantic_custom_init__", False))
 
 
-def has_pydantic_post_init(cls: Any) -> bool:
-    """Tell whether a class is a model whose `model_post_init` is called."""
-    return bool(getattr(cls, "__pydantic_post_init__", None))
-
-
 # --- msgspec ----------------------------------------------------------------------------------------------------------
 
 

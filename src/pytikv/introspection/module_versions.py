@@ -14,7 +14,6 @@ from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from pytikv.introspection.functions import parsed
 from pytikv.introspection.import_log import IMPORT_LOG, Imported, is_installed
 
 UNKNOWN: Final = "unknown"
@@ -128,7 +127,7 @@ def _loaded_relatives(name: str) -> list[str]:
 def _parse(source: bytes, package: str) -> _Outline:
     """Comments and layout do not change the digest."""
     try:
-        tree = parsed(importlib.util.decode_source(source)).tree
+        tree = ast.parse(importlib.util.decode_source(source))
         digest = hashlib.sha256(ascii(ast.unparse(tree)).encode()).hexdigest()
         return _Outline(digest, sorted(set(_imports(tree, package))), len(source))
     except (SyntaxError, ValueError, RecursionError):

@@ -36,7 +36,7 @@ from pytikv.calls.current import run_in_context
 from pytikv.client.handover import Address, address_of
 from pytikv.client.txn.for_tables.access import runtime_of
 from pytikv.errors import InvalidArgument, TikvError
-from pytikv.introspection.code_texts import is_library
+from pytikv.introspection.functions import is_library
 from pytikv.introspection.import_log import IMPORT_LOG
 from pytikv.introspection.module_versions import file_of, has_version, versions_of
 from pytikv.introspection.used_globals import (

@@ -67,7 +67,7 @@ class _UnstoredRules(Rules):
         await import_for_call(backend.rt, "pytikv.model.automatic.earlier", "pytikv.model.schemas.declared")
         from pytikv.model.automatic.earlier import Past, misreads
 
-        past = Past(view.row, None if value is None else decode(value, place).description)
+        past = Past(view.row, None if value is None else decode(value, place))
         reason = next(misreads(self._declaration, self._schema, past), "")
         self._verdict = (view.value, reason)
         return reason

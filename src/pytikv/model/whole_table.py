@@ -144,9 +144,9 @@ class TableUpkeep(Generic[R]):
 
         The table may be in use. Indexes that are not built are skipped. The report contains the differences, the
         rows that do not fit the class, and those whose parent is missing. `repair` changes neither of these. Expired
-        rows count until they are swept. If a validator changes an indexed value, `repair` stores the row with the new
-        value. It also moves a row whose stored key has a number of another class than the field declares. `jobs`,
-        `rate` and `executor` are those of `build_index`.
+        rows count until they are swept. The report also lists the rows whose key or indexed values a validator changes.
+        `repair` moves a row whose stored key has a number of another class than the field declares. `jobs`, `rate` and
+        `executor` are those of `build_index`.
 
         A check with a `name` stores its positions and findings. After an interruption, the same call continues, and
         its report covers all calls. Without a name, a check writes nothing but its repairs. To continue it, pass the

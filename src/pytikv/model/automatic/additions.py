@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pytikv.model.automatic.earlier import has_computed_default
-from pytikv.model.description.matching import TOP
+from pytikv.model.description.field_types import TOP
 from pytikv.model.errors import SchemaError
 from pytikv.model.schemas import rules
 from pytikv.model.schemas.evolution import check_schema

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow, marked_version
-from pytikv.model.description.matching import TOP
+from pytikv.model.description.field_types import TOP
 from pytikv.model.description.stored_form import decode, fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.schemas.fields import Field, Record, definitions_in
@@ -271,7 +271,7 @@ def noted_classes(row: CatalogRow, place: Place, *, only_newer: bool = False) ->
     # A class has a state once a later description has been stored.
     noted = [one for one in row.stored_facts.get("classes", ()) if not (only_newer and one.get("state"))]
     forms = filter(None, (one.get("description") for one in noted))
-    return [decode(json.dumps(form).encode(), place).description for form in forms]
+    return [decode(json.dumps(form).encode(), place) for form in forms]
 
 
 def earlier_fields(past: Past, place: Place) -> dict[FieldName, FieldDescription]:

@@ -153,7 +153,7 @@ class FirstUse:
             check_schema(schema)
             return schema, None
 
-        past, declaration = Past(row, described.description if described else None), self._declaration
+        past, declaration = Past(row, described), self._declaration
         self._rows.catalog.refuse_moved(declaration.moved(row))
         for reason in earlier.unfinished_conversions(past, self._place):
             raise self._refusal(reason)

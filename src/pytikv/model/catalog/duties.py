@@ -27,7 +27,6 @@ from pytikv.model.catalog.row import BUILDING, MISSING, READY, CatalogRow, marke
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.fields import property_of
 from pytikv.model.records.renames import stored_renames, to_fields
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.place import Place
@@ -146,12 +145,6 @@ class Declaration:
         versions = () if self.schema.is_text else sorted({self.upgrades_to, self.version} - {0})
         return list(map(version_mark, versions))
 
-    def index_functions(self, index: IndexSchema) -> list[object]:
-        """Return the code that computes the entries of a declared index: its condition and its properties."""
-        properties = [property_of(self.records.cls, name) for name in index.fields]
-        where = index.where if callable(index.where) else None
-        return [where, *(found[1] for found in properties if found is not None)]
-
     def moved(self, row: CatalogRow) -> str:
         """Describe why the rows are not where this declaration expects them. Empty if no difference is known."""
         if not row.rows:
@@ -238,12 +231,6 @@ class Declaration:
             if all(fields) and not link.among(self.parents):
                 links.append(link._replace(fields=tuple(fields)))
         return links
-
-    def is_noted(self, value: bytes | None) -> bool:
-        """Tell whether a stored row has all of this declaration, with all indexes ready."""
-        row, noted = CatalogRow.decode(value), CatalogRow.decode(value)
-        self.note(noted)
-        return row == noted and not self.moved(row) and all(self.state(row, name) == READY for name in self.forms)
 
     def duty(self, row: CatalogRow) -> Duty:
         """Return what a writer with this declaration must do. Raises SchemaError if it would harm another table."""

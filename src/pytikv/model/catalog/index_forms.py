@@ -342,13 +342,6 @@ def members(condition: Expression | None, names: _Names, types: Mapping[str, str
     return {"expressions": without_empty(expressions), **_FOR_EARLIER_VERSIONS}
 
 
-def fields_read(form: _Form) -> list[str]:
-    """Return the fields that the entries of any stored index depend on, as far as its form tells."""
-    in_parts = [Term.parse(part.field).field for part in parts_of(form["fields"])]
-    in_expressions = form.get("expressions", {}).get("names", ())
-    return list(dict.fromkeys([*in_parts, *in_expressions, *form.get("covers", ())]))
-
-
 def translated(form: _Form, own: _Names, renamed: Mapping[str, str]) -> Definition | str:
     """Return the definition in a form with a class's `own` fields, or the reason why there is none."""
     stored = form["expressions"]

@@ -125,22 +125,8 @@ class Leases:
         """The commits that are running and rely on a view."""
         self.introduced: set[str] = set()
         """The declarations that were compared with the row."""
-        self.admitted: dict[str, str] = {}
-        """How declarations may use the table, by the digests of their descriptions; see `admission`."""
-        self.waived: set[tuple[str, str]] = set()
-        """The digests and uses that `admission` has refused, and of which a client with `strict=False` has warned."""
-        self.doubts: dict[str, tuple[View | None, Any]] = {}
-        """The `Doubt` of each admitted declaration that has one, and the view during which it was last confirmed."""
-        self.allowed: set[Hashable] = set()
-        """The writes that need a review and have had it; see `sharing`."""
-        self.findings: weakref.WeakKeyDictionary[object, Any] = weakref.WeakKeyDictionary()
-        """What `upgrade_proofs` has found out, for each declaration."""
         self.doubted: set[str] = set()
         """The indexes with a wrong entry of which a client has warned."""
-        self.unchecked: frozenset[str] = frozenset()
-        """The unique indexes that were logged as not built."""
-        self.linked: set[Hashable] = set()
-        """The links and children for which writes were prepared."""
         self.read_beside: Sequence[bytes] = ()
         """Further keys for the first read of the row, which saves a new process a round trip; see `value_at`."""
         self._beside: tuple[int, Mapping[bytes, bytes | None]] = (0, {})
@@ -148,7 +134,7 @@ class Leases:
         self.last_schema: tuple[str, object] = ("", None)
         """The digest and the value of the stored schema that was read last. Other classes and cascades need it too."""
         self.bindings: Any = None
-        """The rows of a managed table for those who have no class; see `managed.binding`."""
+        """The rows of a stored schema for those who have no class; see `managed.binding`."""
         self.ending_cascades: list[tuple[str, ...]] = []
         """The fields of the references whose `on_delete` must not change rows, once for each running `Run` step."""
         self.waits_for_others = True
@@ -225,10 +211,6 @@ class Leases:
             if latest is not replaced and (latest.generation, latest.until) >= (view.generation, view.until):
                 return latest
             self.last_value = view.value or self.last_value
-            if view.value is None:
-                self.admitted.clear()  # another release may create the table
-                self.waived.clear()
-                self.allowed.clear()
             self.latest, self._read_at_s = view, began_s
         return view
 

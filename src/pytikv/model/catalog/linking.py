@@ -120,12 +120,8 @@ class Linking:
 
         return await self._transitions.change(end)
 
-    async def remove_undeclared(self) -> None:
-        """Remove the links that the table does not declare, and wait until no writer keeps them."""
-        await self.keep_only(list(self._declaration.parents))
-
     async def keep_only(self, kept: Sequence[Link]) -> None:
-        """Like `remove_undeclared`, for all links but these."""
+        """Remove all other links of the table, and wait until no writer keeps them."""
 
         async def remove(txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
             return await self._keep(txn, row, kept)

@@ -2,13 +2,15 @@
 
     missing --build_index--> building --all rows seen--> ready
        ^                        |                          |
-       +------- leaving <-------+--------------------------+    drop_index, or a writer that cannot maintain it
+       +------- leaving <-------+--------------------------+    drop_index, or a failed build
 
 Readers use only indexes that are `ready`. Writers maintain all that are *live*: building, ready or leaving. Whoever
 makes a step waits for a lease (see `leases`) before the next one, so no two programs are ever two steps apart.
 
 The fact that no row is older than a version of the class is kept like an index, under the name `version_mark(n)`.
-`migrate` builds the mark, and a release with an older class cannot maintain it.
+pytikv 0.6 and earlier build such marks. They also write `outdated`, `upgraded`, `noted`, `description`, `memory` and
+`facts`. This version reads these members (`automatic.earlier`), and carries them until the table's first migration is
+finished, because a process of an earlier version may still rely on them.
 
 docs/reference/table-format.md describes the stored JSON.
 """
@@ -72,17 +74,17 @@ class CatalogRow:
         outdated: Why a writer could not maintain an index.
         upgraded: The version whose upgrade was seen to change the entries of an index.
         renamed: The old names that a release has declared, each with the stored name that replaced it.
-        noted: The versions below which writers leave notes (see `upgrade_proofs`), each with the timestamp from which
-            on all writers do, or 0 if that is not known yet.
+        noted: The versions below which writers of earlier versions leave notes, each with the timestamp from which on
+            all of them do, or 0 if that is not known yet.
         foreign: The indexes whose text keys belong to the table that this one is a copy of, each with its name.
-        description: The digest of the stored description (see `descriptions`), or empty.
-        stored_memory: What a table without migrations remembers of its releases, as JSON.
+        description: The digest of the stored description (see `stored_description`), or empty.
+        stored_memory: What earlier versions have recorded of the table's classes, as JSON.
         links: The references to parents. In a copy that an earlier version has made, they are the original's.
         children: The tables that have links to this one.
-        original: The name of the table that this one was restored from, until `apply` stores a link for it.
+        original: The name of the table that this one was restored from, until a migration stores a link for it.
         unknown: Members that a later release wrote.
-        stored_facts: What the rows of a table without migrations can contain, as JSON.
-        schema: The digest of the stored schema (see `stored_schema`). Only a managed table has one.
+        stored_facts: What earlier versions knew of the contents of the rows, as JSON.
+        schema: The digest of the stored schema (see `stored_schema`). Empty until the first write.
         lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lock_out`.
         is_protobuf: Whether that schema is of protobuf messages; see `_PROTOBUF_SCHEMA`.
         is_automatic: Whether a write has stored the schema, and no migration owns the table yet.

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from pytikv.client.txn.for_tables.access import Reader
-from pytikv.model.description.stored_form import Stored, decode
+from pytikv.model.description.stored_form import decode
+from pytikv.model.description.value import Description
 from pytikv.model.storage.place import Place
 
 
-async def read_stored(reader: Reader, place: Place) -> Stored | None:
+async def read_stored(reader: Reader, place: Place) -> Description | None:
     """Return the stored description of a table, or None. Raises SchemaError if it cannot be decoded."""
     value = await reader.get(place.description_key)
     return None if value is None else decode(value, place)

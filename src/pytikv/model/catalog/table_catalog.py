@@ -97,11 +97,6 @@ class Catalog:
         # One table may serve several stores in turn, as in a copy.
         self._duties = functools.lru_cache(maxsize=4)(lambda value: declaration.duty(CatalogRow.decode(value)))
 
-    def forget_views(self) -> None:
-        """Ask the rules again at the next read or write."""
-        self._fitting = (lambda: None, Leases(b""), None)
-        self._readable = (lambda: None, Leases(b""), 0, 0)
-
     def duty_of(self, view: View) -> Duty:
         """Return what writers must maintain according to a view."""
         return self._duties(view.value)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Final, TypeVar
 
@@ -18,7 +17,7 @@ from pytikv.model.catalog.duties import Declaration, first_rows
 from pytikv.model.catalog.followed import Followed, is_followed, refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, is_catalog, marked_version
+from pytikv.model.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, is_catalog
 from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import DeclaredTable
@@ -27,7 +26,6 @@ from pytikv.model.storage.tuples import prefix_range
 
 T = TypeVar("T")
 
-logger: Final = logging.getLogger("pytikv")
 
 _ATTEMPTS: Final = 20
 
@@ -179,8 +177,8 @@ class Transitions:
         """
         declaration = self._declaration
 
-        def in_the_way(row: CatalogRow) -> dict[str, str]:
-            return {name: "" for name in row.live() if name in names and declaration.change(row, name)}
+        def in_the_way(row: CatalogRow) -> list[str]:
+            return [name for name in row.live() if name in names and declaration.change(row, name)]
 
         async def enter(txn: AsyncTransaction, row: CatalogRow) -> dict[str, int] | None:
             if in_the_way(row):
@@ -224,31 +222,18 @@ class Transitions:
 
         return await self.change(end)
 
-    async def retire(self, choose: Callable[[CatalogRow], Mapping[str, str]]) -> None:
-        """Take live indexes or marks out of use, and wait until no reader trusts them.
+    async def retire(self, choose: Callable[[CatalogRow], Collection[str]]) -> None:
+        """Take the live indexes or marks that `choose` names out of use, and wait until no reader trusts them."""
 
-        `choose` returns their names, each with the reason why it is out of date, or with an empty text.
-        """
-
-        async def leave(txn: AsyncTransaction, row: CatalogRow) -> tuple[dict[str, int], dict[str, str]]:
-            chosen = choose(row)
-            reasons = {name: why for name, why in chosen.items() if why and not marked_version(name)}
-            row.outdated |= reasons
-            return {name: row.enter(name, LEAVING, int(txn.start_ts)) for name in chosen}, reasons
+        async def leave(txn: AsyncTransaction, row: CatalogRow) -> dict[str, int]:
+            return {name: row.enter(name, LEAVING, int(txn.start_ts)) for name in choose(row)}
 
         async def end(txn: AsyncTransaction, row: CatalogRow) -> None:
             for name, at in began.items():
                 if row.is_in(name, LEAVING, at):
                     row.reset(name, MISSING)
 
-        began, reasons = await self.change(leave)
-        for name, why in reasons.items():
-            logger.warning(
-                "table %r has an index %r that this program cannot maintain (%s), so the index is now out of date: "
-                "call table.build_index(db, %r) when all programs declare it alike, or table.drop_index(db, %r)",
-                *(self._declaration.schema.name, name, why, name, name),
-            )
-        if began:
+        if began := await self.change(leave):
             await self._leases.outwait(self._backend, (LEAVING, *began.items()))
             await self.change(end)
 
@@ -264,11 +249,11 @@ class Transitions:
             row.forget(name)
             return True
 
-        def release(row: CatalogRow) -> dict[str, str]:
+        def release(row: CatalogRow) -> list[str]:
             if name not in row.live():
-                return {}
+                return []
             row.links = [_without_index(row, link, name) for link in row.links_of(self._declaration.schema.place)]
-            return {name: ""}
+            return [name]
 
         row = CatalogRow.decode(await snapshot_at(self._backend, None).get(self._key))
         if name not in row.indexes:

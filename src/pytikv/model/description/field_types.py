@@ -31,12 +31,9 @@ LIMITS: Final = "x-limits"
 """The constraints, by the names that pydantic and msgspec give them."""
 CLASS: Final = "x-class"
 """The name of a library's class that the other members do not identify, such as a path."""
-CODE: Final = "x-code"
-"""Fingerprints by their labels; see `fingerprints`."""
-DECLARED: Final = "x-declared"
-"""The declared type of a value whose stored form only the class knows."""
-RANK: Final = "x-rank"
-"""The position among those alternatives of a union that are stored alike."""
+
+TOP: Final = ""
+"""The record name that is used for the table's own class."""
 
 _TELLING: Final = ("type", "format", "contentEncoding")
 
@@ -48,32 +45,6 @@ def union(arms: list[Schema]) -> Schema:
         return {}
     ordered = [distinct[text] for text in sorted(distinct, key=lambda text: (distinct[text] == NULL, text))]
     return ordered[0] if len(ordered) == 1 else {"anyOf": ordered}
-
-
-def ranked(arms: list[Schema]) -> list[Schema]:
-    """Note the order of the alternatives that are stored alike, because it decides which of them a value gets."""
-    distinct = list({json.dumps(arm, sort_keys=True): arm for arm in arms}.values())
-    forms = list(map(_stored_form, distinct))
-    found: list[Schema] = []
-    for at, (arm, form) in enumerate(zip(distinct, forms, strict=True)):
-        is_ambiguous = bool(form) and forms.count(form) > 1
-        found.append({**arm, RANK: forms[:at].count(form)} if is_ambiguous else arm)
-    return found
-
-
-def _stored_form(arm: Schema) -> str:
-    if "$ref" in arm:
-        return "object"
-    if MEMBERS in arm and "enum" in arm:
-        return "string" if isinstance(arm["enum"][0], str) else "integer"
-    return str(arm.get("type", "")).replace("null", "")
-
-
-def with_words(schema: Schema, words: Mapping[str, Any]) -> Schema:
-    """Add keywords to all alternatives of a type except None. The value of each keyword is a dict."""
-    if "anyOf" in schema:
-        return {"anyOf": [arm if arm == NULL else with_words(arm, words) for arm in schema["anyOf"]]}
-    return {**schema, **{word: {**schema.get(word, {}), **held} for word, held in words.items() if held}}
 
 
 def record_name(arm: Schema) -> str:
@@ -88,6 +59,17 @@ def alternatives(schema: Schema, definitions: Mapping[str, Schema]) -> list[Sche
     if "anyOf" in schema:
         return [arm for part in schema["anyOf"] for arm in alternatives(part, definitions)]
     return [schema]
+
+
+def tags_of(record: Schema) -> dict[str, Any]:
+    """Return the members that have the same value in all records of a definition."""
+    members = record.get("properties", {})
+    return {name: member["enum"][0] for name, member in members.items() if len(member.get("enum", ())) == 1}
+
+
+def has_other_tag(stored: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
+    """Tell whether a stored record contradicts a result of `tags_of`."""
+    return any(stored.get(name, tag) != tag for name, tag in tags.items())
 
 
 def scalar_in(arm: Schema) -> Scalar | None:

@@ -2,25 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model.description.field_types import MEMBERS, NULL, REFERENCE, Schema, union
-from pytikv.model.description.stored_form import checksum, object_schema
+from pytikv.model.description.stored_form import object_schema
 from pytikv.model.description.value import FieldDescription
 from pytikv.model.records.fields import ClassView, is_repeated, protobuf_class
 from pytikv.model.records.scalars import BY_CLASS
 
 
-def described(view: ClassView, properties: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the attributes of a `Description` that come from a message. The types of `properties` stay unknown."""
+def described(view: ClassView) -> dict[str, Any]:
+    """Return the attributes of a `Description` that come from a message."""
     cls: Any = view.cls
     definitions: dict[str, Schema] = {}
     return {
         "fields": {field.name: _field(field, definitions) for field in cls.DESCRIPTOR.fields},
-        "properties": {name: {} for name in properties},
         "definitions": definitions,
         "message": cls.DESCRIPTOR.full_name,
         "descriptor": _descriptor_set(cls.DESCRIPTOR),
@@ -29,17 +27,7 @@ def described(view: ClassView, properties: Mapping[str, Any]) -> dict[str, Any]:
 
 def _field(field: Any, definitions: dict[str, Schema]) -> FieldDescription:
     """Describe a field, and add the messages within it to `definitions`."""
-    code = {}
-    if field.has_default_value:
-        code["default"] = checksum(repr(field.default_value).encode())
-    # Setting a field clears the others of its oneof. An optional field is alone in one.
-    if field.containing_oneof is not None and len(field.containing_oneof.fields) > 1:
-        code["oneof"] = checksum(repr(sorted(one.number for one in field.containing_oneof.fields)).encode())
-    is_required = field.is_required if hasattr(field, "is_required") else field.label == field.LABEL_REQUIRED
-    if is_required:
-        code["required"] = "yes"
-    schema = _schema(field, definitions)
-    return FieldDescription(field.name, field.name, schema, number=field.number, code=code)
+    return FieldDescription(field.name, field.name, _schema(field, definitions), number=field.number)
 
 
 def _schema(field: Any, definitions: dict[str, Schema]) -> Schema:

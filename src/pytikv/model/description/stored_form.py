@@ -1,4 +1,4 @@
-"""A description as the store has it: its key, and the JSON of its value. No I/O.
+"""Decode the description that pytikv 0.6 or earlier has stored for a table. No I/O.
 
 The value does not contain the table's name and prefix, so a copy of the table can use it as it is.
 docs/reference/table-format.md describes it.
@@ -11,8 +11,8 @@ import enum
 import json
 import typing
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterable
+from typing import Any, Final
 
 from pytikv.model.description.field_types import Schema
 from pytikv.model.description.value import Description, FieldDescription, IndexDescription, RefDescription
@@ -25,29 +25,6 @@ from pytikv.model.storage.table_schema import Part
 FORMAT: Final = 1
 
 _OF_FIELD: Final = ("default", "x-name", "x-number", "x-absent", "x-field-code")
-_OF_RECORD: Final = ("type", "properties", "required", "additionalProperties", "$defs")
-
-
-class Stored(NamedTuple):
-    """A stored description, with its digest and the digests of those that it replaced, the latest last.
-
-    Programs with an earlier version of pytikv would store one of those again if it were not listed.
-    """
-
-    description: Description
-    digest: str
-    earlier: tuple[str, ...] = ()
-    releases: Mapping[str, Any] = {}
-    """The admitted releases and their reviews, as they are stored. `releases` decodes them."""
-
-    def is_of(self, declared: Description) -> bool:
-        """Tell whether this is the description of a declaration, so that storing that would change nothing."""
-        return self.description.has_meanings and self.digest == digest_of(declared)
-
-
-def digest_of(description: Description) -> str:
-    """Return 16 hex digits that identify a description."""
-    return checksum(_json(_members(description)))
 
 
 def checksum(data: bytes) -> str:
@@ -66,7 +43,7 @@ def object_schema(fields: Iterable[FieldDescription]) -> dict[str, Any]:
             member["default"] = field.default[0]
         if field.name != field.stored_name:
             member["x-name"] = field.name
-        words = {"x-number": field.number, "x-absent": field.may_be_absent, "x-field-code": dict(field.code)}
+        words = {"x-number": field.number, "x-absent": field.may_be_absent}
         member |= without_empty(words)
         if field.is_required:
             required.append(field.stored_name)
@@ -85,65 +62,18 @@ def fields_in(record: Schema) -> list[FieldDescription]:
             (member["default"],) if "default" in member else (),
             member.get("x-number", 0),
             bool(member.get("x-absent")),
-            member.get("x-field-code", {}),
         )
         for name, member in record["properties"].items()
     ]
 
 
-def encode(description: Description, earlier: Sequence[str] = ()) -> bytes:
-    """Return the value to store. `earlier` has the digests of the descriptions that it replaces."""
-    # The digest leaves `meanings` out, so that all versions of pytikv have the same one for a plain class.
-    others = {"meanings": description.has_meanings, "digest": digest_of(description), "earlier": earlier}
-    return _json(_members(description) | without_empty(others))
-
-
-def with_releases(value: bytes, releases: Mapping[str, Any]) -> bytes:
-    """Return a stored value with other `releases`. All else stays, also what a later version has added."""
-    return _json(json.loads(value) | {"releases": releases}) if releases else value
-
-
-def _json(members: dict[str, Any]) -> bytes:
-    return json.dumps(members, separators=(",", ":")).encode()
-
-
-def _members(one: Description) -> dict[str, Any]:
-    """Return the members of the stored object. Those that are false, 0 or empty are left out."""
-    fields = object_schema(one.fields.values()) | without_empty({"additionalProperties": one.has_extras})
-    held = {
-        "format": FORMAT,
-        "key": part_texts(one.key),
-        "shards": one.shards,
-        "codec": one.codec,
-        "compress": one.compress,
-        "version": one.version,
-        "upgrades": one.upgrades,
-        "fields": fields | dict(one.class_words) | without_empty({"$defs": dict(one.definitions)}),
-        "properties": dict(one.properties),
-        "indexes": {name: _index_form(index) for name, index in sorted(one.indexes.items())},
-        "groups": dict(one.groups),
-        "renamed": dict(one.renamed),
-        "expires": one.expires,
-        "revision": one.revision,
-        "updated": one.updated,
-        "refs": [ref._asdict() for ref in one.refs],
-        "ids": one.ids,
-        "message": one.message,
-        "descriptor": base64.b64encode(one.descriptor).decode(),
-        "changes": dict(one.changes),
-        "code": dict(sorted(one.code.items())),
-    }
-    return without_empty(held)
-
-
-def decode(value: bytes, place: Place) -> Stored:
+def decode(value: bytes, place: Place) -> Description:
     """Decode the stored value of a table. Raises SchemaError if it is damaged, or has a later format."""
     name = place.name
     try:
         held = json.loads(value)
         if held["format"] == FORMAT:
-            earlier, releases = tuple(held.get("earlier", ())), dict(held.get("releases", {}))
-            return Stored(_description(held, place), str(held["digest"]), earlier, releases)
+            return _description(held, place)
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
         raise SchemaError(f"table {name!r} has a damaged description ({error!r}): restore it from a backup") from error
     raise SchemaError(f"table {name!r} has a description of format {held['format']!r}: upgrade pytikv")
@@ -159,7 +89,6 @@ def _description(held: Any, place: Place) -> Description:
         codec=held["codec"],
         compress=bool(held.get("compress")),
         fields={field.name: field for field in fields_in(held["fields"])},
-        properties=dict(held.get("properties", {})),
         definitions=dict(held["fields"].get("$defs", {})),
         has_extras=bool(held["fields"].get("additionalProperties")),
         indexes={index: _index(index, form) for index, form in held.get("indexes", {}).items()},
@@ -176,16 +105,8 @@ def _description(held: Any, place: Place) -> Description:
         ids=held.get("ids"),
         message=held.get("message", ""),
         descriptor=base64.b64decode(held.get("descriptor", "")),
-        class_words={word: one for word, one in held["fields"].items() if word not in _OF_RECORD},
-        changes={version: tuple(fields) for version, fields in held.get("changes", {}).items()},
-        code=dict(held.get("code", {})),
         has_meanings=bool(held.get("meanings")),
     )
-
-
-def _index_form(index: IndexDescription) -> dict[str, Any]:
-    form = {"fields": part_texts(index.parts), "unique": index.is_unique, "covers": index.covering, "each": index.each}
-    return without_empty(form | {"partial": index.is_partial})
 
 
 def _index(name: str, form: Any) -> IndexDescription:

@@ -7,7 +7,7 @@ are JSON Schemas (`field_types`).
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pytikv.model.description.field_types import Schema, alternatives, type_text
@@ -30,30 +30,11 @@ class FieldDescription(NamedTuple):
     """The number of a protobuf field."""
     may_be_absent: bool = False
     """Whether this release writes rows without the field, as for a key of a typed dict that is not required."""
-    code: Mapping[str, str] = {}
-    """The fingerprints of its validators, and of a "default" or "factory" that is not described."""
-
-    @property
-    def validators(self) -> dict[str, str]:
-        """The fingerprints in `code`, without that of the default."""
-        return {label: one for label, one in self.code.items() if label not in ("default", "factory")}
 
     @property
     def identity(self) -> str:
         """The key of the field in a stored value: its stored name, or its protobuf number as in `#3`."""
         return f"#{self.number}" if self.number else self.stored_name
-
-
-class DefaultFault(NamedTuple):
-    """Why a field's default is no value for the rows that lack the field."""
-
-    is_computed: bool
-    """Whether a validator computes the value at each read. Otherwise the default does not fit the field."""
-    reason: str
-
-
-def _no_fault(record: str, name: str) -> DefaultFault | None:
-    return None
 
 
 class IndexDescription(NamedTuple):
@@ -87,8 +68,6 @@ class Description:
     codec: str = "json"
     compress: bool = False
     fields: Mapping[str, FieldDescription]
-    properties: Mapping[str, Schema] = dataclasses.field(default_factory=dict)
-    """The types of the properties that indexes contain."""
     definitions: Mapping[str, Schema] = dataclasses.field(default_factory=dict)
     """The nested records, by the names that `$ref` uses."""
     has_extras: bool = False
@@ -110,18 +89,8 @@ class Description:
     """The full name of a protobuf message."""
     descriptor: bytes = b""
     """A `FileDescriptorSet` with that message and all that it uses."""
-    class_words: Schema = dataclasses.field(default_factory=dict)
-    """The other keywords of a row's schema: the fingerprints of the class, and the tag of a struct."""
-    changes: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
-    """The fields that each `Upgrade` may change, by its version as a text."""
-    code: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """The fingerprints of the upgrades ("upgrade 1"), and of the conditions and properties of indexes ("index age")."""
     has_meanings: bool = True
-    """False if an earlier version of pytikv stored it, without names of members, constraints and fingerprints."""
-    try_default: Callable[[str, str], DefaultFault | None] = dataclasses.field(
-        default=_no_fault, compare=False, repr=False
-    )
-    """Tries a field's default, given the names of the record and the field. It needs the class, and is not stored."""
+    """False if an early version of pytikv stored it, without the names of members and constraints."""
 
     @property
     def place(self) -> Place:
@@ -132,11 +101,6 @@ class Description:
     def renames(self) -> dict[str, str]:
         """Like `renamed`, with the stored names of the fields."""
         return stored_renames(self.renamed, {name: field.stored_name for name, field in self.fields.items()})
-
-    @property
-    def upgrade_code(self) -> dict[str, str]:
-        """The fingerprints in `code` that belong to upgrades."""
-        return {label: one for label, one in self.code.items() if label.startswith("upgrade ")}
 
     def alternatives(self, schema: Schema) -> list[Schema]:
         """Return the alternatives of one of the table's types. None of them is a union or a reference."""

@@ -66,9 +66,7 @@ def encoder_of(records: Records[R], codec: RowCodec[R], schema: StoredSchema, vi
         return IndirectEncoder(records, codec, schema, view)
     own = {name: declared for declared, name in view.names.items()}
     layout = layout_of(records, codec, schema, view, {name: one.renamed(own) for name, one in schema.indexes.items()})
-    encoder = Encoder(records, codec, layout, _ManagedRows(layout, records, codec, schema, view))
-    encoder.can_drift = False
-    return encoder
+    return Encoder(records, codec, layout, _ManagedRows(layout, records, codec, schema, view))
 
 
 class _ManagedRows(StoredRows[R]):
@@ -82,9 +80,6 @@ class _ManagedRows(StoredRows[R]):
             # Only the whole row tells whether it has expired.
             self.has_exact_fields, self.inexact_fields = False, None
 
-    def defaults_in(self, index: IndexSchema) -> list[str]:
-        return []
-
 
 class IndirectEncoder(Encoder[R]):
     """The encoder of a class that lacks an indexed field, or may show other values than the stored ones.
@@ -95,7 +90,7 @@ class IndirectEncoder(Encoder[R]):
     def __init__(self, records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit) -> None:
         layout = layout_of(records, codec, schema, view, {})
         super().__init__(records, codec, layout, _ManagedRows(layout, records, codec, schema, view))
-        self.can_drift = self.is_direct = False
+        self.is_direct = False
         self._stored_schema = schema
         self._names = view.names
         # No indexed field is in a group, so the struct reads only main values.

@@ -90,10 +90,6 @@ class Body(ABC, Generic[R]):
         """Return the bodies `after` a change. What is as `before` keeps its stored bytes, unless it is `named`."""
         return after  # protobuf messages keep unknown fields themselves
 
-    def mirrored(self, stored: bytes, written: bytes, renamed: Mapping[str, str]) -> bytes | None:
-        """Copy the changed members of `written` to the old names that it has. Return None if there are none."""
-        return None
-
 
 class _MapBody(Body[R]):
     """Maps by field name, in JSON or MessagePack."""
@@ -248,21 +244,6 @@ class _MapBody(Body[R]):
                     members.setdefault(name, raw)
             bodies.append(self._join(members))
         return bodies
-
-    def mirrored(self, stored: bytes, written: bytes, renamed: Mapping[str, str]) -> bytes | None:
-        before, members = self._raw(stored), self._raw(written)
-        # A field that was not stored has only got its default, which must not replace the value under its old name.
-        changed = [name for name in before if before[name] != members.get(name)]
-        waiting = {old: new for old, new in renamed.items() if old in members}
-        count = len(waiting)
-        while changed:
-            name = changed.pop()
-            for old in [old for old, new in waiting.items() if new == name]:
-                del waiting[old], members[old]
-                if name in members:
-                    members[old] = members[name]
-                changed.append(old)  # it may have had an older name
-        return self._join(members) if len(waiting) < count else None
 
     def _merge(self, bodies: list[bytes], renamed: Mapping[str, str]) -> dict[str, Any]:
         """Return the undecoded fields of all bodies by their current stored names."""

@@ -266,16 +266,6 @@ class RowCodec(Framing[R]):
             self._refuse_lost_changes(old, new, merged)
         return [self.closed(body, version) for body in merged]
 
-    def mirrored(self, stored: bytes, written: bytes, renamed: Mapping[str, str]) -> bytes:
-        """Return an updated value in which each changed field also has its new value under its old names.
-
-        `renamed` has the renames that only other releases declare. These releases read the old name first.
-        """
-        body = self.body.mirrored(self.opened(stored), self.opened(written), renamed)
-        if body is None:
-            return written
-        return self.closed(body, self.version_of(written))
-
     def _misread(self, record: R, bodies: list[bytes]) -> dict[str, Any]:
         """Return the fields that some bodies give otherwise than a record has them, each as it is read."""
         back = self.decode([self.closed(body, 0) for body in bodies])

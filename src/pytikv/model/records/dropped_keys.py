@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import itertools
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from pytikv._support.properties import cached_property
-from pytikv.introspection.libraries import pydantic_extras, pydantic_schema
+from pytikv.introspection.libraries import pydantic_schema
 from pytikv.model.errors import shown
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import aliases_of, input_names, is_model, is_record, member_hints, per_class, reachable
@@ -203,20 +203,3 @@ def records_and_maps(value: object) -> Iterator[object]:
 def may_have_extras(cls: type) -> bool:
     """Tell whether a class, or a model within it, allows extra fields."""
     return any(is_model(arm) and arm.model_config.get("extra") == "allow" for arm in reachable(cls))
-
-
-def extra_names(record: object) -> set[tuple[int, str]]:
-    """Return the name of each extra field, with the position of its model among those of the record."""
-    return {(at, name) for at, model in enumerate(_models(record)) for name in pydantic_extras(model) or ()}
-
-
-def remove_extras(record: object, own: Collection[str], nested: Mapping[str, Collection[str]]) -> None:
-    """Remove from a record its extra fields `own`, and those that `nested` has for the name of a class."""
-    for model in _models(record):
-        extras = pydantic_extras(model) or {}
-        for name in own if model is record else nested.get(type(model).__name__, ()):
-            extras.pop(name, None)
-
-
-def _models(record: object) -> Iterator[Any]:
-    return (one for one in records_and_maps(record) if is_model(type(one)))

@@ -177,14 +177,14 @@ def _is_known_record(cls: Any) -> bool:
     if type(cls).__name__ not in _METACLASSES or is_pydantic_dataclass(cls):
         return False
     own = [base for base in cls.__mro__ if f"{base.__module__}.{base.__name__}" not in _BASES]
-    if any(is_read_method(base, name) for base in own for name in vars(base)):
+    if any(_is_read_method(base, name) for base in own for name in vars(base)):
         return False
     if kind_of(cls) == "pydantic":
         return _is_known_model(cls, own)
     return not any(_is_descriptor(cls, name) for name in member_hints(cls))
 
 
-def is_read_method(cls: type, name: str) -> bool:
+def _is_read_method(cls: type, name: str) -> bool:
     """Tell whether a member that a class defines itself is a special method that a read may call."""
     # msgspec calls a `__post_init__` of any kind.
     if name == "__post_init__":
@@ -193,11 +193,6 @@ def is_read_method(cls: type, name: str) -> bool:
     if name in _METHODS or (name == "__setattr__" and parameters is not None and parameters.frozen):
         return False
     return name.startswith("__") and name.endswith("__") and inspect.isroutine(vars(cls)[name])
-
-
-def is_read_setting(name: str) -> bool:
-    """Tell whether a setting of a pydantic model may change how its values are read."""
-    return name not in _CONFIG
 
 
 def _is_descriptor(cls: type, name: str) -> bool:

@@ -63,11 +63,6 @@ class Relations:
                 )
         return [self._resolved[fields] for fields in self._refs]
 
-    @property
-    def has_outgoing(self) -> bool:
-        """Whether the table declares a reference."""
-        return bool(self._refs)
-
     def family(self) -> list[AnyTable]:
         """Return the tables that references connect with this one, directly or not, in the order of declaration.
 

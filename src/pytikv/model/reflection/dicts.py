@@ -12,8 +12,7 @@ from typing import Any, Final, Literal, NoReturn
 
 import msgspec
 
-from pytikv.model.description.field_types import Schema, alternatives, scalar_in
-from pytikv.model.description.matching import has_other_tag, tags_of
+from pytikv.model.description.field_types import Schema, alternatives, has_other_tag, scalar_in, tags_of
 from pytikv.model.description.message_types import message_class
 from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import Description, FieldDescription

@@ -15,8 +15,7 @@ from pytikv.errors import WrongType
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.stored_schema import read_schema
-from pytikv.model.description.field_types import NULL, Schema, union
-from pytikv.model.description.matching import TOP
+from pytikv.model.description.field_types import NULL, TOP, Schema, union
 from pytikv.model.description.stored_form import parts_of
 from pytikv.model.description.value import Description, FieldDescription, RefDescription
 from pytikv.model.errors import RowError, SchemaError
@@ -61,8 +60,8 @@ async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
         return Reflection(description, catalog, has_others=has_others, schema=schema)
     stored = await read_stored(snapshot, place)
     head = place.rows_head
-    if stored is not None and _is_current(stored.description, catalog):
-        description = dataclasses.replace(stored.description, refs=_refs(place, catalog))
+    if stored is not None and _is_current(stored, catalog):
+        description = dataclasses.replace(stored, refs=_refs(place, catalog))
         has_others = _remembers_others(description, catalog) or await _shows_others(snapshot, head, description)
         return Reflection(description, catalog, has_others=has_others)
     if place.is_text and not is_catalog(value):

@@ -42,7 +42,7 @@ def description_of(schema: StoredSchema) -> Description:
     indexes = _indexes_of(schema.indexes)
     options = {name: getattr(schema, name) for name in _OPTIONS}
     if schema.codec == "protobuf":
-        return Description(indexes=indexes, **described(message_of(schema, schema.fields)[0].view, {}), **options)
+        return Description(indexes=indexes, **described(message_of(schema, schema.fields)[0].view), **options)
     return Description(fields=fields, definitions=definitions, indexes=indexes, **options)
 
 

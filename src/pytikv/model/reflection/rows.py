@@ -16,7 +16,7 @@ from pytikv.model.catalog.leases import Leases, View
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.rules import Rules
 from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.description.stored_form import digest_of
+from pytikv.model.description.stored_form import checksum
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, read_only
 from pytikv.model.records.framing import VERSION
@@ -185,7 +185,7 @@ class _Rules(Rules):
             raise SchemaError(f"table {self._schema.name!r} has another key or other groups by now: reflect it again")
 
     def digest(self) -> str:
-        return digest_of(self._reflection.description)
+        return checksum(ascii(self._reflection.description).encode())
 
 
 class _Catalog(Catalog):

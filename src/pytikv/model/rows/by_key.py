@@ -80,9 +80,8 @@ class Rows(Generic[R]):
         self.new_row = encoder.new_row
         self.has_exact_fields = stored.has_exact_fields
         self.inexact_fields = stored.inexact_fields
-        upgrades_to = stored.upgrades.version if stored.upgrades else 0
         self.catalog = catalog
-        self.other_versions = OtherVersions(codec, upgrades_to, has_revisions=revision is not None)
+        self.other_versions = OtherVersions(codec, has_revisions=revision is not None)
         self._is_reflected = records.kind == "reflected"
         self._head = codec.head
         """How the values of this version begin. With text keys, values have no version."""

@@ -18,8 +18,6 @@ R = TypeVar("R")
 PUT, INSERT, UPDATE, DELETE = "put", "insert", "update", "delete"
 PROGRAM: Final = "program"
 LOAD: Final = "load"
-CONVERT: Final = "convert"
-"""The source of a migration whose function changes the records."""
 UPKEEP: Final = "upkeep"
 """The source of a write that stores the same records in another form or place."""
 
@@ -78,10 +76,6 @@ class Write(Generic[R]):
         """Returns further changes for an old record, or None to leave its row alone."""
         refreshed: Collection[str] = ()
         """The fields that an update stores as the class reads them, even if it does not change them."""
-        version: int = 0
-        """The lowest version that an update stores."""
-        trim: Callable[[bytes], bytes] | None = None
-        """Takes retired fields out of each value that an update stores. No index may contain them."""
         judges_expiry: bool = True
         if_expired: bool | None = None
         """Limits a write to the rows that are expired (True), or are not (False). An update must not revive a row."""
@@ -102,10 +96,6 @@ class Write(Generic[R]):
     """The participants' hooks `stamp`."""
     foresights: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
     """The participants' hooks `keys_ahead`."""
-    keeps_unknown = False
-    """Whether a put keeps the stored fields that the class lacks; see `fewer_fields`."""
-    other_fields: Mapping[str, set[str]] | None = None
-    """The fields of other releases, by class, which such a put keeps even if the class reads them as extra fields."""
     start_ts = 0
     """0 while a batch collects its records."""
     now_ts = 0
@@ -212,9 +202,7 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
             if computed is None or not (computed or changes):
                 continue
             changes = {**changes, **computed}
-        row.new, row.old = encoder.updated(
-            row.old, write.seen, changes, options.version, write.stamped, options.refreshed
-        )
+        row.new, row.old = encoder.updated(row.old, write.seen, changes, write.stamped, options.refreshed)
         changed.append(row)
         if limit_bytes is not None and len(write.rows) > 1:
             size_bytes += _written_bytes(write, row.old, row.new)
@@ -230,7 +218,7 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
 def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
     """Return at least how many bytes the update of a row writes. An entry that the row keeps is not written."""
     values = [new.puts[place] for place in write.encoder.stored.places(new.encoded_key)]
-    size_bytes = sum(map(len, values if write.options.trim is None else map(write.options.trim, values)))
+    size_bytes = sum(map(len, values))
     # Only an index over elements can take far more than the values, so only then are the old entries worth computing.
     if len(new.entries) > len(write.encoder.schema.indexes) and old.record is not None:
         with contextlib.suppress(RowError):
@@ -251,13 +239,6 @@ def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
     requested = [row.new for row in write.rows if row.new is not None]
     if len(write.rows) > 1:
         write.rows = list({row.row_key: row for row in write.rows}.values())
-    if write.kind == UPDATE and encoder.can_drift:
-        for row, new in write.written():
-            assert row.old is not None
-            encoder.suit_other_releases(row.old, new, write.seen, duty)
-    if (trim := write.options.trim) is not None:
-        for row, new in write.written():
-            new.puts.update((place, trim(new.puts[place])) for place in encoder.stored.places(row.encoded_key))
     if duty.layout is not encoder.layout:
         follow_duty(write)
     return requested

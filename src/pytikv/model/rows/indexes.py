@@ -17,15 +17,14 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import operator
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.for_tables.access import backend_of, guard_read, snapshot_at
-from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
 from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, RowChange, Write
-from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE, Drift, drift_of, with_record
+from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE
 from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -98,7 +97,7 @@ def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[by
     # The program may have changed the record of a batch since its entries were computed.
     if (write.kind != UPDATE and not write.records) or not write.encoder.is_direct:
         return {}
-    if layout.sees_records or write.encoder.can_drift or len(duty.ready) < len(layout.schema.indexes):
+    if layout.sees_records or len(duty.ready) < len(layout.schema.indexes):
         return {}
     found = {}
     for row in rows:
@@ -233,38 +232,22 @@ class OldEntries:
         self._pending = pending
         self._rows, self._stored = write.encoder, write.encoder.entry_rows
         self._duty, self._layout, self._owner = write.duty, write.duty.layout, write.owner
-        self._can_drift = write.encoder.can_drift
 
     async def of(self, rows: Sequence[StoredRow]) -> dict[bytes, list[Entry]]:
         """Return the entries that stored rows have, by the stored keys of the rows."""
         entries: dict[bytes, list[Entry]] = {}
-        guessed, drifted = [], []
-        can_drift = self._can_drift
-        if can_drift:
-            rows = await self._with_records(rows)
-        elif not self._rows.is_direct:
+        guessed = []
+        if not self._rows.is_direct:
             rows = list(map(self._rows.for_entries, rows))
         for row, held in zip(rows, await self._stored.held(self._read, self._layout, rows), strict=True):
             entries[row.row_key] = held.entries
             if held.is_guess:
                 guessed.append((row, held.unknown))
-            elif can_drift and any(drift := drift_of(self._rows, self._layout, row)):
-                drifted.append((row, drift))
         if not self._duty.ready.issuperset(self._layout.schema.indexes):
             await self._leave_out_refused(entries)
-        if drifted:
-            guessed += await self._follow_drift(drifted, entries)
         if guessed:
             await self._confirm(guessed, entries)
         return entries
-
-    async def _with_records(self, rows: Sequence[StoredRow]) -> Sequence[StoredRow]:
-        """Return rows with their records. Groups are read for that only if the class may change what it reads."""
-        if self._layout.schema.groups:
-            if not self._rows.records.runs_code:
-                return rows
-            rows = await self._stored.whole(self._read, rows)
-        return [with_record(self._rows, row) for row in rows]
 
     async def _leave_out_refused(self, entries: dict[bytes, list[Entry]]) -> None:
         """Leave out the long entries that do not exist. The store would refuse to delete one that it cannot hold.
@@ -280,26 +263,6 @@ class OldEntries:
             long -= (await reader.batch_get(keys)).keys()
         for held in entries.values():
             held[:] = [one for one in held if one.key not in long]
-
-    async def _follow_drift(
-        self, drifted: Sequence[tuple[StoredRow, Drift]], entries: dict[bytes, list[Entry]]
-    ) -> list[tuple[StoredRow, Sequence[str]]]:
-        """Correct the entries of drifted rows to those that exist. Return the rows whose entries must be searched."""
-        possible = {row.row_key: [*entries[row.row_key], *drift.entries] for row, drift in drifted}
-        keys = {one.key for held in possible.values() for one in held if len(one.key) <= MAX_KEY}
-        there = await self._read(sorted(keys)) if keys else {}
-        lost: list[tuple[StoredRow, Sequence[str]]] = []
-        for row, drift in drifted:
-            found = {
-                one.key: dataclasses.replace(one, value=there[one.key])
-                for one in possible[row.row_key]
-                if one.key in there and self._owner(one.index_name, one.key, there[one.key]) == row.encoded_key
-            }
-            lacking = {one.index_name for one in entries[row.row_key] if one.key not in found}
-            if drift.is_unsure and lacking:
-                lost.append((row, sorted(lacking)))
-            entries[row.row_key] = list(found.values())
-        return lost
 
     async def _confirm(
         self, guessed: Sequence[tuple[StoredRow, Sequence[str]]], entries: dict[bytes, list[Entry]]
@@ -318,23 +281,7 @@ class OldEntries:
             for name in ready.intersection((*unknown, *wrong)):
                 wanted.setdefault(name, {})[row.encoded_key] = held
         for name, of_rows in wanted.items():
-            rows = [row for row, _ in guessed if row.encoded_key in of_rows]
-            async for key, value in self._search(snapshot, name, rows):
+            async for key, value in snapshot.scan(*self._layout.index_range(name)):
                 owner = self._owner(name, key, value)
                 if owner in of_rows:
                     of_rows[owner].append(Entry(key, value, name, (), False))
-
-    async def _search(
-        self, snapshot: AsyncSnapshot, name: str, rows: Sequence[StoredRow]
-    ) -> AsyncIterator[tuple[bytes, bytes]]:
-        """Yield the index entries of some rows, and perhaps others. Scan the index only if a look-up misses a row."""
-        # In an index over elements, one entry of a row does not rule out others.
-        if self._layout.schema.indexes[name].each is None and all(self._stored.is_old(row.values[0]) for row in rows):
-            keys = self._stored.upgraded_keys(self._layout, await self._stored.whole(self._read, rows), name)
-            found = await snapshot.batch_get([key for key in keys if len(key) <= MAX_KEY])
-            if {self._owner(name, *pair) for pair in found.items()} >= {row.encoded_key for row in rows}:
-                for pair in found.items():
-                    yield pair
-                return
-        async for pair in snapshot.scan(*self._layout.index_range(name)):
-            yield pair

@@ -8,19 +8,15 @@ import dataclasses
 import operator
 import types
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
-from pytikv._support.properties import cached_property
 from pytikv.client.txn.state.buffer import MAX_KEY_BYTES
 from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.loose import Loose
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows
-from pytikv.model.storage.table_schema import DeclaredTable
-from pytikv.model.storage.upgrades import plain_fields
 
 R = TypeVar("R")
 
@@ -112,15 +108,6 @@ class Encoder(Generic[R]):
         """Return the changes of an update by the names that their fields have in `entry_layout`."""
         return fields
 
-    @cached_property
-    def can_drift(self) -> bool:
-        """Whether stored rows may have other entries than their records (see `drift_of`)."""
-        return can_drift(self)
-
-    def has_drifted(self, row: StoredRow) -> bool:
-        """Tell whether a whole row must be written again, so that all releases compute its declared entries alike."""
-        return self.can_drift and bool(drift_of(self, self.layout, with_record(self, row)).fields)
-
     def new_row(self, record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
         """Check a record and encode it with the entries of the declared indexes. Raises RowError.
 
@@ -183,54 +170,28 @@ class Encoder(Generic[R]):
             values = [value for place in self.stored.places(encoded_key) if (value := seen.get(place)) is not None]
             return StoredRow(key, encoded_key, row_key, values)
         value, record = seen[row_key] or b"", None
-        if decodes and not self.stored.is_old(value):
+        if decodes:
             try:  # noqa: SIM105 (quicker)
                 record = self.codec.decode_one(value)
             except RowError:
                 pass  # each rule has its way with a row that does not fit
         return StoredRow(key, encoded_key, row_key, (value,), record)
 
-    def suit_other_releases(self, old: StoredRow, row: NewRow[R], seen: Seen, duty: Duty) -> None:
-        """Change the values of an updated row so that all releases read them alike."""
-        places = self.stored.places(row.encoded_key)
-        # It must store the values that its new entries are computed from; see `drift_of`.
-        if self.can_drift and duty.layout.schema.indexes and (fields := drift_of(self, duty.layout, old).fields):
-            patch = self.codec.encode(row.record, fields, is_group=True)
-            values: list[bytes | None] = [*(row.puts[place] for place in places), patch]
-            row.puts.update(self._merged(places, values, row.record, row.record, 0))
-
-    def like_update(self, old: StoredRow, row: NewRow[R], seen: Seen, duty: Duty) -> NewRow[R]:
-        """Return the row of a put as an update would store it, with the version and the unknown fields of `old`."""
+    def like_update(self, row: NewRow[R], seen: Seen) -> NewRow[R]:
+        """Return the row of a put as an update would store it, with the old version and the unknown fields."""
         places = self.stored.places(row.encoded_key)
         try:
             record, values = self._readable([seen.get(place) for place in places], {})
         except RowError:
             # A row that does not fit the class cannot be the source of the record, so it is replaced.
             return row
-        row = dataclasses.replace(row, puts=row.puts | self._merged(places, values, record, row.record, 0))
-        self.suit_other_releases(old._replace(values=old.values[:1], record=record), row, seen, duty)
-        return row
-
-    def with_unknown(
-        self, old: StoredRow, row: NewRow[R], before: R | None, record: R, seen: Seen, duty: Duty
-    ) -> NewRow[R]:
-        """Return the row of a put of `record` with the unknown fields of `old`, as an update of all fields stores it.
-
-        `before` is the record of `old`, or None if that row does not fit the class.
-        """
-        places = self.stored.places(row.encoded_key)
-        values, known = [seen.get(place) for place in places], record if before is None else before
-        merged = self._merged(places, values, known, record, self.codec.version, self.records.fields.keys())
-        row = dataclasses.replace(row, record=record, puts=row.puts | merged)
-        self.suit_other_releases(old._replace(values=old.values[:1], record=before), row, seen, duty)
-        return row
+        return dataclasses.replace(row, puts=row.puts | self._merged(places, values, record, row.record))
 
     def updated(
         self,
         row: StoredRow,
         seen: Seen,
         changes: Mapping[str, Any],
-        version: int,
         stamped: Callable[[R], R],
         refreshed: Collection[str] = (),
     ) -> tuple[NewRow[R], StoredRow]:
@@ -257,8 +218,8 @@ class Encoder(Generic[R]):
             new = self.new_row(record, stored_key)
         # If this class would have stored the same bytes, the row has nothing else to keep.
         if len(values) > 1 or values[0] != self.codec.encode(old):
-            new.puts.update(self._merged(places, values, old, new.record, version, {*changes, *refreshed}))
-        # If an upgrade or a correction has made the old record, it does not tell which entries the row has.
+            new.puts.update(self._merged(places, values, old, new.record, {*changes, *refreshed}))
+        # If a correction has made the old record, it does not tell which entries the row has.
         return new, StoredRow(new.key, row.encoded_key, row.row_key, row.values, old if values is stored else None)
 
     def _merged(
@@ -267,24 +228,20 @@ class Encoder(Generic[R]):
         values: list[bytes | None],
         old: R,
         new: R,
-        version: int,
         named: Collection[str] = (),
     ) -> dict[bytes, bytes]:
-        """Return the values of a changed row by their keys. They keep their version, unless `version` is higher."""
+        """Return the values of a changed row by their keys. They keep their version."""
         parts = [self.schema.main_fields, *self.schema.groups.values(), ()][: len(values)]
-        version = max(version, self.codec.version_of(values[0] or b""))
+        version = self.codec.version_of(values[0] or b"")
         return dict(zip(places, self.codec.updated(values, old, new, parts, version, named), strict=False))
 
     def _readable(self, values: list[bytes | None], changes: Mapping[str, Any]) -> tuple[R, list[bytes | None]]:
         """Return the record of a row that is about to change, and the values that it was decoded from.
 
-        They are upgraded. If the row does not fit its class, the changes are added as a further value, which overrides
-        the others. So an update can correct the field that does not fit.
+        If the row does not fit its class, the changes are added as a further value, which overrides the others.
+        So an update can correct the field that does not fit.
         """
         held: Sequence[bytes] = [value for value in values if value is not None]
-        if self.stored.is_old(held[0]):
-            held = self.stored.upgraded(held)
-            values = [*held, *[None] * len(self.schema.groups)]
         try:
             return self.codec.decode(held), values
         except RowError:
@@ -311,99 +268,3 @@ def _copied(changes: Mapping[str, Any]) -> dict[str, Any]:
         with contextlib.suppress(TypeError, RecursionError):
             copies[name] = copy.deepcopy(value)
     return copies
-
-
-# --- drift ------------------------------------------------------------------------------------------------------------
-# Rows that a class reads with other values than they store, for example after it got a validator.
-#
-# Such a row has *drifted* if that changes its index entries. It usually has the entries of its stored values, which an
-# earlier release wrote and still expects. So a write looks up which entries exist, and stores the values as they are
-# read. After that, all releases compute the same entries.
-
-_UNFIT: Final = (RowError, AttributeError)
-
-
-class _Rows(Protocol):
-    schema: DeclaredTable
-    records: Records[Any]
-    codec: RowCodec[Any]
-    stored: StoredRows[Any]
-
-
-class Drift(NamedTuple):
-    """The fields whose stored values give other entries, and the entries of the stored values."""
-
-    fields: Sequence[str] = ()
-    entries: Sequence[Entry] = ()
-    is_unsure: bool = False
-    """Whether a nested value differs too. Its stored form cannot be read without the class's code."""
-
-
-_NONE: Final = Drift()
-
-
-def can_drift(rows: _Rows) -> bool:
-    """Tell whether the class runs code when it reads a row, or an index may depend on a nested class that does."""
-    fields = rows.records.fields.keys()
-    looks_inside = (one.where or one.covering or not fields >= set(one.fields) for one in rows.schema.indexes.values())
-    return rows.records.runs_code or (rows.records.is_deep and any(looks_inside))
-
-
-def with_record(rows: _Rows, row: StoredRow) -> StoredRow:
-    """Return a whole row with its record if its values give one, so that they are decoded only once."""
-    if row.record is None:
-        codec, values = rows.codec, row.values
-        try:
-            record = codec.decode_one(values[0]) if len(values) == 1 else codec.decode(values)
-            return StoredRow(row.key, row.encoded_key, row.row_key, values, record)
-        except RowError:
-            pass
-    return row
-
-
-def drift_of(rows: _Rows, layout: Layout, row: StoredRow) -> Drift:
-    """Return how a row has drifted in the indexes of a layout. A row that does not fit its class has no drift."""
-    try:
-        record = rows.stored.as_stored(row)
-        again = rows.codec.encode(record, rows.schema.main_fields if rows.schema.groups else None)
-        return _NONE if again == row.values[0] else _compare(rows, layout, row, record, again)
-    except _UNFIT:
-        return _NONE
-
-
-def _compare(rows: _Rows, layout: Layout, row: StoredRow, record: Any, again: bytes) -> Drift:
-    fields = {name: getattr(record, name) for name in rows.records.fields if hasattr(record, name)}
-    stored, read = (plain_fields(rows.codec, rows.records, [one], by_field=True) for one in (row.values[0], again))
-    differing = [name for name in fields if name in stored and stored[name] != read.get(name)]
-    # A nested value may also differ by members of a newer release, which must not be overwritten.
-    flat = {name: _typed(rows, name, stored[name], fields[name]) for name in differing if _is_flat(stored[name])}
-
-    def entries(changes: Mapping[str, Any]) -> list[Entry]:
-        loose = Loose(rows.records.view, fields | dict(changes))
-        found: list[Entry] = []
-        for name in layout.schema.indexes:
-            with contextlib.suppress(*_UNFIT):
-                found += layout.entries(loose, row.encoded_key, row.key, (name,))
-        return found
-
-    is_unsure = len(flat) < len(differing)
-    if not flat or (of_stored := entries(flat)) == (of_record := entries({})):
-        return Drift(is_unsure=is_unsure)
-    drifted = [name for name, value in flat.items() if entries({name: value}) != of_record]
-    return Drift(drifted or list(flat), of_stored, is_unsure)
-
-
-def _is_flat(plain: Any) -> bool:
-    return all(map(_is_flat, plain)) if isinstance(plain, list) else not isinstance(plain, dict)
-
-
-def _typed(rows: _Rows, name: str, plain: Any, read: Any) -> Any:
-    """Return a stored value with the type of its field, without running code of the class."""
-    import msgspec
-
-    from pytikv.model.records.decoders import convert
-
-    for hint in (rows.records.fields[name].hint, type(read)):
-        with contextlib.suppress(TypeError, ValueError, msgspec.ValidationError):
-            return convert(plain, hint)
-    return plain

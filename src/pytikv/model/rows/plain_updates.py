@@ -45,7 +45,7 @@ class PlainUpdates(Generic[R]):
         # Each row must be one map, whose entries follow from its stored fields.
         if schema.is_text or schema.groups or rows.records.kind in ("protobuf", "reflected"):
             return False
-        if rows.layout.sees_records or rows.writer.encoder.can_drift:
+        if rows.layout.sees_records:
             return False
         # No other release may need anything from the write.
         if duty.layout is not rows.layout or duty.other_groups:
@@ -66,7 +66,7 @@ class PlainUpdates(Generic[R]):
         """
         stored, rows = list(values.values()), self._rows
         records = self._codec.decode_page(stored)
-        if records is None or (rows.stored.upgrades is not None and any(map(rows.stored.is_old, stored))):
+        if records is None:
             return None
         # The function gets records of its own, because it may change them.
         copies = self._codec.decode_page(stored) or ()

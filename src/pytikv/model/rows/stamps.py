@@ -20,7 +20,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.fields import is_repeated
 from pytikv.model.records.hints import arms
-from pytikv.model.rows.changes import CONVERT, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
+from pytikv.model.rows.changes import INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.expiry import time_at
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant
@@ -71,7 +71,7 @@ class Updated(Participant):
         return [place for row in write.rows for place in write.encoder.stored.places(row.encoded_key)]
 
     def revise(self, write: Write[Any]) -> None:
-        if write.kind not in (PUT, INSERT) or write.source not in (PROGRAM, LOAD, CONVERT):
+        if write.kind not in (PUT, INSERT) or write.source not in (PROGRAM, LOAD):
             return
         for row, new in write.written():
             given, earlier = _instant(self._records.get(new.record, self.field)), None
@@ -79,9 +79,7 @@ class Updated(Participant):
                 # A put can replace a row that is damaged.
                 with contextlib.suppress(RowError):
                     earlier = _instant(write.encoder.stored.field(row.old, self.field))
-            if write.source == CONVERT:
-                time = earlier
-            elif write.source == LOAD and not self._is_unset(new.record):
+            if write.source == LOAD and not self._is_unset(new.record):
                 time = self._time_of_loaded(write, row, new, earlier)
             else:
                 time = time_of_write(write, earlier)

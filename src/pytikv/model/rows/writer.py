@@ -15,7 +15,7 @@ from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, RowError, SchemaError, read_only, shown
 from pytikv.model.rows.bindings import Bindings
-from pytikv.model.rows.changes import CONVERT, DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
+from pytikv.model.rows.changes import DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow, Recoder
 from pytikv.model.rows.participants import Participant, Pending, read_to_write
@@ -144,10 +144,6 @@ class Writer(Generic[R]):
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, records)
         return [new.record for new in await self.way.run(txn, write)]
 
-    async def put_converted(self, txn: AsyncTransaction, records: Sequence[R]) -> None:
-        """Write the converted records of stored rows. This raises their revisions."""
-        await self.way.run(txn, self.request(PUT, CONVERT, records))
-
     def check_changes(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError if an update names an unknown field or one that the table sets, or has a value of SQL."""
         if not changes:
@@ -194,22 +190,20 @@ class Writer(Generic[R]):
         txn: AsyncTransaction,
         encoded_keys: Sequence[bytes],
         changes: Mapping[str, Any],
-        version: int = 0,
         *,
         compute: Compute | None = None,
         skips_expired: bool = False,
-        trim: Callable[[bytes], bytes] | None = None,
         refreshed: Collection[str] = (),
         within: Pending | None = None,
     ) -> list[NewRow[R]]:
         """Change fields of the rows that exist, and return these rows.
 
-        Even without changes, this stores upgrades, the defaults of missing fields and drifted values (`new_rows`).
-        Everything else keeps its bytes, since programs of several releases may run at once. A row also keeps its
-        version, so that `migrate` finds it, unless `version` is higher. Without changes it keeps its revision too.
+        Even without changes, this stores the defaults of missing fields and the `refreshed` ones. Everything else keeps
+        its bytes, since programs of several releases may run at once. A row also keeps its version, and without changes
+        its revision.
         """
         checked = compute and self._checking(compute)
-        options = Write.Options(changes, checked, refreshed, version, trim, skips_expired, if_expired=False)
+        options = Write.Options(changes, checked, refreshed, skips_expired, if_expired=False)
         write = self.request(UPDATE, PROGRAM if changes or compute else UPKEEP, options=options)
         write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
         return await self.way.run(txn, write, within)
@@ -270,10 +264,9 @@ class Writer(Generic[R]):
         if await read_to_write(txn, [new.row_key]):
             return False
 
-        # The stored values may have fields of other releases, so they move as they are unless they need an upgrade.
-        if not stored.is_old(seen[row_key]):
-            pairs = zip(stored.places(old.encoded_key), stored.places(new.encoded_key), strict=True)
-            new.puts.update((place, seen[former]) for former, place in pairs if former in seen)
+        # The stored values may have fields of other releases, so they move as they are.
+        pairs = zip(stored.places(old.encoded_key), stored.places(new.encoded_key), strict=True)
+        new.puts.update((place, seen[former]) for former, place in pairs if former in seen)
         await self.delete_at(txn, [row_key])
         await self.way.run(txn, self._of_rows(INSERT, UPKEEP, [new]))
         return True

@@ -325,18 +325,16 @@ class OtherVersions(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def __init__(self, codec: RowCodec[Any], upgrades_to: int, *, has_revisions: bool) -> None:
+    def __init__(self, codec: RowCodec[Any], *, has_revisions: bool) -> None:
         self._has_revisions = has_revisions
         self._codec = codec
-        self._upgrades_to = upgrades_to
         self._read: weakref.WeakKeyDictionary[object, set[bytes]] = weakref.WeakKeyDictionary()
         self.is_used = False
         """Whether any transaction has read such a row. It spares other programs the look-up."""
 
     def _version(self, value: bytes) -> int:
-        """Return the version that a row has after its upgrades."""
         try:
-            return max(self._codec.version_of(value), self._upgrades_to)
+            return self._codec.version_of(value)
         except RowError:
             return self._codec.version  # decoding the value reports the damage
 
@@ -378,4 +376,4 @@ class OtherVersions(Participant):
         for row in write.rows:
             # A record cannot have been made from an expired row, so it must not inherit that row's version.
             if row.was_read and row.old and row.new and not row.is_expired and self.is_other(row.old.values[0]):
-                row.new = write.encoder.like_update(row.old, row.new, write.seen, write.duty)
+                row.new = write.encoder.like_update(row.new, write.seen)

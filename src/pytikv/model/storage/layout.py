@@ -4,7 +4,7 @@
     field group     (table, 1[, shard], *key, group)       fields of the group
     unique entry    (table, index[, shard], *values)       key of the row [, covered fields]
     other entry     (table, index[, shard], *values, *key) nothing [, covered fields]
-    note            (table, 3[, shard], *key)              start_ts of an older release's write (`upgrade_proofs`)
+    note            (table, 3[, shard], *key)              start_ts of a write; only pytikv 0.6 and earlier
     sweep position  (table, 4, index)                      how far expired rows are deleted (`schema.sweep`)
     late note       (table, 4, index[, shard], ts, hash)   entries that a sweep may have passed
 
@@ -219,20 +219,6 @@ class Layout:
     def group_range(self) -> Range:
         """Return the range of the values of all groups, declared or not."""
         return self.schema.place.group_range
-
-    def row_of_group(self, group_key: bytes) -> tuple[bytes, str]:
-        """Return the stored key of the row that a group's value belongs to, and the name of the group."""
-        tail = group_key[len(self._groups_head) :]
-        group = decode(tail)[-1]
-        return self._rows_head + tail.removesuffix(encode((group,))), group
-
-    def note_key(self, row_key: bytes) -> bytes:
-        """Return the key of the note that an older release has written a row."""
-        return self._notes_head + row_key[len(self._rows_head) :]
-
-    def noted_row_key(self, note_key: bytes) -> bytes:
-        """Return the stored key of a note's row."""
-        return self._rows_head + note_key[len(self._notes_head) :]
 
     def note_range(self) -> Range:
         """Return the range of all notes."""

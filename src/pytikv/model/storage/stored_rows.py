@@ -176,28 +176,12 @@ class StoredRows(Generic[R]):
         except ValueError:
             return row_key
 
-    def defaults_in(self, index: IndexSchema) -> list[str]:
-        """Return the fields with a default that the entries of an index may depend on."""
-        fields, used = self.records.fields, index.read_fields
-        is_plain = not index.runs_code(fields)
-        return [name for name, one in fields.items() if one.default is not None and (name in used or not is_plain)]
-
     def lacks_fields(self, row: StoredRow, names: Sequence[str]) -> bool:
         """Tell whether a row lacks one of some fields. Its default can differ from read to read."""
         try:
             return bool(names) and len(self.codec.stored_fields(row.values, names)) < len(names)
         except RowError:
             return False
-
-    def changed_by_upgrade(self, row: StoredRow, names: Iterable[str]) -> set[str]:
-        """Return those of the declared indexes in which an upgrade changes the entries of a whole row."""
-        if not self.is_old(row.values[0]):
-            return set()
-        names = list(names)
-        after = self._layout.entries(self.record(row.row_key, row.values), row.encoded_key, row.key, names)
-        before = self.entries_of(self._layout, row, names, is_whole=True)
-        pairs = [{(one.index_name, one.key, one.value) for one in entries} for entries in (before.entries, after)]
-        return {name for name, _, _ in pairs[0] ^ pairs[1]}.union(before.unknown)
 
     # --- index entries ------------------------------------------------------------------------------------------------
 
@@ -240,22 +224,9 @@ class StoredRows(Generic[R]):
                 unknown.append(name)
         return Held(entries, unknown, True)
 
-    def upgraded_keys(self, layout: Layout, rows: Sequence[StoredRow], name: str) -> list[bytes]:
-        """Return the keys of the entries that whole rows have in an index after their upgrade, as far as they fit."""
-        entries: list[Entry] = []
-        for row in rows:
-            with contextlib.suppress(*_NO_ENTRIES):
-                entries += layout.entries(self.record(row.row_key, row.values), row.encoded_key, row.key, (name,))
-        return [entry.key for entry in entries]
-
     def is_in_main(self, index: IndexSchema) -> bool:
         """Tell whether the main value of a row surely has all that an index needs."""
         return set(self._schema.main_fields).issuperset(index.read_fields)
-
-    def as_stored(self, row: StoredRow) -> Any:
-        """Return the record of a row without an upgrade, or an object with its main fields. Raises RowError."""
-        is_whole = len(row.values) > 1 or not self._schema.groups
-        return self._as_stored(row.values, is_whole) if row.record is None else row.record
 
     def _as_stored(self, values: Sequence[bytes], is_whole: bool) -> Any:
         """Return a record that is not upgraded, or an object with the main fields."""

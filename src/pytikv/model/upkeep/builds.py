@@ -13,15 +13,12 @@ different parts that find the same unique value conflict too, because both write
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
 import functools
 from collections.abc import Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import write_all
-from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, TikvError, TransactionTooLarge
 from pytikv.jobs.engine import Job
@@ -33,7 +30,6 @@ from pytikv.model.catalog.row import BUILDING, READY, CatalogRow
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.indexes import violation
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.rows.participants import read_to_write
@@ -46,8 +42,7 @@ from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress
 from pytikv.model.upkeep.claims import Claims
-from pytikv.model.upkeep.table_job import TableJob, require, revise
-from pytikv.transfer.large import LargeMap
+from pytikv.model.upkeep.table_job import TableJob, require
 
 _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
 """The errors of a row that does not fit the index (RowError is an InvalidArgument), or the limits of the store."""
@@ -59,7 +54,7 @@ def build_label(place: Place, index: str) -> Label:
 
 
 class Build(TableJob):
-    """One build of a declared index."""
+    """One build of an index of a stored schema."""
 
     def __init__(
         self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None, name: str
@@ -71,14 +66,11 @@ class Build(TableJob):
         self._fence = NO_FENCE
         self._has_leftovers = False
         """Whether an earlier build has left entries, which the steps then need not write again."""
-        self._defaults = rows.stored.defaults_in(rows.schema.indexes[name])
 
     async def run(self) -> Progress | None:
         """Build the index, or return None if it is ready. Raises RowError, UniqueViolation, SchemaError."""
         await self._check_workers()
         row = (await self._catalog.load(self._backend)).row
-        if row.indexes.get(self._name) == READY and self._declaration.change(row, self._name):
-            await self._try_rows()
         if row.indexes.get(self._name) != BUILDING:
             self._has_leftovers = not await is_empty(await self._db.snapshot(), [self._layout.index_range(self._name)])
         began = await self._transitions.begin([self._name])
@@ -102,28 +94,6 @@ class Build(TableJob):
         if self._declaration.state(row, self._name) != READY:
             raise self._interrupted(row)
         return progress
-
-    async def _try_rows(self) -> None:
-        """Raise the error of a build that would fail, before it replaces an index that other releases use."""
-        owners = LargeMap()  # by the key of a unique entry
-
-        async def look(db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: list[Found]) -> None:
-            rows = [self._stored.at(*pair) for pair in found]
-            rows = [row for row in rows if not self._stored.is_old(row.values[0])]  # an upgrade may correct the others
-            expired = await self._rows.expired(snapshot.batch_get, rows, await time_of(snapshot))
-            claims = Claims(self._rows, snapshot, self._name)
-            for row, entries in zip(rows, await self._entries(snapshot.batch_get, rows), strict=True):
-                for entry in () if row.row_key in expired else entries:
-                    if entry.is_exclusive and await claims.is_claimed(entry, owners.get(entry.key)):
-                        raise violation(self._schema.name, entry)
-                    if entry.is_exclusive:
-                        owners.put(entry.key, row.row_key)
-
-        with contextlib.closing(owners):
-            # Finding duplicates needs the values of all rows in one process, so no workers are used.
-            in_caller = dataclasses.replace(self._pace, executor=None)
-            walk = Walk(self._db, in_caller, calls_program=self._layout.sees_records)
-            await walk.look(self._layout.ranges(None), look)
 
     async def _walk(self) -> Progress:
         entries, rows = [self._layout.index_range(self._name)], self._layout.ranges(None)
@@ -163,7 +133,7 @@ class Build(TableJob):
         """Take the index out of use after its build has failed."""
         name = self._name
         try:
-            await self._transitions.retire(lambda row: {name: ""} if row.is_in(name, BUILDING, self._began) else {})
+            await self._transitions.retire(lambda row: [name] if row.is_in(name, BUILDING, self._began) else [])
             await forget_job(self._db, self._label.name)
         except TikvError as error:
             cause.add_note(f"index {name!r} may still refuse such rows to all programs ({error}): build it again")
@@ -186,15 +156,17 @@ class Build(TableJob):
         stale = await Claims(self._rows, txn, self._name).dangling(found, trusts_unknown=False)
         if stale:
             await txn.batch_delete(stale)
-            await self._end_step(txn, has_upgraded=False)
+            await self._end_step(txn)
         return len(stale)
 
     async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        rows, has_upgraded = await self._stable(txn, found)
+        rows: Sequence[StoredRow] = self._stored.all_at(dict(found))
+        if not self._stored.is_in_main(self._schema.indexes[self._name]):
+            rows = await self._stored.whole(functools.partial(read_to_write, txn), rows)
         count = await self._put_new_entries(txn, rows)
         if count is None:
             count = await self._put_entries(txn, rows)
-        await self._end_step(txn, has_upgraded=has_upgraded)
+        await self._end_step(txn)
         return count
 
     async def _step_again(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
@@ -210,45 +182,12 @@ class Build(TableJob):
         ]
         return await self._step(txn, changed, None) if changed else 0
 
-    async def _end_step(self, txn: AsyncTransaction, *, has_upgraded: bool) -> None:
-        """Store what a step has found, and let it commit only while the index is wanted. Raises SchemaError."""
-
-        def note_upgrade(row: CatalogRow) -> None:
-            row.upgraded[self._name] = self._declaration.upgrades_to
-
+    async def _end_step(self, txn: AsyncTransaction) -> None:
+        """Let a step commit only while the index is wanted. Raises SchemaError."""
         row = await self._catalog.read(txn)
         if not self._is_wanted(row):
             raise self._interrupted(row)
-        if not has_upgraded or not await revise(self._catalog, txn, note_upgrade):
-            await require(self._catalog, txn, self._is_wanted)
-
-    async def _stable(self, txn: AsyncTransaction, found: Sequence[Found]) -> tuple[Sequence[StoredRow], bool]:
-        """Store the values that the entries are computed from. Return the rows, and whether some were upgraded."""
-        stored, index = self._stored, self._schema.indexes[self._name]
-        rows: Sequence[StoredRow] = stored.all_at(dict(found))
-        if stored.upgrades is not None or self._rows.writer.encoder.can_drift or not stored.is_in_main(index):
-            rows = await stored.whole(functools.partial(read_to_write, txn), rows)
-        elif not self._defaults:
-            return rows, False
-        upgraded = {row.row_key for row in rows if stored.changed_by_upgrade(row, [self._name])}
-        due = [row.encoded_key for row in rows if row.row_key in upgraded or self._is_unstable(row)]
-        if not due:
-            return rows, False
-        await self._catalog.duty(txn)
-        updated = await self._rows.writer.update_rows(txn, due, {})
-        written = {row.row_key: [row.puts[place] for place in stored.places(row.encoded_key)] for row in updated}
-        if self._schema.expires is not None:
-            # The update has deleted the expired rows that were in its way.
-            left = await read_to_write(txn, [row.row_key for row in rows])
-            rows = [row for row in rows if row.row_key in left]
-        rows = [
-            row._replace(values=written[row.row_key], record=None) if row.row_key in written else row for row in rows
-        ]
-        return rows, bool(upgraded)
-
-    def _is_unstable(self, row: StoredRow) -> bool:
-        """Tell whether the entries of a row depend on a default or a validator, which differ between releases."""
-        return self._stored.lacks_fields(row, self._defaults) or self._rows.writer.encoder.has_drifted(row)
+        await require(self._catalog, txn, self._is_wanted)
 
     async def _entries(self, read: Read, rows: Sequence[StoredRow]) -> list[list[Entry]]:
         """Return the entries of each row. Raises RowError if the index cannot hold one."""
@@ -332,7 +271,7 @@ class Build(TableJob):
         return deleted
 
     async def _entries_of_record(self, read: Read, row: StoredRow) -> list[Entry]:
-        """Return the entries of a row that fits its class only after an upgrade. Raises RowError for other rows."""
+        """Return the entries of a row by its whole record. Raises RowError if the row does not fit."""
         (row,) = await self._stored.whole(read, [row])
         record = self._stored.record(row.row_key, row.values)
         return self._layout.entries(record, row.encoded_key, row.key, [self._name])

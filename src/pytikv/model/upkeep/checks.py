@@ -3,8 +3,7 @@
 The pass over the rows also lists those whose parent is missing (`orphans`). Only their owner can decide about them.
 
 Each batch is compared at one snapshot. Before a repair, a problem is checked again in a transaction, since it may be
-gone. If two rows claim a unique entry, its current owner keeps it. A drifted row (`rows.new_rows`) is written again, so
-that its entries also suit the releases that read it unchanged. If it is a duplicate, it keeps the entries that it has.
+gone. If two rows claim a unique entry, its current owner keeps it.
 
 The pass over the rows finds the entries that are missing or wrong, and sums up the others (`_Balance`). The pass over
 an index subtracts all its entries. An entry can be dangling only where a difference remains, so only the rows of such
@@ -411,10 +410,6 @@ class Check(TableJob):
         if there is not None and problem.index in self._shared:
             return False  # the entry may belong to the other table
         owners = [claims.owner(problem.key, value) for value in (there, problem.expected) if value is not None]
-        if self._rows.writer.encoder.can_drift:
-            if not await self._end_drift(txn, await claims.rows_at(owners)):
-                return False
-            there = (await read_to_write(txn, [problem.key])).get(problem.key)
         held = await claims.of_rows(owners)
         wanted = [one for of_row in held.values() for one in of_row.entries if one.key == problem.key]
         if len(wanted) > 1 or self._declaration.state(await self._catalog.read(txn), problem.index) != READY:
@@ -423,17 +418,6 @@ class Check(TableJob):
             await txn.delete(problem.key)
         elif wanted and wanted[0].value != there:
             await write_all(txn, {problem.key: wanted[0].value} | late_notes(self._layout, txn.start_ts, wanted))
-        return True
-
-    async def _end_drift(self, txn: AsyncTransaction, found: Sequence[StoredRow]) -> bool:
-        """Write those of some rows again that have drifted. Return False if an index refuses one."""
-        whole = await self._stored.whole(functools.partial(read_to_write, txn), found)
-        try:
-            await self._rows.writer.update_rows(
-                txn, [row.encoded_key for row in whole if self._rows.writer.encoder.has_drifted(row)], {}
-            )
-        except (UniqueViolation, RowError):
-            return False
         return True
 
 

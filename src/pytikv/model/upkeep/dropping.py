@@ -60,8 +60,8 @@ async def drop_table(
     return await _Drop(for_deleting(db), rows, Pace(), on_progress).run(last)
 
 
-def _live_indexes(row: CatalogRow) -> dict[str, str]:
-    return {name: "" for name in row.live() if not marked_version(name)}
+def _live_indexes(row: CatalogRow) -> list[str]:
+    return [name for name in row.live() if not marked_version(name)]
 
 
 class _Drop(TableJob):

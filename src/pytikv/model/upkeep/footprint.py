@@ -109,7 +109,7 @@ def sequence_name(place: Place, description: bytes | None, schema: bytes | None 
     try:
         if schema is not None:
             return decode_schema(schema, place).ids
-        return stored_form.decode(description or b"", place).description.ids
+        return stored_form.decode(description or b"", place).ids
     except SchemaError:
         return None
 

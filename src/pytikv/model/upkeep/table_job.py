@@ -102,20 +102,6 @@ class TableJob:
         await check_workers(self._backend.rt, [self._db], self._pace.executor, (self, function))
 
 
-async def revise(catalog: Catalog, txn: AsyncTransaction, edit: Callable[[CatalogRow], object]) -> bool:
-    """Let `edit` change the catalog row, and write the row if it differs. Return whether it was written.
-
-    Call this last in a step, because a writer that has locked a row may have to change the catalog before it commits.
-    """
-    row = await catalog.read(txn)
-    before = row.encode()
-    edit(row)
-    if row.encode() == before:
-        return False
-    await catalog.write(txn, row)
-    return True
-
-
 async def delete_pairs(catalog: Catalog, txn: AsyncTransaction, found: Sequence[Found]) -> int:
     """Delete some pairs in a step that conflicts with any change of the catalog row. Return their number."""
     if found:

@@ -32,8 +32,7 @@ from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.stored_schema import read_schema
-from pytikv.model.description.field_types import CLASS, MEMBERS
-from pytikv.model.description.matching import TOP
+from pytikv.model.description.field_types import CLASS, MEMBERS, TOP
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.constraints import Constraints
@@ -79,7 +78,7 @@ async def read_past(reader: Reader, schema: StoredSchema) -> Past:
     """Read the catalog row, the description and any automatic schema of a table. Raises SchemaError."""
     row, stored = CatalogRow.decode(await reader.get(schema.place.catalog_key)), await read_stored(reader, schema.place)
     automatic = await read_schema(reader, schema.place) if row.is_automatic else None
-    return Past(row, stored.description if stored else None, automatic)
+    return Past(row, stored, automatic)
 
 
 def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:

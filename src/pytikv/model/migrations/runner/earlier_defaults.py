@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from pytikv.model.automatic.earlier import Past, earlier_fields
-from pytikv.model.description.matching import TOP
+from pytikv.model.description.field_types import TOP
 from pytikv.model.errors import RowError
 from pytikv.model.schemas.fields import Field, Record, by_name, records_in
 from pytikv.model.schemas.schema import StoredSchema
