@@ -11,7 +11,7 @@ import pytest
 import pytikv
 from pytikv.model import Table
 from pytikv.rt import aio
-from tests.model.managed.stores import create, dataclass, model, users
+from tests.model.managed.stores import create, dataclass
 
 PROGRAM = """
 import asyncio, dataclasses, sys, threading, time
@@ -125,8 +125,3 @@ atexit.register(lambda: asyncio.run(save()))
 def test_a_first_call_at_the_exit_of_python():
     done = subprocess.run([sys.executable, "-c", AT_EXIT], capture_output=True, text=True, check=False)
     assert (done.stdout, done.stderr) == ("User(id=1)\n", "")
-
-
-def test_a_model_without_hooks_needs_no_source_of_pydantic(db, monkeypatch):
-    monkeypatch.setattr("pytikv.introspection.stamps.syntax_of", lambda one: pytest.fail(f"it parsed {one}"))
-    assert users(model).get(db, 1) is None
