@@ -65,6 +65,7 @@ async def export_to_stdout(
 
     if ts is not None:
         await check_timestamp(db, ts)
+    await _readable_rows(db, table)
     async with AsyncHeldBarrier(db, "export", ts) as held:
         await read_fence(db, scope_of(table.schema.place), held)
         parts = await table_parts(db, table, held)
@@ -82,6 +83,13 @@ async def export_to_stdout(
             report.done_parts += 1
     out.flush()
     return with_notes(report, table, has_old_rows=False)
+
+
+async def _readable_rows(db: AsyncTransactionClient, table: Table[Any]) -> Rows[Any]:
+    """Raise SchemaError if the class cannot read the table, before the export leaves a job or a barrier."""
+    rows = await table.rows.on(db.snapshot())
+    await rows.catalog.load(backend_of(db))
+    return rows
 
 
 def _parts_of(found: Sequence[TablePart]) -> list[JobPart]:
@@ -117,12 +125,13 @@ class FileExport:
         """Export the rows that are missing, and put all of them into the target."""
         if ts is not None:
             await check_timestamp(db, ts)
+        rows = await _readable_rows(db, self._table)
         fence = await read_fence(db, scope_of(self._table.schema.place, has_files=True), ts)
         self._prepare_target()
         store = f"{db.cluster_id}/{db.config.keyspace or ''}"
         identity = Identity(store, self._files.identity, self._table.name, self._table.schema.fingerprint)
         ledger = ExportLedger(db, self._folder, identity, fence, ts, self._refuse_surplus)
-        ledger.options = {"the class": _class_digest(await self._table.rows.on(db.snapshot()))}
+        ledger.options = {"the class": _class_digest(rows)}
         job = self._job(db, ledger, ts, concurrency, executor)
         try:
             await job.run()
