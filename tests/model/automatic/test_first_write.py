@@ -1,5 +1,6 @@
 """The first write stores a table's schema. Later classes may add to it, and other changes need a migration."""
 
+import concurrent.futures
 import dataclasses
 import datetime
 import json
@@ -115,6 +116,15 @@ def test_a_new_index_waits_for_its_build_and_can_be_dropped(db):
     assert old.drop_index(db, "city").changed == 0
     assert new.index_states(db) == {"city": "missing"}
     assert new.build_index(db, "city").changed == 3
+
+
+def test_a_drop_of_an_index_succeeds_if_a_concurrent_one_finishes_first(db):
+    old, new = table(city=TEXT, options={"index": ["city"]}), table(city=TEXT)
+    old.put_many(db, [old.cls(id_, "Oslo") for id_ in range(3)])
+    with concurrent.futures.ThreadPoolExecutor(1) as other:
+        new.drop_index(db, "city", batch=1, on_progress=lambda _: other.submit(new.drop_index, db, "city").result(60))
+    assert old.index_states(db) == {"city": "missing"}
+    assert new.index_report(db) == {}
 
 
 def test_a_new_unique_index_checks_no_write_until_it_is_built(db):

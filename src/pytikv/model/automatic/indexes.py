@@ -14,6 +14,7 @@ from pytikv.model.catalog.transitions import SchemaChanged, Transitions, refuse_
 from pytikv.model.managed.binding import rows_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas.evolution import check_schema
+from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.maintenance import Maintenance
@@ -47,6 +48,21 @@ async def drop_index(
         # This stores no schema, because the index may be what keeps the table from getting one.
         return await Maintenance(db, declared, pace, on_progress).remove_index(name)
 
+    try:
+        return await _drop_stored(db, stored, name, pace, on_progress)
+    except SchemaChanged:
+        # A concurrent call may have finished. It has changed the schema only after deleting the entries.
+        snapshot = await db.snapshot()
+        row = CatalogRow.decode(await snapshot.get(place.catalog_key))
+        latest = await read_schema(snapshot, place) if row.is_automatic else None
+        if latest is None or name in latest.indexes:
+            raise
+        return Progress(0, 0, None)
+
+
+async def _drop_stored(
+    db: AsyncTransactionClient, stored: StoredSchema, name: str, pace: Pace, on_progress: OnProgress | None
+) -> Progress:
     schema = stored.replace(indexes={other: index for other, index in stored.indexes.items() if other != name})
     check_schema(schema)
     rows = rows_of(stored)
@@ -54,7 +70,7 @@ async def drop_index(
 
     async def write(txn: AsyncTransaction, row: CatalogRow) -> None:
         if not row.is_automatic or name in row.live():
-            raise SchemaChanged(f"another program has changed table {place.name!r} meanwhile: drop the index again")
+            raise SchemaChanged(f"another program has changed table {stored.name!r} meanwhile: drop the index again")
         await write_schema(txn, row, schema)
 
     await Transitions(rows.catalog.declaration, backend_of(db)).change(write)
