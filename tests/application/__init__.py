@@ -10,7 +10,7 @@ interruptions  interrupts and continues jobs and commands
 witness      finds the transactions of calls that do not show them, such as jobs
 repository   the programs and the migration files of each release
 fleet        the replicas and commands that run
-deployments  the operator, who applies, rolls out, rolls back and finishes
+deployments  the operator, who builds indexes, adopts tables, applies, rolls out, rolls back and finishes
 application  the steps of one seed: first rows, clients, verdict
 runs         runs these steps in virtual time with faults, or against a URL
 direct       the store of the focused kinds (`workload/focus`), which needs no network

@@ -102,6 +102,8 @@ class Application:
         """What the operator has done."""
         if has_releases(draw):
             self.releases = draw_releases(draw, draw.choice(focus.releases))
+        if self.releases.first_migrated:
+            self.counts["seeds that begin without migrations"] = 1
         if has_releases(draw) or has_pauses(draw):
             self.limits |= limits.draw_lease(seed)
 
@@ -148,8 +150,9 @@ class Application:
         self.witness.latest_ts = await client.db.current_timestamp()
         if self.releases:
             client = self.client(client.name, client.db, client.rt, self.releases.whole_view(0))
-        is_adopted = self._is_managed and client.draw.has("adoption", 0.25)
-        if self._is_managed and not is_adopted:
+        has_first_file = self._is_managed and not self.releases.first_migrated
+        is_adopted = has_first_file and client.draw.has("adoption", 0.25)
+        if has_first_file and not is_adopted:
             await self._first_migration().apply(client.db)
         old_client = dataclasses.replace(client, program=client.old_program)
         for call in first_rows(client.draw):

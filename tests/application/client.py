@@ -246,6 +246,10 @@ class Client:
     async def short_write(self, table: Table) -> None:
         await self.single(self.draw.choice([put, put, update])(self.draw, table))
 
+    async def replace_row(self, table: str, key: Key) -> None:
+        with self.surviving():
+            await self.single(put(self.draw, self.draw.schema.tables[table], key))
+
     async def delete_of_parent(self, _: Table) -> None:
         parent = self.draw.choice(self.rules.ending()).reference.parent
         await self.single(delete(self.draw, self.draw.schema.tables[parent]))

@@ -8,22 +8,26 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
-from collections.abc import Awaitable, Callable, Iterator
+import re
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from pytikv import AsyncTransactionClient
-from pytikv.model import Progress, SchemaError, StepStatus
+from pytikv.model import Progress, SchemaError, StepStatus, UniqueViolation
+from pytikv.model.catalog import leases
 from tests.application.client import Client, Runtime
-from tests.application.fleet import Command, Fleet
+from tests.application.fleet import REFUSALS, Command, Fleet
 from tests.application.interruptions import Interrupted
 from tests.application.truth.answers import Call
 from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, Rule, Rules, Unique
+from tests.application.truth.schema import Index
 from tests.application.workload.draw import Draw
 from tests.application.workload.operations import backfill_job, broken, other_steps, repairs, write_that_breaks
 from tests.application.workload.reads import all_of
-from tests.application.workload.releases import Release, View
-from tests.application.workload.writes import put
+from tests.application.workload.refused import draw_refused_view
+from tests.application.workload.releases import COMPLETE, Release, View
+from tests.application.workload.writes import delete, put, put_with
 
 T = TypeVar("T")
 
@@ -33,6 +37,7 @@ _ATTEMPTS = 8
 _FRESH_ROWS = 4
 _UNFINISHED_STOP = "belongs to an unfinished apply --stopped"
 _STALE_ROWS = "may be out of date"
+_MIGRATE_OR_UNDO = "--from-store|Declare the table as it is stored"
 
 
 class Operator:
@@ -40,6 +45,8 @@ class Operator:
         self.db = db
         self.applied = 0
         self.finished = 0
+        self.is_stopped = False
+        """Whether a stopped deployment is in progress."""
         self._fleet = fleet
         self._app = fleet.app
         self._releases = fleet.app.releases
@@ -54,6 +61,8 @@ class Operator:
     async def deploy_all(self) -> None:
         last = len(self._releases) - 1
         await self._roll_out(0)
+        while self.applied + 1 < self._releases.first_migrated:
+            await self.deploy(self.applied + 1)
         while self.applied < last:
             await self.deploy(min(last, self.applied + self._draw.choice([1, 1, 1, 2, 3])))
         if self.finished < last:
@@ -63,6 +72,12 @@ class Operator:
 
     async def deploy(self, target: int) -> None:
         draw, previous = self._draw, self.applied
+        if target < self._releases.first_migrated:
+            await self._deploy_without_migration(target)
+            return
+        if previous < self._releases.first_migrated:
+            self._note("adoptions from the store", target)
+            await self._retried(functools.partial(self._app.repository.make_from_store, self.db))
         is_conversion = self._releases[previous + 1].backfills and self._drops_field(target)
         if draw.chance(0.08) or (is_conversion and self._stop_draw.chance(0.7)) or not self._can_run_beside(target):
             await self._deploy_stopped(target)
@@ -78,17 +93,26 @@ class Operator:
             if draw.chance(0.6):
                 await self._finish()
 
-    async def recover(self, finished: int, *, is_new_store: bool) -> None:
-        """Start the last release on tables that a restore has taken back to an earlier one."""
+    async def recover(self, finished: int, *, is_new_store: bool, was_stopped: bool) -> None:
+        """Start the last release on tables that a restore has taken back to an earlier one.
+
+        `was_stopped` tells whether the backup was made during a stopped deployment.
+        """
         self.finished, target = finished, self.applied
+        if target < self._releases.first_migrated:
+            await self._catch_up(target)
+            await self._roll_out(target)
+            return
+        is_unowned = finished < self._releases.first_migrated
+        if is_unowned:
+            await self._prepare_adoption()
         with self._backfills(target) as during:
             try:
                 await self._run("apply", target, during)
             except SchemaError as error:
                 # Only the old store knows that the releases in between have stopped, and that it has done their drops.
-                is_expected = is_new_store or "a second time" in str(error)
-                # A backup may have been made during a stopped deployment.
-                is_resumed = is_new_store and _UNFINISHED_STOP in str(error)
+                is_expected = is_new_store or is_unowned or "a second time" in str(error)
+                is_resumed = was_stopped and _UNFINISHED_STOP in str(error)
                 if not is_resumed and not (is_expected and self._is_right_refusal(error, target)):
                     raise
                 await self._run("apply", target, during, stopped=True)
@@ -135,7 +159,7 @@ class Operator:
     async def _roll_back(self, release: int) -> None:
         self._note("rollbacks", release)
         # A pipeline runs `apply` before each deployment, although the store is ahead of this folder.
-        if self._draw.chance(0.5):
+        if self._draw.chance(0.5) and release >= self._releases.first_migrated:
             await self._fleet.run(self._command("apply", release), is_quiet=False)
         await self._roll_out(release)
 
@@ -143,6 +167,132 @@ class Operator:
         await self._fleet.drain()
         for replica in list(self._fleet.views):
             await self._fleet.stop(replica)
+
+    # --- releases without migrations ----------------------------------------------------------------------------------
+
+    async def _deploy_without_migration(self, target: int) -> None:
+        previous = self.applied
+        self._note("releases without migrations", target)
+        refused = draw_refused_view(self._draw, self._releases.whole_view(previous))
+        await self._expect_refusal(refused, _MIGRATE_OR_UNDO, list(refused.schema.tables))
+        await self._add(target)
+        if self._draw.chance(0.3):
+            await self._roll_out(target, self._draw.randint(1, len(REPLICAS)))
+            await self._roll_back(previous)
+        await self._roll_out(target)
+        # Its next write would add a dropped index again.
+        if self._fleet.views[_SCRIPT].is_outdated_by(self._releases[target]):
+            await self._replace(_SCRIPT, target)
+        await self._remove(target)
+
+    async def _catch_up(self, target: int) -> None:
+        """Take restored tables through the later releases."""
+        self.applied = self.finished
+        self._fleet.change_rules(self._releases.rules([self.finished, min(self.finished + 1, target)]))
+        for release in range(self.finished + 1, target + 1):
+            await self._add(release, is_repeated=True)
+            await self._remove(release)
+
+    async def _prepare_adoption(self) -> None:
+        """The first file may add to the schema of restored tables, but it refuses an index that it lacks."""
+        first = self._releases.first_migrated
+        self._fleet.change_rules(self._releases.rules(range(self.finished, first + 1)))
+        # The backup may have been made while the next release was deployed.
+        stale = [
+            one
+            for number in (self.finished, self.finished + 1)
+            for one in self._releases.indexes_only_in(number, first)
+        ]
+        for table, index in dict.fromkeys(stale):
+            await self._drop_index(first, table, index)
+
+    async def _add(self, target: int, *, is_repeated: bool = False) -> None:
+        """Store the new fields and build the new indexes of a release, while the old one writes."""
+        fleet, view = self._fleet, self._releases.whole_view(target)
+        new = self._releases.indexes_only_in(target, self.applied)
+        unique = [table for table, index in new if index.is_unique]
+        if unique and not is_repeated:
+            await self._expect_refusal(view, "build_index", unique)
+            await self._break_coming_rule(self._releases.rules([target]))
+        if not new and not is_repeated and self._draw.chance(0.5):
+            await self._replace(f"{COMPLETE}-1", target)
+        early = [table for table in view.schema.tables if table not in unique and (not new or self._draw.chance(0.5))]
+        for table in early:
+            await self._write_first(view, table)
+        fleet.change_rules(self._releases.rules([self.applied, target]))
+        for table, index in new:
+            await self._build_index(target, table, index)
+        built = [Unique(table, index) for table, index in new if index.is_unique]
+        fleet.change_rules(Rules(self._releases.rules_at(self.applied) + built))
+        for table in view.schema.tables:
+            if table not in early:
+                await self._write_first(view, table)
+        self.applied = target
+
+    async def _remove(self, target: int) -> None:
+        self._fleet.change_rules(Rules(self._fleet.rules.certain(), self._releases.rules_at(target)))
+        for table, index in self._releases.indexes_only_in(target - 1, target):
+            await self._drop_index(target, table, index)
+        self.finished = target
+        await self._settle(self._releases.rules([target]))
+
+    async def _write_first(self, view: View, name: str) -> None:
+        """Write a row with a new class while old ones replace it. Under an older lease, they would erase new fields."""
+        table, draw = view.schema.tables[name], self._client(view).draw
+        key = draw.likely_key(table)
+        values = {id_: field.other_value for id_, field in view.fields.items()}
+        self._note("first writes of a release", view.release)
+        self._fleet.contended = view.release, name, key
+        await self._rt.sleep(leases.LEASE_S / 4)
+        await self._retried(lambda: self._client(view).single(put_with(draw, table, key, values)))
+        await self._rt.sleep(leases.LEASE_S)
+        self._fleet.contended = None
+        await self._retried(lambda: self._client(view).single(all_of(Query(table))))
+
+    async def _build_index(self, release: int, table: str, index: Index) -> None:
+        """If rows have the same unique value, correct them and build it again."""
+        rules: list[Rule] = [Unique(table, index)] if index.is_unique else []
+        for attempt in range(_ATTEMPTS):
+            self._note("build_index", release)
+            activity = self._app.witness.begin(f"build of {index.name}")
+            try:
+                await self._fleet.run(self._index_command("build_index", release, table, index), is_quiet=attempt > 1)
+            except REFUSALS as error:
+                # Of two builds at once, one may only learn that the other has failed.
+                if not isinstance(error, UniqueViolation) and "another program changed it" not in str(error):
+                    raise
+                self._note("failed builds", release)
+                reason = Call(f"rows have duplicates: {error}", lambda db: bool(broken(db, rules)))
+            else:
+                return
+            activity.event.steps.append((reason, True))
+            self._app.witness.succeed(activity)
+            await self._repair(self.applied, rules)
+        raise AssertionError(f"the build of {index.name} keeps failing, although the rows are corrected")
+
+    async def _drop_index(self, release: int, table: str, index: Index) -> None:
+        self._note("drop_index", release)
+        await self._fleet.run(self._index_command("drop_index", release, table, index), is_quiet=False)
+
+    def _index_command(self, name: str, release: int, table: str, index: Index) -> Command:
+        method = getattr(self._app.repository.program(self._releases.whole_view(release)).names[table], name)
+        title = f"{table}.{name}({index.name!r}) of release {release}"
+        options = {"jobs": self._draw_jobs()} if name == "build_index" else {}
+        return self._witnessed(title, lambda db, **more: method(db, index.name, **more), **options)
+
+    async def _expect_refusal(self, view: View, advice: str, tables: Sequence[str]) -> None:
+        """The later checks show that a refused class has changed neither a row nor the schema."""
+        self._note("refused classes", view.release)
+        self._app.log.append(str(view))
+        program, name = self._app.repository.program(view), self._draw.choice(tables)
+        source = delete(self._client(view).draw, view.schema.tables[name]).source
+        try:
+            await self._retried(functools.partial(program.run, source, self.db))
+        except SchemaError as error:
+            if not re.search(advice, str(error)):
+                raise
+        else:
+            raise AssertionError(f"the {view} may write {name}")
 
     # --- commands -----------------------------------------------------------------------------------------------------
 
@@ -197,7 +347,9 @@ class Operator:
     async def _deploy_stopped(self, target: int) -> None:
         self._note("stopped deployments", target)
         await self._stop_all()
+        self.is_stopped = True
         await self._complete("apply", target, stopped=True)
+        self.is_stopped = False
         await self._roll_out(target)
 
     async def _complete(self, command: str, target: int, **options: Any) -> None:
@@ -212,7 +364,7 @@ class Operator:
     async def _give_up_stop(self, target: int, during: Rules) -> None:
         """Interrupt a stopped deployment in a backfill of its first new release, and let the old release write."""
         self._fleet.change_rules(during)
-        first, reached = f"{self.applied + 2:04}_", []
+        first, reached = f"{self._releases.file_number(self.applied + 1):04}_", []
 
         def interrupt(step: StepStatus, progress: Progress) -> None:
             # A failed backfill that has changed no row would start over.
@@ -310,9 +462,15 @@ class Operator:
         raise AssertionError(f"{name} keeps failing, although the rows are corrected")
 
     def _command(self, name: str, release: int, **options: Any) -> Command:
-        witness, method = self._app.witness, getattr(self._app.repository.migrations(release), name)
-        options |= {"batch": self._draw.choice([1, 2, 3, 8, 256]), "jobs": self._draw.choice([1, 1, 3])}
-        job = other_steps(f"{name}(**{options}) of release {release}", self._app.schema)
+        method = getattr(self._app.repository.migrations(release), name)
+        return self._witnessed(f"{name} of release {release}", method, jobs=self._draw_jobs(), **options)
+
+    def _draw_jobs(self) -> int:
+        return self._draw.choice([1, 1, 3])
+
+    def _witnessed(self, title: str, method: Command, **options: Any) -> Command:
+        options["batch"] = self._draw.choice([1, 2, 3, 8, 256])
+        witness, job = self._app.witness, other_steps(f"{title} with {options}", self._app.schema)
 
         async def command(db: AsyncTransactionClient, **more: Any) -> None:
             with witness.following(witness.begin(job.source, job=job)):
@@ -351,8 +509,10 @@ class Operator:
 
     async def _repair(self, target: int, rules: list[Rule]) -> None:
         await self._fleet.drain()
-        states = await self._states(target)
-        view = self._releases.whole_view([*states, "pending"].index("pending") - 1, is_wide=True)
+        release = self.applied
+        if target >= self._releases.first_migrated:
+            release = [*await self._states(target), "pending"].index("pending") - 1
+        view = self._releases.whole_view(release, is_wide=True)
         client = self._client(view)
 
         async def repair() -> None:
@@ -391,7 +551,8 @@ class Operator:
         status = functools.partial(self._app.repository.migrations(release).status, self.db)
         files = await self._retried(status)
         # The first file may stand for several.
-        return [files[0].state] * (int(files[0].name[:4]) - 1) + [file.state for file in files]
+        states = [files[0].state] * (int(files[0].name[:4]) - 1) + [file.state for file in files]
+        return ["finished"] * self._releases.first_migrated + states
 
     def _client(self, view: View) -> Client:
         return self._fleet.client(view, self.db, self._rt)
@@ -408,7 +569,7 @@ def _may_refuse(pending: list[Release]) -> bool:
     for one, later in itertools.combinations(pending, 2):
         # Types and new indexes may follow each other on a field.
         is_harmless = {*one.changes, *later.changes} <= {"add_field", "change_type", "add_index", "add_unique_index"}
-        if one.backfills or (one.touched & later.touched and not is_harmless):
+        if one.backfills or "adopt" in one.changes or (one.touched & later.touched and not is_harmless):
             return True
     return bool(pending[-1].backfills) and any("drop_field" in one.changes for one in pending)
 

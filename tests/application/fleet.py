@@ -9,23 +9,29 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Protocol
 
 from pytikv import AsyncTransactionClient, errors
-from pytikv.model import SchemaError
+from pytikv.model import SchemaError, UniqueViolation
 from pytikv.model.catalog import leases
 from tests.application.application import Application
 from tests.application.client import Client, Runtime
 from tests.application.interruptions import finishes
 from tests.application.truth.rules import Rules, rules_of
+from tests.application.truth.schema import Key
 from tests.application.workload.draw import Draw
 from tests.application.workload.jobs import draw_stop
 from tests.application.workload.releases import View
 from tests.application.workload.tables import has_pauses
 
 Command = Callable[..., Awaitable[Any]]
-"""`apply` or `finish`."""
+"""`apply`, `finish`, `build_index` or `drop_index`."""
 Main = Callable[[AsyncTransactionClient, Runtime], Awaitable[None]]
+
+REFUSALS = (SchemaError, UniqueViolation)
+"""The errors with which a command may end."""
 
 _PIECES_FOR_A_COMMAND = 12
 _POLL_S = 0.02
+_RIVALRY = 4 * _POLL_S
+"""A replica replaces a contended row about four times in a lease."""
 
 
 class Fleet:
@@ -39,6 +45,8 @@ class Fleet:
         """The programs that a `finish` may stop."""
         self.retired: set[tuple[str, Any]] = set()
         """The values of fields that programs no longer write, because a newer class could not read them."""
+        self.contended: tuple[int, str, Key] | None = None
+        """A release, a table and a key. The concurrent replicas of earlier releases keep replacing this row."""
         self.rules = app.releases.rules([0])
         self._open: list[Rules] = []
         self._draw = Draw(app.seed, "fleet", app.focus)
@@ -92,7 +100,7 @@ class Fleet:
         """Return when no work is in progress. None begins before the next `serve` or `run`."""
 
     async def run(self, command: Command, *, is_quiet: bool) -> None:
-        """Run a command until it succeeds or raises SchemaError. Unless `is_quiet`, the replicas work meanwhile."""
+        """Run a command until it succeeds or is refused. Unless `is_quiet`, the replicas work meanwhile."""
         raise NotImplementedError
 
 
@@ -145,6 +153,11 @@ class ConcurrentFleet(Fleet):
             if replica in self._sleepers:
                 self._busy.add(replica)
                 await self._work(client, view, lambda: client.write_after(lambda: replica not in self._sleepers))
+                self._busy.discard(replica)
+            elif self.contended and view.release < self.contended[0] and client.draw.chance(_RIVALRY / leases.LEASE_S):
+                _, table, key = self.contended
+                self._busy.add(replica)
+                await self._work(client, view, functools.partial(client.replace_row, table, key))
                 self._busy.discard(replica)
             elif self._demand.pieces and client.draw.chance(_POLL_S / self._demand.pause_s):
                 self._demand.pieces -= 1
@@ -203,7 +216,7 @@ class ConcurrentFleet(Fleet):
             self._processes.start_client(name)
 
     async def _command(
-        self, command: Command, name: str, refusals: dict[str, SchemaError], db: AsyncTransactionClient, rt: Runtime
+        self, command: Command, name: str, refusals: dict[str, Exception], db: AsyncTransactionClient, rt: Runtime
     ) -> None:
         stops = [draw_stop(self._draw, "row") for _ in range(self._draw.choice([0, 1, 2, 3]))]
         while True:
@@ -211,7 +224,7 @@ class ConcurrentFleet(Fleet):
                 while stops and not await finishes(db, functools.partial(command, db), stops.pop()):
                     self.app.counts["interrupted commands"] += 1
                 await command(db)
-            except SchemaError as error:
+            except REFUSALS as error:
                 refusals[name] = error
             except errors.TikvError as error:
                 if not isinstance(error, self.app.expected_errors):

@@ -7,8 +7,11 @@ import re
 import shutil
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
-from pytikv.model import Migrations
+from pytikv import AsyncTransactionClient
+from pytikv.model import Migrations, Table
+from pytikv.model.migrations import make
 from tests.application.program import Program, Properties
 from tests.application.workload.draw import NESTED, Draw
 from tests.application.workload.releases import MESSAGE, NOTHING, SERVICES, Release, Releases, View, with_names
@@ -41,8 +44,8 @@ after.insert(sum(isinstance(step, Backfill) for step in after), Backfill({table!
 class Repository:
     def __init__(self, releases: Releases, root: Path, prefix: bytes, common_fields: dict[str, str], seed: int) -> None:
         self.releases = releases
-        self.files: list[str] = []
-        """The text of each migration that was made so far."""
+        self.files = [f"# without migrations: {one.changes}" for one in releases[: releases.first_migrated]]
+        """The text of each release's migration, as far as they are made."""
         self._draw = Draw(seed, "repository")
         self._root = root
         self._prefix = prefix
@@ -54,6 +57,8 @@ class Repository:
         for release, text in zip(self.releases, self.files, strict=False):
             names = {id_: name for id_, name in release.names.items() if name != id_}
             lines += [f"# release {release.number}, names: {names}, users: {release.users}", text]
+            if release.number < self.releases.first_migrated:
+                lines.append(self.releases.whole_view(release.number).declarations(self._common_fields))
         return "\n".join(lines)
 
     def program(self, view: View) -> Program:
@@ -71,6 +76,20 @@ class Repository:
             self._make(self.releases[len(self.files)])
         return Migrations(self._root / str(number))
 
+    async def make_from_store(self, db: AsyncTransactionClient) -> None:
+        """Write the file that adopts the tables, unless that was done before a restore."""
+        release = self.releases[self.releases.first_migrated]
+        if len(self.files) > release.number:
+            return
+        migrations, tables = Migrations(self._root / str(release.number)), self._tables(release)
+        # `make` takes a blocking client, which cannot run in virtual time. So its read is done ahead.
+        stored = await db.run(make.automatic_schemas, [table.schema.place for table in tables])
+        assert len(stored) == len(release.tables), "a table has no automatic schema"
+        with mock.patch.multiple(make, TransactionClient=AsyncTransactionClient, in_transaction=lambda *_: stored):
+            self.files.append(migrations.make(tables, f"release{release.number}", from_store=db).read_text())
+        surplus = migrations.make(tables, "again")
+        assert surplus is None, f"the stored schemas are not those of the classes:\n{surplus.read_text()}"
+
     def add_repetitions(self, advice: str) -> None:
         """Add the backfills that a refusal names. They change nothing, because no backfill reads a dropped field."""
         (file,) = re.findall(r"\) to (\w+) (?:directly|at the start)", advice)
@@ -78,7 +97,11 @@ class Repository:
         text = _IMPORTS + "".join(_REPETITION.format(table=table, function=function) for table, function in steps)
         for path in self._root.glob(f"*/{file}.py"):
             path.write_text(path.read_text() + text)
-        self.files[int(file[:4]) - 1] += text
+        self.files[self.releases.first_migrated + int(file[:4]) - 1] += text
+
+    def _tables(self, release: Release) -> list[Table[Any]]:
+        programs = [self.program(self.releases.view(release.number, service)) for service in SERVICES]
+        return [program.names[name] for program in programs for name in release.tables]
 
     def _make(self, release: Release) -> None:
         number, answers = release.number, {}
@@ -86,15 +109,15 @@ class Repository:
         if number:
             shutil.copytree(self._root / str(number - 1), migrations.folder)
             answers = _answers(self.releases[number - 1], release)
-        programs = [self.program(self.releases.view(number, service)) for service in SERVICES]
-        tables = [program.names[name] for program in programs for name in release.tables]
+        tables = self._tables(release)
         path = migrations.make(tables, f"release{number}", **answers)
         assert path is not None, f"make has not noticed {release.changes}"
         self.files.append(_with_backfills(path.read_text(), release))
         path.write_text(self.files[-1])
         # The replaced files stay, for the stores that have skipped releases or were restored.
-        if number > 1 and self._draw.has("squashes", 0.4) and self._draw.chance(0.6):
-            self.files[-1] += f"# then {migrations.squash(f'{number:04}_release{number - 1}').name}\n"
+        file_number = self.releases.file_number(number)
+        if file_number > 2 and self._draw.has("squashes", 0.4) and self._draw.chance(0.6):
+            self.files[-1] += f"# then {migrations.squash(f'{file_number - 1:04}_release{number - 1}').name}\n"
         if release is self.releases[-1]:
             assert migrations.make(tables, "again") is None, "the files do not lead to the declared tables"
 

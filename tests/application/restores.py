@@ -69,6 +69,7 @@ class _SerialFleet(Fleet):
 class _Backup(NamedTuple):
     folder: Path
     finished: int
+    was_stopped: bool
     stored: Stored
     """The replay fills it."""
 
@@ -93,7 +94,7 @@ class _RestoringOperator(Operator):
     async def back_up(self, what: str) -> None:
         if self._is_recovering:
             return
-        saved = _Backup(self._folder / str(len(self._backups)), self.finished, {})
+        saved = _Backup(self._folder / str(len(self._backups)), self.finished, self.is_stopped, {})
         self._note(what, self.finished)
         await asyncio.to_thread(backup, self.db, saved.folder, kind="txn")
         await self._tell_truth(Call(f"backup {saved.folder.name}", lambda db: saved.stored.update(db.stored)))
@@ -117,7 +118,7 @@ class _RestoringOperator(Operator):
 
         await self._tell_truth(Call(source, take_back))
         self._is_recovering = True
-        await self.recover(saved.finished, is_new_store=is_new_store)
+        await self.recover(saved.finished, is_new_store=is_new_store, was_stopped=saved.was_stopped)
         self._is_recovering = False
 
     async def _tell_truth(self, call: Call) -> None:

@@ -87,12 +87,18 @@ def seed_with_releases(number: int) -> int:
 
 
 def seed_with(focus: Focus, start: int = 0, **wanted: int) -> int:
-    """Return the first seed from `start` on that has the wanted `faults`, `releases`, `tables` and `clients`."""
+    """Return the first seed from `start` on that has the wanted features."""
 
     def features(seed: int) -> dict[str, int]:
         app, faults = Application(seed, b"", CONFLICTS, focus), has_faults(Draw(seed, "world", focus))
-        tables = len(app.schema.tables)
-        return {"faults": faults, "releases": bool(app.releases), "tables": tables, "clients": app.clients}
+        return {
+            "faults": faults,
+            "releases": bool(app.releases),
+            "automatic": app.releases.first_migrated > 0,
+            "messages": Draw(seed, "world", focus).has_messages,
+            "tables": len(app.schema.tables),
+            "clients": app.clients,
+        }
 
     return next(seed for seed in range(start, start + 1000) if wanted.items() <= features(seed).items())
 

@@ -7,10 +7,12 @@ from unittest import mock
 import pytest
 
 from pytikv.model.managed.participants import OmittedFields, Validation
+from pytikv.model.managed.rows import _BoundRules
 from pytikv.model.migrations.runner import backfills, loop, planning
 from tests.application.restores import run_with_restores
 from tests.application.runs import KINDS, run_app, seed_with, seed_with_releases
 from tests.application.truth.replay import Disagreement
+from tests.application.workload.draw import Draw
 from tests.application.workload.focus import APPLICATION, DEPLOYMENTS
 from tests.support.seed_order import starting_at
 
@@ -24,7 +26,7 @@ def test_releases_agree_with_the_truth_despite_faults_of_the_network():
 
 @pytest.mark.parametrize(("faults", "tables"), [(False, 1), (False, 2), (True, 2)])
 def test_deployments_agree_with_the_truth(faults, tables):
-    outcome = KINDS["deployments"](seed_with(DEPLOYMENTS, faults=faults, tables=tables))
+    outcome = KINDS["deployments"](seed_with(DEPLOYMENTS, automatic=False, faults=faults, tables=tables))
     assert outcome.ok, outcome.describe()
 
 
@@ -32,6 +34,31 @@ def test_deployments_agree_with_the_truth(faults, tables):
 def test_an_application_goes_on_after_restores(number, tmp_path):
     app = asyncio.run(run_with_restores(seed_with_releases(number), tmp_path))
     assert app.counts["restores"]
+
+
+@pytest.mark.parametrize(("faults", "messages"), [(False, False), (True, False), (False, True)])
+def test_tables_that_begin_without_migrations_agree_with_the_truth(faults, messages):
+    outcome = KINDS["deployments"](seed_with(DEPLOYMENTS, automatic=True, faults=faults, messages=messages))
+    assert outcome.ok, outcome.describe()
+    assert outcome.counts()["adoptions from the store"]
+
+
+def test_tables_that_begin_without_migrations_go_on_after_restores(tmp_path):
+    app = asyncio.run(run_with_restores(seed_with(APPLICATION, automatic=True), tmp_path))
+    assert app.counts["restores"]
+
+
+def _has_erasing_puts(draw):
+    """The put of a message, or of a class with a nested record, keeps unknown fields under any schema."""
+    keeps_fields = draw.has_messages or draw.has("plain tables") or draw.has("nested fields", 0.4)
+    return draw.has("automatic schemas") and not keeps_fields
+
+
+def test_some_seed_finds_a_new_field_that_is_written_before_the_old_leases_end(monkeypatch):
+    monkeypatch.setattr(_BoundRules, "_writes_new_fields", lambda *_: False)
+    seeds = (seed for seed in starting_at(32, 500) if _has_erasing_puts(Draw(seed, "world", DEPLOYMENTS)))
+    failed = next(outcome for outcome in map(KINDS["deployments"], seeds) if not outcome.ok)
+    assert isinstance(failed.error, Disagreement), failed.describe()
 
 
 @pytest.mark.parametrize("participant", [OmittedFields, Validation])

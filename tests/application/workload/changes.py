@@ -13,6 +13,7 @@ from tests.application.truth.schema import CHECKS, Index, Reference, Table
 from tests.application.workload.draw import NESTED, SCALARS, TERMS, Draw
 from tests.application.workload.releases import (
     CHOICES,
+    COMPLETE,
     DETAIL_HEADS,
     MESSAGE,
     MESSAGE_FAMILIES,
@@ -64,20 +65,33 @@ def draw_releases(draw: Draw, count: int) -> Releases:
     classes = {program: _class_head(draw) for program in (*PROGRAMS, "operator")}
     first = Release(0, dict(draw.schema.tables), {}, {id_: id_ for id_ in _RENAMABLE}, {}, classes)
     releases, serials = Releases([first]), itertools.count(1)
-    _Changes(draw, first, serials).begin()
-    for number in range(1, count):
-        release = dataclasses.replace(copy.deepcopy(releases[-1]), number=number, backfills=[], changes=[])
+    if draw.has("automatic schemas", 0.6):
+        releases.first_migrated = draw.choice([2, 3, 3, 4])
+    _Changes(draw, first, serials, is_automatic=releases.first_migrated > 0).begin()
+    for _ in range(1, releases.first_migrated):
+        _Changes(draw, _copy_of_last(releases), serials, is_automatic=True).make_additions()
+    if releases.first_migrated:
+        _copy_of_last(releases).changes.append("adopt")
+        count -= 1
+    for _ in range(1, count):
         former_names = [one.names[id_] for one in releases for id_ in one.fields]
-        _Changes(draw, release, serials).make_some(former_names)
-        releases.append(release)
+        _Changes(draw, _copy_of_last(releases), serials).make_some(former_names)
     return releases
+
+
+def _copy_of_last(releases: Releases) -> Release:
+    """Append a release without changes."""
+    last = copy.deepcopy(releases[-1])
+    releases.append(dataclasses.replace(last, number=len(releases), backfills=[], changes=[], touched=set()))
+    return releases[-1]
 
 
 class _Changes:
     """Changes a copy of the last release. A method returns False if it finds nothing that it can change."""
 
-    def __init__(self, draw: Draw, release: Release, serials: Iterator[int]) -> None:
+    def __init__(self, draw: Draw, release: Release, serials: Iterator[int], *, is_automatic: bool = False) -> None:
         self._draw = draw
+        self._is_automatic = is_automatic
         self._release = release
         self._serials = serials
         self._old = copy.deepcopy(release)
@@ -87,7 +101,8 @@ class _Changes:
         self._replaces_fields = draw.has("short-lived fields", 0.4)
         if self._replaces_fields and not self._may_drop:
             self._may_drop, self._may_backfill = True, False
-        release.touched = set()
+        if is_automatic:
+            self._may_backfill = False
 
     def begin(self) -> None:
         """Give the first release some further fields, and leave some of its rules to single programs."""
@@ -121,13 +136,29 @@ class _Changes:
         # Checks are the cheapest rules that rows can break, so that a step fails.
         if "change_check" not in self._release.changes and self._draw.chance(0.35):
             self._make(self.change_check)
-        # `make` notices none of the following.
+        self._change_classes()
+        for changes in self._draw.some(_BACKFILLS, 0, 2):
+            self._backfill([self._table().name], changes)
+
+    def make_additions(self) -> None:
+        """Make the changes that need no migration."""
+        # A build waits for leases itself, so it would hide a new field that does not.
+        has_only_fields = self._draw.chance(0.4)
+        for _ in range(self._draw.randint(has_only_fields, 2)):
+            self._make(self.add_field)
+        changes = [self.add_index, self.add_unique_index, self.drop_index]
+        for change in () if has_only_fields else self._draw.some(changes, 1, 3):
+            self._make(change)
+        if not self._release.changes:
+            self._make(self.add_field)
+        self._change_classes()
+
+    def _change_classes(self) -> None:
+        """Make changes that are not stored."""
         for id_, field in self._old.fields.items():
             if self._release.fields.get(id_) == field and len(field.family) > 1 and self._draw.chance(0.4):
                 self._set(id_, default=self._draw.choice(field.type.values))
         self._release.classes[self._draw.choice(PROGRAMS)] = _class_head(self._draw)
-        for changes in self._draw.some(_BACKFILLS, 0, 2):
-            self._backfill([self._table().name], changes)
 
     def make_one(self) -> None:
         kinds = {
@@ -159,6 +190,9 @@ class _Changes:
         type_ = draw.choice(family)
         missing = draw.choice(type_.values)
         default = draw.choice([missing, missing, NOTHING])
+        # Without a migration, the stored rows get the default, or else None.
+        if self._is_automatic and self._release.number and missing is not None:
+            default = missing
         # For the first file, `make` asks for no missing values.
         is_required = default is NOTHING and self._release.number == 0
         field = Field(family, type_, default, missing, is_required, _GROUPS.get(name))
@@ -215,6 +249,9 @@ class _Changes:
         id_ = f"{_place_of(name)}x{next(self._serials)}"
         self._release.fields[id_], self._release.names[id_] = field, name
         self._release.users[id_] = PROGRAMS if field.is_required else self._some_of(PROGRAMS)
+        # Only a class with all stored fields may add one.
+        if self._is_automatic and COMPLETE not in self._release.users[id_]:
+            self._release.users[id_] += (COMPLETE,)
         self._touch(id_, name)
         return id_
 

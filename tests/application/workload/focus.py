@@ -28,9 +28,10 @@ IN_REAL_TIME = {"cut commits": 0}
 # These features need the history or the classes of an application.
 APPLICATION = Focus(
     {"updated": 0.3, "sequences": 0.2, "UNSET": 0.2, "versions": 0.3, "plain tables": 0.3, "protobuf": 0.3}
+    | {"migrations": 0.6, "releases": 0.6}
 )
 
-_MANY_RULES = {**APPLICATION.shares, "checks": 0.6, "few codes": 0.7, "releases": 0}
+_MANY_RULES = {**APPLICATION.shares, "checks": 0.6, "few codes": 0.7, "migrations": 0.5, "releases": 0}
 _FEW_READS = dict.fromkeys(["snapshot", "single_read", "reflected_read", "draw_read"], 0.3)
 _FEW_TRANSACTIONS = dict.fromkeys(
     ["overtaken_transaction", "crossed_transactions", "explicit_transaction", "lone_transaction", "grouped_calls"], 0.5
@@ -92,7 +93,8 @@ JOBS = Focus(
 
 DEPLOYMENTS = Focus(
     shares=_MANY_RULES
-    | {"migrations": 1, "releases": 1, "unique indexes": 0.4, "plain tables": 0.4, "faults": 0.15, "pauses": 0.6},
+    | {"migrations": 1, "releases": 1, "unique indexes": 0.4, "plain tables": 0.4, "faults": 0.15, "pauses": 0.6}
+    | {"automatic schemas": 0.5},
     weights=_FEW_READS
     | _FEW_TRANSACTIONS
     | _SIMPLE_CONDITIONS

@@ -11,12 +11,14 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from tests.application.truth.rules import Excluded, HasParent, Rule, Rules, rules_of
-from tests.application.truth.schema import Schema, Table
+from tests.application.truth.schema import Index, Schema, Table
 from tests.application.workload.draw import NESTED
 from tests.application.workload.tables import declaration
 
 SERVICES = ("shop", "billing")
 PROGRAMS = (*SERVICES, "script")
+COMPLETE = "shop"
+"""This service has all fields for as long as the tables have no migrations."""
 NOTHING = ...
 """Stands for a default or a missing value that a field does not have."""
 DETAIL_HEADS = {
@@ -84,6 +86,11 @@ class Field:
     def safe_value(self) -> Any:
         """The value that no rule refuses. It is also the fill of a required field that is dropped."""
         return self.type.values[0]
+
+    @property
+    def other_value(self) -> Any:
+        """A value that differs from the missing one."""
+        return next(value for value in self.type.values if value != self.missing)
 
 
 class Backfill(NamedTuple):
@@ -163,10 +170,7 @@ class View:
 
     def with_other_defaults(self) -> View:
         """Return a view whose defaults differ from the missing values. It must read the same rows."""
-        fields = {}
-        for id_, field in self.fields.items():
-            default = next(value for value in field.type.values if value != field.missing)
-            fields[id_] = dataclasses.replace(field, default=default)
+        fields = {id_: dataclasses.replace(field, default=field.other_value) for id_, field in self.fields.items()}
         return dataclasses.replace(self, fields=fields)
 
     def lacks_name_in(self, release: Release) -> bool:
@@ -196,7 +200,18 @@ def with_names(source: str, names: dict[str, str]) -> str:
 
 
 class Releases(list[Release]):
-    """Each release has one migration file more than the one before."""
+    """From `first_migrated` on, each release has one migration file more than the one before."""
+
+    first_migrated = 0
+    """The releases before this one have no migrations. If there are any, it only adopts their tables."""
+
+    def file_number(self, number: int) -> int:
+        return number - self.first_migrated + 1
+
+    def indexes_only_in(self, number: int, other: int) -> list[tuple[str, Index]]:
+        """Return the indexes that a release has and another lacks, each with the name of its table."""
+        own, others = self[number].tables, self[other].tables
+        return [(name, one) for name in own for one in own[name].indexes if one not in others[name].indexes]
 
     def view(self, number: int, program: str) -> View:
         release = self[number]

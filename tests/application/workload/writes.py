@@ -118,6 +118,15 @@ def put(draw: Draw, table: Table, key: Key = ()) -> Call:
     return _store(table, "put", _likely_row(draw, table, "put", **_named(table.key_fields, key)))
 
 
+def put_with(draw: Draw, table: Table, key: Key, values: Row) -> Call:
+    """Draw a put with some given values, which is seldom refused."""
+    for _ in range(8):
+        row, db = _likely_row(draw, table, "put", **_named(table.key_fields, key), **values), draw.guess()
+        if accepted(db, [row], lambda row, db=db: db.put(table, [row])):
+            break
+    return _store(table, "put", row)
+
+
 def insert(draw: Draw, table: Table, key: Key = ()) -> Call:
     return _store(table, "insert", _likely_row(draw, table, "insert", **_named(table.key_fields, key)))
 
