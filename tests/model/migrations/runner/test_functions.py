@@ -52,6 +52,13 @@ def test_a_function_of_an_asyncio_caller_fails_if_its_batch_leaves_out_a_row(fol
         asyncio.run(apply())
 
 
+def test_a_function_gets_the_options_of_the_caller_but_cannot_close_its_client(shop, db):
+    code = "def f(db):\n    with db:\n        assert not db.config.strict"
+    shop.write(2, 'Run(f, "user")', code=code).apply(db.with_options(strict=False))
+    shop.write(3, 'Run(g, "user")', code="def g(db): db.close()").apply(db)
+    assert db.current_timestamp()
+
+
 @pytest.mark.parametrize(
     "code", ["async def work(db): pass\ndef f(db): return work(db)", "def f(db): yield", "async def f(db): yield"]
 )

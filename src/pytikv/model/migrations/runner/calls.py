@@ -1,7 +1,7 @@
 """Drive a `Runner` for a blocking or an asyncio client, and call the functions of its `Run` steps.
 
 A file must work with both kinds of caller. So a plain function always gets a blocking client, and an `async` function
-an asyncio client. Both have the caller's options.
+an asyncio client. Both are views of the caller's client, so that closing them has no effect.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ def _refusing_cascades(db: AsyncTransactionClient, call: FunctionCall) -> Iterat
 
 async def _call_async(db: AsyncTransactionClient, call: FunctionCall) -> None:
     with _refusing_cascades(db, call):
-        await cast("Awaitable[object]", call.function(db))
+        await cast("Awaitable[object]", call.function(db.with_options()))
 
 
 def _call_blocking(db: AsyncTransactionClient, call: FunctionCall) -> None:
@@ -110,7 +110,7 @@ def _call_blocking(db: AsyncTransactionClient, call: FunctionCall) -> None:
 def _call_plain(db: TransactionClient, call: FunctionCall) -> None:
     function = call.function
     with _refusing_cascades(core_of(db), call):
-        result = function(db)
+        result = function(db.with_options())
     if inspect.iscoroutine(result):
         result.close()
     if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
