@@ -69,28 +69,6 @@ def test_reading_the_target_with_another_index_does_not_make_that_ready(
             indexed.select(city="Oslo").all(new.snapshot())
 
 
-@pytest.mark.long(on_tikv=True)
-@pytest.mark.filterwarnings("ignore:table .refund. declares upgrade=")
-def test_a_reader_of_the_target_does_not_rely_on_notes_of_the_writers(data, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
-    monkeypatch.setattr("pytikv.model.inferred.catalog.upgrade_proofs._PAGE", 2)
-    source, target = data.new(), data.new()
-    table = Table("refund", Refund, key="id", index=["city"], version=1)
-    upgrade = {1: lambda row: row | {"city": row["city"].title()}}
-    later = Table("refund", Refund, key="id", index=["city"], version=2, upgrade=upgrade)
-    with pytikv.connect(source) as old, pytikv.connect(target, strict=False) as new:
-        table.put_many(old, [Refund(n, "Oslo") for n in range(5)])
-        with running(copy, source, target) as follower:
-            for _ in range(2):
-                assert len(later.select(city="Oslo").all(new.snapshot())) == 5
-                follower.catch_up()
-            table.put(old, Refund(5, "oslo"))
-            follower.catch_up()
-            with pytest.raises(SchemaError, match="an upgrade changes"):
-                later.select(city="Oslo").all(new.snapshot())
-            verify(source, target)
-
-
 def test_only_the_tables_in_the_followed_range_stay_as_they_are(data):
     source, target = data.new(), data.new()
     unused, own = (Table("refund", Refund, key="id", index=["city"], prefix=prefix) for prefix in (b"a/", b"b/"))

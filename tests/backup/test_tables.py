@@ -10,7 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupError, PartsLost, backup, copy, restore, unfinished
-from pytikv.model import Index, SchemaError, Sequence, Table, apply
+from pytikv.model import Index, SchemaError, Sequence, Table
 from pytikv.model.storage.tuples import encode
 from tests.backup.following import at_once
 from tests.backup.members import ROWS, SHAPES, SOON, Member, assert_whole, declare, fill, rows_of
@@ -58,17 +58,19 @@ def test_a_table_takes_all_its_keys_and_no_others(data, db, folder, shape):
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("shape", ["everything", "text with prefix and expiry"])
-def test_the_description_comes_with_a_table(db, folder, shape):
-    table, prefix = fill(db, declare(shape=shape)), SHAPES[shape].get("prefix", b"")
+def test_the_schema_comes_with_a_table(db, folder, shape):
+    fill(db, declare(shape=shape))
+    prefix = SHAPES[shape].get("prefix", b"")
     backup(db, folder)
-    later = fill(db, declare(shape=shape, version=1), ROWS[:1])
-    apply(db, [later])
-    assert Table.reflect(db, "member", prefix=prefix).description == later.description
+    saved = Table.reflect(db, "member", prefix=prefix).description
+    later = declare(shape=shape, index=[Index("email", "id", name="later")])
+    later.build_index(db, "later")
+    assert "later" in Table.reflect(db, "member", prefix=prefix).description.indexes
     restore(folder, db, tables=["member"], prefix=prefix, rename={"member": "before"})
     restore(folder, db, tables=["member"], prefix=prefix, replace=True)
     for name in ("member", "before"):
         reflected = Table.reflect(db, name, prefix=prefix)
-        assert reflected.description == dataclasses.replace(table.description, name=name)
+        assert reflected.description == dataclasses.replace(saved, name=name)
         assert reflected.get(db, 7) == dataclasses.asdict(ROWS[6])
 
 

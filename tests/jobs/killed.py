@@ -14,40 +14,26 @@ from concurrent.futures import ProcessPoolExecutor
 import pytikv
 from pytikv.client.txn.writes import plan
 from pytikv.jobs import WorkerFailed
-from pytikv.model import apply
 from pytikv.model.catalog import leases
-from tests.jobs.orders import ROWS, Customer, orders, raise_by_one, some_orders, with_reference
+from tests.jobs.orders import ROWS, orders, raise_by_one, some_orders
 
 LEASE_S = 0.1
-JOBS = ["build", "migrate", "reference", "backfill", "delete", "check"]
+JOBS = ["build", "backfill", "delete", "check"]
 FORK = multiprocessing.get_context("fork")
 
 
 def final_table():
-    _, table = with_reference()
-    return orders(index=["customer"], refs=table._options["refs"], version=1)
+    return orders(index=["customer"])
 
 
 def fill(db, rows=ROWS):
     orders().put_many(db, some_orders()[:rows])
-    customers, _ = with_reference()
-    customers.put_many(db, [Customer(at) for at in range(7)])
 
 
 def run_job(db, job, on_progress=None, **options):
-    def on_step(step, progress):
-        if on_progress is not None and step.action == "link":
-            on_progress(progress)
-
-    table, options = final_table(), options | {"batch": 10}
-    if job == "reference":
-        apply(db, [table], sample=1, on_progress=on_step, **options)
-        return
-    options["on_progress"] = on_progress
+    table, options = final_table(), options | {"batch": 10, "on_progress": on_progress}
     if job == "build":
         table.build_index(db, "customer", **options)
-    elif job == "migrate":
-        table.migrate(db, **options)
     elif job == "backfill":
         table.select(table.c.id < ROWS).backfill(db, raise_by_one, name="raise", **options)
     elif job == "delete":

@@ -113,7 +113,7 @@ def test_interrupted_jobs_on_threads_end_like_a_plain_run(new_place, db):
 def test_jobs_whose_caller_and_workers_are_killed_end_like_a_plain_run(new_place, db):
     def run_with_kills(job, let_write):
         # A check has no last report, so the other worker can finish it.
-        ends = {"caller": [-signal.SIGKILL], "worker": [3, 0] if job in ("check", "reference") else [3], "nobody": [0]}
+        ends = {"caller": [-signal.SIGKILL], "worker": [3, 0] if job == "check" else [3], "nobody": [0]}
         for victim, codes in ends.items():
             let_write()
             print(job, victim, file=callers.stdin, flush=True)
@@ -140,25 +140,22 @@ with pytikv.TransactionClient.connect(sys.argv[1]) as db:
     rows = [Order(at, at % 7, []) for at in range(120)]
     for prefix in (b"a", b"b"):
         pytikv.model.Table("order", Order, key="id", prefix=prefix).put_many(db, rows)
-        table = pytikv.model.Table("order", Order, key="id", prefix=prefix, index=["customer"], version=1)
+        table = pytikv.model.Table("order", Order, key="id", prefix=prefix, index=["customer"])
         with contextlib.suppress(InterruptedError):
             table.build_index(db, "customer", batch=10, on_progress=stop)
-        with contextlib.suppress(InterruptedError):
-            table.migrate(db, batch=10, on_progress=stop)
 """
 
 
 @pytest.mark.long
 @pytest.mark.process
-def test_a_build_and_a_migration_that_version_0_3_has_left_unfinished_continue(new_place, tmp_path):
+def test_a_build_that_version_0_3_has_left_unfinished_continues(new_place, tmp_path):
     place = new_place("served v2")
     command = [sys.executable, "-c", UNFINISHED, place.url, str(LEASE_S)]
     subprocess.run(command, cwd=tmp_path, env=environment_of("f4ee9b90", tmp_path), check=True, timeout=120)
     for prefix in (b"a", b"b"):
-        table = orders(prefix=prefix, index=["customer"], version=1)
+        table = orders(prefix=prefix, index=["customer"])
         with place.connect() as db, ThreadPoolExecutor(2) as pool:
             assert table.index_states(db) == {"customer": "building"}
             assert table.build_index(db, "customer", batch=10, executor=pool) == Progress(70, 70, None)
-            assert table.migrate(db, batch=10, executor=pool) == Progress(70, 70, None)
             report = table.check(db)
-            assert (report.entries, report.problems, table.needs_migration(db)) == (ROWS, [], False)
+            assert (report.entries, report.problems) == (ROWS, [])

@@ -17,7 +17,7 @@ import pytikv
 from pytikv.backup import backup, copy, restore, unfinished
 from pytikv.backup.format import parts
 from pytikv.jobs.stored import cancel_job, free_name
-from pytikv.model import Progress, Table, apply
+from pytikv.model import Progress, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.loading import export_steps, parallel_load
@@ -143,21 +143,6 @@ class Build(Kind):
 
     def verify(self):
         assert self.table.select(raised=0).values("id").all(self.db) == IDS
-
-
-class Apply(Build):
-    def run(self, on_progress, **options):
-        apply(self.db, [self.table], on_progress=lambda _, progress: on_progress(progress), **self.pace(), **options)
-
-
-class Migration(Kind):
-    declaration = {"version": 1}  # noqa: RUF012 (never changed)
-
-    def run(self, **options):
-        self.table.migrate(self.db, **self.pace(), **options)
-
-    def verify(self):
-        assert (len(self.rows()), self.table.needs_migration(self.db)) == (len(IDS), False)
 
 
 class Check(Kind):
@@ -288,7 +273,7 @@ class BackupAndRestore(Copy):
         return self.report
 
 
-KINDS = [OnceBackfill, Load, Build, Apply, Migration, Check, Deletion, UnnamedBackfill, NamedBackfill, StoredLoad]
+KINDS = [OnceBackfill, Load, Build, Check, Deletion, UnnamedBackfill, NamedBackfill, StoredLoad]
 KINDS += [Export, Copy, BackupAndRestore]
 
 

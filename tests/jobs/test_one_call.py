@@ -7,13 +7,11 @@ import pytest
 
 from pytikv.backup import backup, restore
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, core_of, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
 from pytikv.jobs import JobCancelled, WorkerFailed, fence, worker
 from pytikv.jobs.slots import RESERVED
 from pytikv.jobs.stored import cancel_job
-from pytikv.model import Index
 from pytikv.model.bulk import load
-from pytikv.model.catalog.leases import Leases
 from pytikv.model.export import export
 from tests.backup.running import command
 from tests.jobs.counting import call, stored_jobs
@@ -127,19 +125,6 @@ def test_other_threads_read_the_table_while_the_function_or_on_progress_waits(se
 
     orders().select().allow_scan().backfill(served, change, batch=10, jobs=4, on_progress=read)
     assert raised(served) == [1] * ROWS
-
-
-@pytest.mark.long
-def test_other_threads_read_the_table_while_the_condition_of_an_index_waits(served):
-    def is_wanted(order):
-        return order.id % 10 or elsewhere(raised, served) is not None
-
-    table = orders(index=[Index("customer", where=is_wanted)])
-    table.build_index(served, "customer", batch=10, jobs=4)
-    assert table.check(served, batch=10, jobs=4).entries == ROWS
-    # A step then renews its view of the catalog, with requests that all threads share.
-    Leases.of(backend_of(core_of(served)), table.schema.place.catalog_key).revoke()
-    assert table.select().allow_scan().delete_in_steps(served, batch=10, jobs=4, name="all").changed == ROWS
 
 
 @pytest.mark.long

@@ -19,8 +19,9 @@ from pytikv.backup.store import occupancy, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.errors import IncompleteWrite
 from pytikv.jobs.stored import cancel_job
-from pytikv.model import Progress, Table, apply, plan
+from pytikv.model import Migrations, Progress, SchemaError, Table
 from pytikv.model.bulk import load
+from pytikv.model.catalog.linking import read_links
 from pytikv.model.export import export
 from pytikv.model.files import bookmarks
 from pytikv.model.loading import export_steps, parallel_load
@@ -32,7 +33,6 @@ from tests.support.changed_tables import record
 from tests.support.frozen import backdate, freeze, opened, reserved_pairs
 from tests.support.released_items import Item, Shelf, items, with_reference
 from tests.support.sample_paths import JOBS_0_4
-from tests.support.stored_data import stored_data
 from tests.support.table_parts import encoded_key_of, layout_of, row_key_of
 
 ITEMS = [Item(number, number % 3) for number in range(12)]
@@ -58,6 +58,13 @@ def interrupt(job, *args, after, unit="rows", **options):
 
     with pytest.raises(InterruptedError):
         job(*args, on_progress=stop, **options)
+
+
+def adopt(db, tables):
+    migrations = Migrations("migrations")
+    migrations.make(tables, "initial")
+    migrations.apply(db)
+    migrations.finish(db)
 
 
 def job_names(db):
@@ -118,11 +125,11 @@ def write_new_version(db):
 
 
 @sample("new_version")
-def test_a_migration_to_a_new_version_continues(db):
+def test_an_unfinished_migrate_leaves_all_rows_readable_and_refuses_writes(db):
     table = items(version=1)
-    assert table.migrate(db) == Progress(4, 4, None)
-    assert {version for _, (version, _) in stored_data(db, table)[0]} == {1}
-    assert (table.select().all(db), table.needs_migration(db), job_keys(db)) == (ITEMS, False, [])
+    assert table.select().all(db) == ITEMS
+    with pytest.raises(SchemaError, match="migrate to version 1 is unfinished"):
+        table.put(db, ITEMS[0])
 
 
 def with_stock(default):
@@ -131,6 +138,8 @@ def with_stock(default):
 
 def write_new_fields(db):
     """One release has removed `price`, and the next has added `stock`."""
+    from pytikv.model import apply
+
     fill(db)
     apply(db, [items(record("Item", id=int, shelf=int))])
     apply(db, [with_stock(3)])
@@ -138,15 +147,15 @@ def write_new_fields(db):
 
 
 @sample("new_fields")
-def test_a_migration_continues_and_then_proves_that_all_rows_have_the_new_field(db):
-    assert [step.name for step in plan(db, [with_stock(5)]) if step.is_refused] == ["stock"]
-    assert with_stock(3).migrate(db) == Progress(4, 4, None)
-    assert [row.stock for row in with_stock(5).select().all(db)] == [3] * 12
-    assert not any(b"price" in value for _, value in db.snapshot().scan(*layout_of(items()).ranges(None)[0]))
+def test_a_migration_adopts_a_table_whose_new_field_is_stored_in_some_rows(db):
+    adopt(db, [items(record("Item", id=int, shelf=int, price=(float, 1.5), stock=(int, 3)))])
+    assert [(row.id, row.stock) for row in with_stock(3).select().all(db)] == [(item.id, 3) for item in ITEMS]
     assert job_keys(db) == []
 
 
 def write_reference(db):
+    from pytikv.model import apply
+
     def stop(step, progress):
         if step.action == "link" and progress.rows >= 8:
             raise InterruptedError
@@ -158,11 +167,10 @@ def write_reference(db):
 
 
 @sample("reference")
-def test_the_check_of_a_new_reference_continues(db):
-    tables, reports = with_reference(), []
-    apply(db, tables, sample=1, on_progress=lambda step, progress: reports.append((step.action, progress.rows)))
-    assert max(count for action, count in reports if action == "link") == 4
-    assert (plan(db, tables), job_keys(db)) == ([], [])
+def test_a_migration_finishes_the_check_of_a_new_reference(db):
+    adopt(db, with_reference())
+    (link,) = call(db, lambda core: read_links(core.snapshot(), items().schema.place))
+    assert (link.is_ready, rows(db), job_keys(db)) == (True, ITEMS, [])
 
 
 def write_check(db):
@@ -175,12 +183,12 @@ def write_check(db):
 
 
 @sample("check")
-def test_a_named_check_continues_and_reports_its_earlier_problems(db):
+def test_a_named_check_starts_again_and_reports_all_problems(db):
     table, reports = items(index=["shelf"]), []
     whole = table.check(db)
     assert [problem.kind for problem in whole.problems] == ["missing"] * 2
     assert table.check(db, name="nightly", on_progress=reports.append) == whole
-    assert (max(one.rows for one in reports), job_keys(db)) == (4, [])
+    assert (max(one.rows for one in reports), job_keys(db)) == (12, [])
 
 
 # --- backfills and deletions ------------------------------------------------------------------------------------------

@@ -20,7 +20,7 @@ from pytikv.errors import CommitUndetermined, DeadlineExceeded, InvalidArgument,
 from pytikv.jobs import stored
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
 from pytikv.jobs.stored import cancel_job
-from pytikv.model import Index, Progress, UniqueViolation, apply
+from pytikv.model import Index, Migrations, Progress, Table, UniqueViolation
 from pytikv.model.catalog.row import CatalogRow
 from tests.jobs.counting import call, process_pool, stored_jobs
 from tests.jobs.order_jobs import elsewhere, filled, interrupted, place, raised, served
@@ -38,7 +38,6 @@ from tests.jobs.orders import (
 from tests.support.dropped_tables import drop_stored_table
 from tests.support.executors import Elsewhere
 from tests.support.paths import ROOT
-from tests.support.stopped_jobs import stop_after
 from tests.support.table_parts import catalog_key_of, inner_table, layout_of, row_key_of
 from tests.support.waiting import until
 
@@ -48,34 +47,15 @@ __all__ = ["filled", "place", "served"]
 # --- builds -----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("is_corrected", [False, True])
-def test_a_build_starts_again_if_its_condition_was_corrected(filled, is_corrected):
-    def wrong(order):
-        return order.id % 2 == 0
-
-    def right(order):
-        return order.id % 3 == 0
-
-    first, second = (orders(index=[Index("customer", where=one)]) for one in (wrong if is_corrected else right, right))
-    interrupted(functools.partial(first.build_index, filled, "customer"), 30)
-    assert second.build_index(filled, "customer").rows == (ROWS if is_corrected else ROWS - 30)
-    report = second.check(filled)
-    assert (report.found, report.entries) == (0, ROWS // 3)
-
-
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("strict", [True, False])
 def test_a_continued_build_does_not_read_its_earlier_rows(filled, strict):
-    seen = []
-    table = orders(index=[Index("customer", where=lambda order: not seen.append(order.id))])
+    table = orders(index=["customer"])
     db = filled.with_options(strict=strict)
     interrupted(functools.partial(table.build_index, db, "customer"), 110)
     (job,) = stored_jobs(db)
     assert (job.label.name, job.label.table) == ("build:order.customer", "order")
-    seen.clear()
     assert table.build_index(db, "customer") == Progress(10, 10, None)
-    assert len(set(seen)) == ROWS - 110
     assert (table.check(db).problems, stored_jobs(db)) == ([], [])
 
 
@@ -85,30 +65,23 @@ def test_the_parts_of_a_build_are_void_if_its_index_was_out_of_use(filled):
     interrupted(functools.partial(table.build_index, db, "customer"), 50)
     orders().drop_index(db, "customer")
     assert stored_jobs(db) == []
-
-    interrupted(functools.partial(table.build_index, db, "customer"), 50)
-    # A release with another form of the index takes it out of use, and then changes a row that was done.
-    other = orders(index=[Index("customer", where=lambda order: order.id > 100)])
-    interrupted(functools.partial(other.build_index, filled, "customer"), 10)
+    orders().update(db, 3, customer=6)
     assert table.build_index(filled, "customer").rows == ROWS
     assert table.check(db).problems == []
 
 
 @pytest.mark.long(on_tikv=True)
-def test_a_build_and_a_migration_of_version_0_3_continue(filled):
-    table, db = orders(index=["customer"], version=1), filled
-    for work, job in [
-        ("build customer", functools.partial(table.build_index, db, "customer")),
-        ("migrate 1", functools.partial(table.migrate, db)),
-    ]:
-        interrupted(job, 50)
-        call(db, cancel_job, stored_jobs(db)[0].label.name)
-        with db.begin() as txn:
-            row = CatalogRow.decode(txn.get(catalog_key_of(table)))
-            row.work[work] = row_key_of(table, 49)
-            txn.put(catalog_key_of(table), row.encode())
-        assert job(jobs=2) == Progress(70, 70, None)
-    assert (table.check(db).problems, table.needs_migration(db)) == ([], False)
+def test_a_build_continues_at_the_position_that_version_0_3_keeps_in_the_catalog(filled):
+    table, db = orders(index=["customer"]), filled
+    build = functools.partial(table.build_index, db, "customer")
+    interrupted(build, 50)
+    call(db, cancel_job, stored_jobs(db)[0].label.name)
+    with db.begin() as txn:
+        row = CatalogRow.decode(txn.get(catalog_key_of(table)))
+        row.work["build customer"] = row_key_of(table, 49)
+        txn.put(catalog_key_of(table), row.encode())
+    assert build(jobs=2) == Progress(70, 70, None)
+    assert table.check(db).problems == []
     assert CatalogRow.decode(db.snapshot().get(catalog_key_of(table))).work == {}
 
 
@@ -138,25 +111,6 @@ def test_a_restore_voids_the_positions_of_the_restored_table(filled, tmp_path):
     backup.restore(str(tmp_path / "saved"), db, tables=["order"], replace=True)
     assert build().rows == ROWS
     assert table.check(db).problems == []
-
-
-@pytest.mark.long(on_tikv=True)
-def test_the_check_of_a_new_reference_continues_and_counts_only_the_orphans_that_are_left(filled):
-    customers, table = with_reference()
-    customers.put_many(filled, [Customer(at) for at in range(7)])
-    orders().update(filled, 5, customer=9)
-    seen = []
-
-    def stop(step, progress):
-        if step.action == "link":
-            seen.append(progress.rows)
-            stop_after(100)(progress)
-
-    with pytest.raises(InterruptedError):
-        apply(filled, [table], sample=1, batch=10, on_progress=stop)
-    table.update(filled, 5, customer=5)
-    apply(filled, [table], sample=1, batch=10, on_progress=stop)
-    assert (seen[-1], stored_jobs(filled), apply(filled, [table])) == (20, [], [])
 
 
 # --- backfills --------------------------------------------------------------------------------------------------------
@@ -334,22 +288,19 @@ def test_the_error_of_a_function_names_its_row_and_keeps_the_finished_steps(serv
 
 @pytest.mark.long(on_tikv=True)
 def test_a_job_that_workers_cannot_get_leaves_the_catalog_alone(served, filled):
-    table = orders(index=[Index("customer", where=lambda order: True)], version=1)
+    table = Table("order", dataclasses.make_dataclass("Local", Order.__annotations__.items()), key="id")
+    jobs = [(served, table.select().allow_scan().delete_in_steps, "all", "top level of a module")]
+    if filled.url.startswith("embedded"):
+        indexed = orders(index=["customer"])
+        # This write adds the index to the schema.
+        indexed.update(filled, 0, customer=0)
+        jobs.append((filled, indexed.select().allow_scan().delete_in_steps, "all", "embedded store"))
+        jobs.append((filled, indexed.build_index, "customer", "embedded store"))
     with process_pool() as pool:
-        for db, says in ((served, "top level of a module"), (filled, "embedded store")):
-            if db is filled and not db.url.startswith("embedded"):
-                continue
-            # The first use of a declaration is recorded in the catalog, whatever the call.
-            table.get(db, 0)
+        for db, job, name, says in jobs:
             before = list(db.snapshot().scan(None, None))
-            for job in (
-                functools.partial(table.build_index, db, "customer"),
-                functools.partial(table.migrate, db),
-                functools.partial(apply, db, [table]),
-                functools.partial(table.select().allow_scan().delete_in_steps, db, name="all"),
-            ):
-                with pytest.raises(InvalidArgument, match=says):
-                    job(executor=pool)
+            with pytest.raises(InvalidArgument, match=says):
+                job(db, name=name, executor=pool)
             assert list(db.snapshot().scan(None, None)) == before
 
 
@@ -363,24 +314,27 @@ def test_pickled_rows_bring_the_tables_that_refer_to_them():
     assert pickle.loads(pickle.dumps(inner_table(orders(version=3)))).codec.version == 3
 
 
-def all_jobs(db, executor):
-    """Deploy a table with a new index, reference and version, damage and repair it, and delete with a cascade."""
+def all_jobs(db, executor, folder):
+    """Build an index, add a reference with migrations, change some rows, and delete with a cascade."""
     options = {"batch": 10, "executor": executor}
     customers, table = with_reference()
-    table = orders(index=["customer"], refs=table._options["refs"], version=1)
+    migrations = Migrations(folder)
     yield customers.put_many(db, [Customer(at) for at in range(7)])
-    yield apply(db, [table], **options)
-    yield table.migrate(db, **options)
+    yield orders(index=["customer"]).build_index(db, "customer", **options)
+    for tables in ([customers, orders(index=["customer"])], [customers, table]):
+        migrations.make(tables, "step")
+        yield migrations.apply(db, **options)
+        yield migrations.finish(db, **options)
     yield table.select(customer=2).backfill(db, raise_by_one, **options)
     yield customers.select(customers.c.id >= 5).delete_in_steps(db, **options)
     assert table.references
 
 
 @pytest.mark.long(on_tikv=True)
-def test_all_jobs_run_in_a_process_pool_with_both_kinds_of_clients(place, served):
+def test_all_jobs_run_in_a_process_pool_with_both_kinds_of_clients(place, served, tmp_path):
     async def main(pool):
         async with pytikv.AsyncTransactionClient.connect(served) as db:
-            for step in all_jobs(db, pool):
+            for step in all_jobs(db, pool, tmp_path):
                 await step
 
     place.split(row_key_of(orders(), 50))
@@ -398,8 +352,9 @@ def test_all_jobs_run_in_a_process_pool_with_both_kinds_of_clients(place, served
         assert sorted(one.kind for one in report.problems) == ["dangling", "missing"]
         assert (report.rows, report.repaired) == (len(left) - 1, 2)
         assert table.check(served, executor=pool).is_sound
+        orders(prefix=b"other/").put_many(served, left)
         with pytest.raises(UniqueViolation, match="already has a row"):
-            orders(unique=["raised"], index=["customer"], version=1).build_index(served, "raised", executor=pool)
+            orders(prefix=b"other/", unique=["raised"]).build_index(served, "raised", executor=pool)
     assert stored_jobs(served) == []
 
 

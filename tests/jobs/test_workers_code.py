@@ -1,6 +1,5 @@
 """A worker runs a job only with the caller's code and constants, and is not refused for anything else."""
 
-import functools
 import importlib
 import math
 import multiprocessing
@@ -17,9 +16,8 @@ from pytikv.errors import InvalidArgument
 from pytikv.introspection.import_log import IMPORT_LOG, ImportLog
 from pytikv.jobs.source_modules import ModuleSource
 from pytikv.jobs.worker import CallerRelease
-from pytikv.model import Index
 from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served
-from tests.jobs.orders import ROWS, orders
+from tests.jobs.orders import ROWS
 from tests.support.executors import Elsewhere
 
 __all__ = ["filled", "place", "served"]
@@ -328,19 +326,15 @@ def test_a_variable_of_equal_sources_gives_one_warning(served, release, caplog):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_condition", [False, True])
-def test_a_worker_with_an_earlier_function_is_refused(served, release, is_condition):
+def test_a_worker_with_an_earlier_function_is_refused(served, release):
     class WithEarlierModule(Elsewhere):
         def submit(self, function, /, *args):
             release("def change(row): return row.id > @", "22")
             return super().submit(function, *args)
 
     function = release("def change(row): return row.id > @", "1")
-    job = functools.partial(backfill, served, function)
-    if is_condition:
-        job = functools.partial(orders(index=[Index("customer", where=function)]).build_index, served, "customer")
     with pytest.raises(InvalidArgument, match="another version of module job_code"):
-        job(executor=WithEarlierModule())
+        backfill(served, function, executor=WithEarlierModule())
 
 
 @pytest.mark.long

@@ -4,12 +4,11 @@ import asyncio
 import dataclasses
 import re
 
-import pydantic
 import pytest
 
 import pytikv
 from pytikv import ConfigError, UnsupportedByServer, WrongType
-from pytikv.model import Index, Migrations, RowError, SchemaError, Table, columns
+from pytikv.model import Index, RowError, SchemaError, Table, columns
 from pytikv.model.bulk import load
 
 MEMORY = "embedded://:memory:"
@@ -36,7 +35,16 @@ def from_import(db):
     return Table
 
 
+def import_apply(db):
+    from pytikv.model import apply
+
+    return apply
+
+
 MISTAKES = [
+    (import_apply, ImportError, r"pytikv\.model\.Migrations"),
+    (lambda db: pytikv.model.plan, AttributeError, "pytikv schema"),
+    (lambda db: pytikv.model.Upgrade, AttributeError, r"CreateTable\(upgrade=\)"),
     (lambda db: db.put(b"k", b"v"), AttributeError, r"txn\.put\(\.\.\.\).*db\.run.*RawClient"),
     (lambda db: db.get(b"k"), AttributeError, r"txn\.get\(\.\.\.\)"),
     (lambda db: db.nothing, AttributeError, "^'TransactionClient' object has no attribute 'nothing'$"),
@@ -101,69 +109,30 @@ FIRST_CHANGES = {
     "required field": lambda db: changed(EMAIL, ("owner", str), TAKEN).get(db, 1),
     "rename": lambda db: changed(EMAIL, ("shot", int, 0)).get(db, 1),
     "type": lambda db: changed(EMAIL, ("taken", str, "")).get(db, 1),
-    "index": lambda db: changed(EMAIL, TAKEN, index=["email"]).select(email="a").all(db),
-    "unique": lambda db: changed(EMAIL, TAKEN, unique=["email"]).update(db, 1, email="b"),
 }
 
 
 @pytest.mark.parametrize("change", FIRST_CHANGES)
-def test_the_first_change_of_a_class_is_told_of_migrations_first(db, change):
+def test_the_first_change_of_a_class_is_told_of_migrations(db, change):
     first = changed(EMAIL, TAKEN)
     load(db, first, [{"id": 1, "email": "a"}])
     with pytest.raises(SchemaError, match="pytikv schema make") as caught:
         FIRST_CHANGES[change](db)
     before = str(caught.value).partition("migration")[0]
-    assert not re.search("accept|renamed=|build.index|table apply", before)
-
-
-class Plain(pydantic.BaseModel):
-    id: int
-    email: str
-
-
-class Lowered(Plain):
-    @pydantic.field_validator("email")
-    @classmethod
-    def lower(cls, email):
-        return email.lower()
-
-
-@pytest.mark.parametrize("index", [["email"], []])
-def test_changed_code_is_not_told_of_migrations_which_would_not_notice_it(db, index):
-    Table("photo", Plain, key="id", index=index).put(db, Plain(id=1, email="A"))
-    with pytest.raises((SchemaError, RowError), match="pytikv table accept") as caught:
-        Table("photo", Lowered, key="id", index=index).get(db, 1)
-    assert "migrations" not in str(caught.value)
+    assert not re.search("renamed=|build.index", before)
 
 
 @pytest.mark.parametrize("has_written", [True, False])
-def test_the_advice_for_an_index_over_a_new_field_works(db, tmp_path, has_written):
+def test_the_advice_for_an_index_over_a_new_field_works(db, has_written):
     old, new = changed(EMAIL), changed(EMAIL, TAKEN, index=["taken"])
     load(db, old, [{"id": 1, "email": "a"}])
     if has_written:
         load(db, new, [{"id": 2, "email": "b", "taken": 5}])
-    with pytest.raises(
-        SchemaError, match=r"make, apply and finish with this class, plus any fields that it has lost\. "
-    ):
+    with pytest.raises(SchemaError, match=r"table\.build_index\(db, 'taken'\)"):
         new.select(taken=0).all(db)
-    migrations = Migrations(tmp_path)
-    migrations.make([new], "initial")
-    migrations.apply(db)
-    migrations.finish(db)
+    new.build_index(db, "taken")
     assert [one.id for one in new.select(taken=0).all(db)] == [1]
     assert old.get(db, 1).email == "a"
-
-
-def test_the_advice_for_an_index_works_for_a_class_that_has_lost_a_field(db, tmp_path):
-    load(db, changed(EMAIL, TAKEN), [{"id": 1, "email": "a", "taken": 5}])
-    new = changed(EMAIL, index=["email"])
-    with pytest.raises(SchemaError, match="plus any fields that it has lost"):
-        new.select(email="a").all(db)
-    migrations = Migrations(tmp_path)
-    migrations.make([changed(EMAIL, TAKEN, index=["email"])], "initial")
-    migrations.apply(db)
-    migrations.finish(db)
-    assert [one.id for one in new.select(email="a").all(db)] == [1]
 
 
 def test_a_file_with_two_columns_for_one_field_is_advised_to_drop_one(db, tmp_path):

@@ -17,7 +17,7 @@ from pytikv.tools.cli.commands import COMMANDS, make_app
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
     pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.ranges"""
-OF_TABLES = """pytikv.model.arrow pytikv.model.inferred pytikv.model.patterns pytikv.model.bulk pytikv.client.watch
+OF_TABLES = """pytikv.model.arrow pytikv.model.automatic pytikv.model.patterns pytikv.model.bulk pytikv.client.watch
     pytikv.model.upkeep.checks pytikv.model.upkeep.maintenance pytikv.model.upkeep.sweep pytikv.model.upkeep.table_job
     pytikv.model.loading pytikv.model.queries.cursors hashlib"""
 AT_CONNECT = """pytikv.proto google.protobuf.descriptor pytikv.client.requests pytikv.client.txn.locks
@@ -73,8 +73,9 @@ def test_reads_and_writes_import_nothing_once_the_client_is_connected(is_remote,
     program = f"""
 import sys, pytikv
 {DECLARE}
-# Only the store knows that a table has no migrations, so its first use would import the inferred rules.
-users.description
+# The first use of a table imports the code for schemas.
+with pytikv.connect("embedded://:memory:") as first:
+    users.put(first, User(1, 30))
 with pytikv.TransactionClient.connect({url!r}) as db:
     before = set(sys.modules)
     for options in ({{}}, {{"pessimistic": True}}, {{"pipelined": True, "isolation": "SI"}}):
@@ -98,13 +99,13 @@ import sys, time, pytikv
 from pytikv.calls.current import ambient_clock, current_deadline
 {DECLARE}
 def now():
-    # By this clock, each module of the inference takes an hour to import.
-    return time.monotonic() + 3600 * sum(".inferred" in name for name in list(sys.modules))
+    # By this clock, each module for schemas takes an hour to import.
+    return time.monotonic() + 3600 * sum(".model.schemas" in name for name in list(sys.modules))
 ambient_clock.set(now)
 with pytikv.connect("embedded://:memory:") as db:
     with pytikv.deadline(600):
-        users.get(db, 1)
-        assert "pytikv.model.inferred" in sys.modules and 0 < current_deadline() - now() < 600
+        users.put(db, User(1, 30))
+        assert "pytikv.model.schemas" in sys.modules and 0 < current_deadline() - now() < 600
     assert current_deadline() is None
 """
     subprocess.run([sys.executable, "-c", program], check=True)
@@ -170,6 +171,6 @@ class User:
 
 users = Table("user", User, key="id")
 """)
-    command = [sys.executable, "-m", "pytikv", "table", "plan", "--tables", "audited", "--url", "embedded://:memory:"]
+    command = [sys.executable, "-m", "pytikv", "table", "check", "--tables", "audited", "--url", "embedded://:memory:"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (tmp_path / "audit.txt").read_text() == "imported", done.stderr

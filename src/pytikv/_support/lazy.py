@@ -8,10 +8,17 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 _OF_TABLES: Final = frozenset(("Desc", "Index", "Migrations", "Ref", "Sequence", "Table"))
+_OF_MIGRATIONS: Final = "use pytikv.model.Migrations, or the commands of pytikv schema"
+_SUCCESSORS: Final = {
+    **{f"pytikv.model.{name}": _OF_MIGRATIONS for name in ("Step", "accept", "apply", "plan")},
+    "pytikv.model.Upgrade": "pass the bare function to CreateTable(upgrade=) in the table's first migration",
+}
 
 
 def _advice_for_import(path: str) -> str:
-    """Say where a name is that programs look for in `pytikv`, as in `pytikv.Table`. Empty for other paths."""
+    """Say where a name is that programs look for in `pytikv`, as in `pytikv.Table`, or what has replaced it."""
+    if path in _SUCCESSORS:
+        return _SUCCESSORS[path]
     package, _, name = path.partition(".")
     return f"write from pytikv.model import {name}" if package == "pytikv" and name in _OF_TABLES else ""
 

@@ -50,14 +50,6 @@ def test_show_has_the_references_in_both_directions(run, flags):
     ]
 
 
-def test_apply_removes_and_adds_a_reference(run):
-    assert "unlink pet.owner: " in run("table", "apply", "--tables", f"{__name__}:UNRELATED").out
-    assert "on delete cascade\tmissing\n" in run("table", "show", "pet", *BOTH).out
-    assert "link pet.owner: the table had rows before the reference" in run("table", "plan", *BOTH).out
-    assert "link pet.owner: 1 row seen, 0 written\n" in run("table", "apply", *BOTH).out
-    assert run("table", "plan", *BOTH).code == 0
-
-
 def test_check_names_an_orphan_and_leaves_it(run, url):
     with pytikv.TransactionClient.connect(url) as db:
         db.run(lambda txn: txn.delete(row_key_of(owners, 1)))
@@ -91,10 +83,12 @@ def test_no_command_writes_an_orphan(run, tmp_path, module):
     assert run("table", "query", "pet", "--json").json_lines() == [{"id": 1, "owner": 1}]
 
 
-def test_a_module_without_the_reference_cannot_delete_a_parent(run):
-    done = run("table", "delete", "owner", "1", "--yes", "--tables", f"{__name__}:UNRELATED")
-    assert (done.code > 0, "table 'pet'" in done.err) == (True, True)
-    assert run("table", "query", "owner", "--count").out == "2\n"
+def test_a_module_without_the_reference_follows_the_stored_one(run):
+    words = "table", "delete", "owner", "1", "--tables", f"{__name__}:UNRELATED"
+    done = run(*words)
+    assert (done.code, "which also deletes its rows of table 'pet'" in done.err) == (2, True)
+    assert run(*words, "--yes").code == 0
+    assert run("table", "query", "pet", "--count").out == "0\n"
 
 
 def test_a_delete_asks_although_a_child_restricts_it_that_the_cascade_removes(run, url):

@@ -91,13 +91,6 @@ def test_doctor_names_an_unfinished_migration(run, folder, db, module, monkeypat
     assert findings() == []
 
 
-def test_table_apply_leaves_managed_tables_to_their_migrations(run, folder, db, module):
-    folder.apply(db)
-    mixed, alone = run("table", "apply", "--tables", module), run("table", "apply", "--tables", f"{module}:users")
-    assert (mixed.code, "table user is left out" in mixed.err) == (0, True)
-    assert (alone.code, "is managed by migrations" in alone.err) == (1, True)
-
-
 def test_table_show_lists_the_stored_checks(run, folder, db):
     folder.write(2, 'AddCheck("user", "some", c.credit > 0)').apply(db)
     assert "check some\tc.credit > 0\n" in run("table", "show", "user").out

@@ -249,8 +249,8 @@ def test_build_index_fails_for_equal_values(tables: str, run: Run, tmp_path: Pat
 
 
 @pytest.mark.long
-def test_drop_index_and_migrate(tables: str, run: Run, tmp_path: Path) -> None:
-    for name, options in (("earlier", 'index=["letter"], version=1'), ("later", "version=2")):
+def test_drop_index(tables: str, run: Run, tmp_path: Path) -> None:
+    for name, options in (("earlier", 'index=["letter"]'), ("later", "")):
         (tmp_path / f"{name}_tables.py").write_text(RELEASE.replace("OPTIONS", options))
     path = tmp_path / "seats.csv"
     path.write_text("row,letter\n5,A\n6,B\n")
@@ -258,13 +258,8 @@ def test_drop_index_and_migrate(tables: str, run: Run, tmp_path: Path) -> None:
     sys.modules.pop("earlier_tables")
     # A program has only one table of a name.
     gc.collect()
-    steps = (["migrate", "chair"], ["migrate", "chair"], ["drop-index", "chair", "letter"])
-    done = [run("table", *step, "--tables", "later_tables") for step in steps]
-    assert [one.out for one in done] == [
-        "table chair has version 2: 2 rows seen, 2 written\n",
-        "table chair has version 2: 2 rows seen, 0 written\n",
-        "index letter is dropped: 2 entries deleted\n",
-    ], [one.err for one in done]
+    done = run("table", "drop-index", "chair", "letter", "--tables", "later_tables")
+    assert done.out == "index letter is dropped: 2 entries deleted\n", done.err
 
 
 def test_load_reports_bad_rows(loaded: Run, tmp_path: Path) -> None:
@@ -353,7 +348,7 @@ def test_export_round_trip(loaded: Run, tmp_path: Path) -> None:
 )
 def test_tables_that_are_not_found(tables: str, run: Run, tmp_path: Path, spec: str, text: str) -> None:
     (tmp_path / "broken.py").write_text("1 / 0\n")
-    done = run("table", "plan", env={"PYTIKV_TABLES": spec})
+    done = run("table", "check", env={"PYTIKV_TABLES": spec})
     assert (done.code, done.out) == (2, "")
     assert text in done.err
     assert len(done.err.splitlines()) == 1
@@ -382,54 +377,11 @@ def test_ls_lists_the_tables_of_the_store(loaded: Run) -> None:
 
 
 @pytest.mark.long
-def test_plan_and_apply(loaded: Run, tables: str) -> None:
-    done = loaded("table", "plan")
-    assert (done.code, done.out) == (0, "nothing is due or unsafe in 2 tables\n")
-    option = later(tables, 'index=["age", ', 'index=["born", ')
-    done = loaded("table", "plan", "--json", *option)
-    assert done.code == 1
-    steps = [(step["action"], step["name"], step["when"]) for step in done.json_lines()]
-    assert steps == [("describe", "", "after"), ("build", "born", "before"), ("drop", "age", "later")]
-    done = loaded("table", "apply", *option)
-    assert (done.code, done.out) == (0, "build user.born: 10 rows seen, 10 written\ndescribe user: stored\n")
-    assert loaded("table", "apply", *option).out == "no migration or build is due\n"
-    assert loaded("table", "plan", *option).out.startswith("drop user.age: ")
-
-
-@pytest.mark.long
-def test_plan_fails_only_on_the_chosen_steps(loaded: Run, tables: str) -> None:
-    option = later(tables, '    HIGH = "high"\n', '    HIGH = "high"\n    TOP = "top"\n')
-
-    def plan(*words: str) -> Any:
-        return loaded("table", "plan", *option, *words)
-
-    assert [plan("--fail-on", level).code for level in ("unsafe", "note", "any")] == [1, 1, 1]
-    accepted = ("--accept", "user.level")
-    assert [plan("--fail-on", level, *accepted).code for level in ("unsafe", "note", "any")] == [0, 0, 1]
-    done = plan(*accepted, "--accept", "user", "--accept", "user.other")
-    assert (done.code, done.out.splitlines()[0].endswith("[before the deployment] (accepted)")) == (0, True)
-    assert "--accept user.other has no effect" in done.err
-    assert plan("--fail-on", "unsafe", "--accept", "user").code == 1
-    assert [step["accepted"] for step in plan("--json", *accepted).json_lines()] == [True, False]
-    assert plan("--fail-on", "all").code == 2
-
-
-@pytest.mark.long
-def test_a_note_fails_plan_unless_only_unsafe_steps_do(loaded: Run, tables: str) -> None:
-    option = later(tables, '    HIGH = "high"\n', '    TOP = "high"\n')
-    assert [loaded("table", "plan", *option, "--fail-on", level).code for level in ("unsafe", "note")] == [0, 1]
-
-
-@pytest.mark.long
 def test_put_and_delete_repair_rows_that_do_not_fit(loaded: Run, tables: str) -> None:
     row = {"id": 1, "email": "new@x", "age": 1, "born": "2001-02-03", "level": "high"}
     assert loaded("table", "put", "user", json.dumps(row)).out == "1 row replaced\n"
     assert loaded("table", "put", "user", json.dumps(row | {"id": 50, "email": "b@x"})).out == "1 row added\n"
     option = later(tables, '    HIGH = "high"\n', "")
-    for command in ("plan", "apply"):
-        done = loaded("table", command, *option)
-        assert done.code == 1
-        assert "unsafe user.level: 2 of 11 rows read do not fit" in done.out + done.err
     done = loaded("table", "check", "user", *option)
     assert "the row with the key 50" in done.err
     assert "pytikv table put" in done.err
@@ -438,10 +390,6 @@ def test_put_and_delete_repair_rows_that_do_not_fit(loaded: Run, tables: str) ->
     assert loaded("table", "delete", "user", "50", *option).out == "1 row deleted\n"
     assert loaded("table", "delete", "user", "50", *option).code == 1
     assert loaded("table", "check", "user", *option).code == 0
-    # The change itself stays unsafe, because the earlier release may still write the removed value.
-    plan = loaded("table", "plan", *option).out
-    assert plan.startswith("unsafe user.level: no longer has HIGH")
-    assert "do not fit" not in plan
 
 
 @pytest.mark.long(after=1)

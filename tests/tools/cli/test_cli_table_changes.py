@@ -91,7 +91,7 @@ def test_drop_frees_the_name_for_a_declaration_that_does_not_fit_the_rows(shop, 
     later = tmp_path / "changed_tables.py"
     later.write_text(MODULE.replace('Table("user", User, key="id"', 'Table("user", User, key=("email", "id")'))
     row = '{"id": 1, "email": "a"}'
-    assert "another key" in shop("table", "put", "user", row).err
+    assert "Declare the table as it is stored" in shop("table", "put", "user", row).err
     assert shop("table", "drop", "user", "--yes", "--json").json() == {"table": "user", "deleted": 5}
     assert shop("table", "put", "user", row).code == 0
     assert shop("table", "query", "user", "email=a", "--count").out == "1\n"
@@ -118,7 +118,7 @@ def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
     pairs = [(change.old_record, change.record) for change in seen]
     assert pairs == [(Person(1, "a"), None), (Person(2, "b"), None), (None, Person(3, "c"))]
     # The write after the drop has created the table again.
-    assert Table.reflect(db, "person").description == people.description
+    assert Table.reflect(db, "person").description.fields == people.description.fields
 
 
 @pytest.mark.long(on_tikv=True)

@@ -11,7 +11,7 @@ import types
 import pydantic
 import pytest
 
-from pytikv.model import Table, apply
+from pytikv.model import Table
 
 MARCH = datetime.datetime(2026, 3, 1, tzinfo=datetime.UTC)
 DAY = datetime.timedelta(days=1)
@@ -54,7 +54,6 @@ def test_the_text_of_a_condition_gets_the_type_of_its_field(run, new_place, monk
     module.docks = Table("dock", cls, key="id", index=["sent"])
     monkeypatch.setitem(sys.modules, "docks", module)
     with place.connect() as db:
-        apply(db, [module.docks])
         module.docks.put_many(db, [cls(**{name: field[at] for name, field in FIELDS.items()}) for at in (1, 2)])
     for word in FINDING_THE_FIRST:
         done = run("table", "query", "dock", word, "--scan", "--json", *options, "--url", place.url)

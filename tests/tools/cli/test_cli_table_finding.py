@@ -8,6 +8,7 @@ import pytest
 
 from pytikv.model import Sequence, Table
 from pytikv.model.patterns import Counter, Lease
+from tests.support.table_parts import row_key_of
 
 
 @dataclasses.dataclass
@@ -47,7 +48,6 @@ def test_commands_for_all_tables_take_each(run, store):
     options = "--tables", "namesakes", "--url", store.url
     assert len(run("table", "ls", *options).out.splitlines()) == 2
     assert "old/user" in run("table", "check", *options).out
-    assert run("table", "apply", *options).code == 0
     done = run("shell", *options, stdin="user.select().count(db), tables['old/user'].select().count(db)")
     assert done.out == "(1, 2)\n"
 
@@ -64,19 +64,22 @@ def test_counters_leases_and_sequences_are_no_tables(run, store):
     assert (done.out, done.err) == ("['old/user', 'user']\n", "")
 
 
-@pytest.mark.filterwarnings("always:table 'user' declares upgrade=")
+@pytest.mark.filterwarnings("always:index 'age' of table 'user' has an entry")
 @pytest.mark.parametrize("source", ["URL", "environment"])
 def test_a_command_takes_strict_from_the_url_or_the_environment(run, new_place, module, source):
     place = new_place("served v2")
     with place.connect() as db:
         module.live.put(db, User(1, 30))
-    module.next = Table("user", User, key="id", index=["age"], version=1, upgrade={0: dict})
-    words = "table", "get", "user", "1", "--tables", "namesakes:next", "--url"
+        # The row changes, and its index entry stays.
+        with db.begin() as txn:
+            key = row_key_of(module.live, 1)
+            txn.put(key, txn.get(key).replace(b"30", b"31"))
+    words = "table", "query", "user", "age=30", "--tables", "namesakes:live", "--url"
     refused = run(*words, place.url)
     assert (refused.code, "?strict=false in the URL" in refused.err) == (2, True)
     if source == "URL":
         done = run(*words, f"{place.url}?strict=false")
     else:
         done = run(*words, place.url, env={"PYTIKV_STRICT": "false"})
-    assert (done.code, "30" in done.out) == (0, True)
-    assert done.err.startswith("warning: table 'user' declares upgrade=")
+    assert (done.code, done.out) == (0, "")
+    assert done.err.startswith("warning: index 'age' of table 'user' has an entry")

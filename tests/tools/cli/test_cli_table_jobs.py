@@ -6,9 +6,7 @@ import sys
 import pytest
 
 import pytikv
-from pytikv import model
 from pytikv.model.upkeep.checks import Check
-from pytikv.tools.cli import progress_lines
 from tests.support.table_parts import index_range_of
 from tests.tools.cli.shop import MODULE, shop
 
@@ -32,14 +30,6 @@ def test_an_interrupted_check_says_how_to_continue(shop, monkeypatch):
     for wrong in ("nothing", position):
         refused = shop("table", "check", "user", "--after", wrong)
         assert (refused.code, "position" in refused.err) == (2, True)
-
-
-def test_plan_reports_progress_while_it_reads(shop, monkeypatch):
-    logs, lines, start = [], [], progress_lines.ProgressLines.start
-    monkeypatch.setattr(progress_lines.ProgressLines, "start", lambda log: logs.append(log) or start(log))
-    monkeypatch.setattr(model, "plan", lambda *_, **__: lines.extend(map(logs[0]._line, logs[0].tasks)) or [])
-    assert shop("table", "plan", "--sample", "0").code == 0
-    assert [line.partition(" after")[0] for line in lines] == ["compare:"]
 
 
 @pytest.mark.long

@@ -5,13 +5,15 @@ import enum
 import json
 from datetime import UTC, datetime
 from decimal import Decimal
+from pathlib import Path
 from uuid import UUID
 
 import pytest
 
 import pytikv
 from pytikv.model import Table
-from pytikv.model.storage.place import Place
+from tests.model.automatic import sample_0_6
+from tests.support.earlier_catalogs import remove_schema
 
 
 @dataclasses.dataclass
@@ -44,7 +46,7 @@ def write(url):
                 db, [Order(ONE, Decimal("9.50")), Order(TWO, Decimal(20)), Order(EXPIRED, Decimal(1), past)]
             )
             if not described:
-                db.run(lambda txn: txn.delete(Place("order", b"", is_text=False).description_key))
+                remove_schema(db, orders)
         return str(int(before))
 
     return write
@@ -84,15 +86,14 @@ def test_a_table_without_a_description_shows_what_is_stored_and_says_so(run, wri
     assert (shown["key"], shown["indexes"][0]["parts"]) == ("id", "total")
 
 
-def test_a_row_that_waits_for_an_upgrade_has_its_version(run, write, url):
-    write()
-    later = Table("order", Order, key="id", index=["total"], expires="until", version=1, upgrade={0: dict})
-    with pytikv.connect(url, strict=False) as db, pytest.warns(UserWarning, match="upgrade="):
-        later.put(db, Order(TWO, Decimal(21)))
+def test_a_row_that_waits_for_an_upgrade_has_its_version(run, url):
+    stored = json.loads(Path(sample_0_6.__file__).with_suffix(".json").read_text())
+    with pytikv.connect(url) as db, db.begin() as txn:
+        txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()})
 
-    # The description is still that of version 0, so it fits neither the waiting row nor the new one.
-    assert run("table", "get", "order", str(ONE), "--json").json() == FIRST | {"@version": 0}
-    assert run("table", "query", "order", "--field", "total").out == "9.50\t0\n21\t1\n"
+    # An interrupted conversion has reached only the first rows.
+    rows = run("table", "query", "upgraded", "--field", "id", "--json").json_lines()
+    assert (rows[0].get("@version"), rows[-1].get("@version")) == (None, 0)
 
 
 def test_tables_of_one_name_need_a_prefix(run, write):
@@ -113,7 +114,7 @@ def test_show_and_csv_follow_the_first_rows_of_a_table_without_a_description(run
     with pytikv.TransactionClient.connect(url) as db:
         items = Table("item", cls, key="id", groups={"cold": ["tags"]})
         items.put_many(db, [cls(1, "Ada", 5, ["a"]), cls(2, None, "5", [])])
-        db.run(lambda txn: txn.delete(Place("item", b"", is_text=False).description_key))
+        remove_schema(db, items)
     shown = run("table", "show", "item", "--json").json()
     assert shown["groups"] == {"cold": ["tags"]}
     assert shown["fields"] == {

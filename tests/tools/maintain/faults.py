@@ -178,8 +178,16 @@ def half_built_index(store):
 
 def unchecked_reference(store):
     tables = store.tables
-    Table("user", tables.User, key="id", index=["city"]).put(store.db, tables.User(1))
-    Table("note", tables.Note, key=("user", "id")).put(store.db, tables.Note(1, 1))
+    tables.users.put(store.db, tables.User(1))
+    tables.notes.put(store.db, tables.Note(1, 1))
+    backup.backup(store.db, store.folder / "saved")
+    backup.restore(store.folder / "saved", store.db, tables=["user"], replace=True)
+
+
+def follow_all(store, advice):
+    (store.folder / "pyproject.toml").write_text('[tool.pytikv]\nfolder = "migrations"')
+    for which in range(advice.count("`pytikv ")):
+        store.follow(advice, which)
 
 
 def stalled_job(store, label=BACKFILL):
@@ -269,7 +277,7 @@ FAULTS = {
     "filling disk": Fault(disk_with(15), "disk_filling", ("TikvDiskFilling",), disk_with(50)),
     "full disk": Fault(disk_with(3), "disk_filling", ("TikvDiskFilling", "TikvDiskAlmostFull"), disk_with(50)),
     "index": Fault(half_built_index, "index_not_ready", ("TikvTableNotReady",)),
-    "reference": Fault(unchecked_reference, "reference_not_ready", ("TikvTableNotReady",), is_stored=False),
+    "reference": Fault(unchecked_reference, "reference_not_ready", ("TikvTableNotReady",), follow_all),
     "job": Fault(stalled_job, "job_stalled", ("TikvJobStalled",)),
     "restore": Fault(stopped_restore, "restore_stalled", ("TikvRestoreStalled",)),
     "follower": Fault(stopped_follower, "follower_behind", ("TikvFollowerStalled",), follow_last),

@@ -12,15 +12,12 @@ import pytest
 import yaml
 
 import pytikv
-from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
-from pytikv.model import Table
-from pytikv.model.inferred.catalog.descriptions import save_description
-from pytikv.model.inferred.rules import rules_of
+from pytikv.model import Migrations, Table
 from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.monitoring.rules import ALERTS
 from tests.project.docs.examples import blocks, write_titled_blocks
 from tests.support.paths import ROOT
-from tests.support.table_parts import catalog_of
+from tests.support.user_releases import edit_catalog
 from tests.support.waiting import until
 from tests.tools.maintain.faults import MODULE, PAST, old_barrier, stopped_restore
 
@@ -51,9 +48,9 @@ def test_an_embedded_store(tables, run, tmp_path):
 
 @pytest.mark.long
 def test_a_failing_sweep_does_not_stop_the_other_duties(store):
-    Table("login", store.tables.Login, key="id").put(store.db, store.tables.Login(1, PAST))
-    declared = rules_of(catalog_of(store.tables.logins)).comparisons.declared
-    runtime_of(store.db).run(save_description(backend_of(core_of(store.db)), declared))
+    store.add_logins([1])
+    # The index on the time is out of use.
+    edit_catalog(store.db, store.tables.logins, lambda row: row["indexes"].update(until="missing"))
     done = store.run(*ONCE)
     assert (done.code, "safe point" in done.out) == (1, True)
     assert "these tasks have failed: sweep login" in done.err
@@ -65,9 +62,14 @@ def test_a_table_with_another_stored_expiry_is_reported_and_not_swept(store):
     without_expiry.put(store.db, store.tables.Login(1, PAST))
     done = store.run(*ONCE)
     assert (done.code, without_expiry.select().count(store.db)) == (0, 1)
-    assert "sweep login is skipped: the stored description has expires=None" in done.out
+    assert "sweep login is skipped: " in done.out
     (finding,) = store.findings()
-    store.follow(finding["advice"])
+    assert "pytikv schema make initial --from-store" in str(finding)
+    migrations = Migrations(store.folder / "migrations")
+    for name, source in (("initial", store.db), ("expiry", None)):
+        migrations.make([store.tables.logins], name, from_store=source)
+        migrations.apply(store.db)
+        migrations.finish(store.db)
     assert (store.findings(), "1 expired row deleted" in store.run(*ONCE).out) == ([], True)
 
 

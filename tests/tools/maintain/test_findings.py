@@ -10,24 +10,22 @@ from pytikv import backup
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.jobs.parts import Label
-from pytikv.model import Table, apply
+from pytikv.model import Table
 from pytikv.model.storage import registry
 from pytikv.model.upkeep.sweep import backlog
 from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.doctor.findings import Kind
 from pytikv.tools.monitoring.rules import ALERTS, alert_rules_yaml
+from tests.support.earlier_catalogs import remove_schema
 from tests.support.promtool import PROMTOOL, run_unit_tests
 from tests.support.table_parts import layout_of
 from tests.tools.maintain.faults import (
     FAULTS,
     PAST,
-    Interrupted,
-    interrupt,
     no_backup,
     old_barrier,
     stalled_job,
     stopped_restore,
-    unchecked_reference,
 )
 
 FIRING = 'count by (alertname) (ALERTS{alertstate="firing",alertname!="TikvClientGone"})'
@@ -115,17 +113,22 @@ def test_a_barrier_is_deleted_only_with_its_name_and_a_confirmation(store):
     assert kinds(store.findings()) == ["gc_barrier"]
 
 
-@pytest.mark.long
-def test_a_reference_that_apply_has_not_finished_shows_without_the_declarations(store):
-    unchecked_reference(store)
+def test_a_table_of_an_earlier_version_is_reported_only_if_its_class_cannot_write_it(store):
+    tables = store.tables
+    tables.users.put(store.db, tables.User(1))
+    remove_schema(store.db, tables.users)
+    assert store.findings() == []
 
-    def stop_at_the_link(step, progress):
-        if step.action == "link":
-            interrupt()
-
-    with pytest.raises(Interrupted):
-        apply(store.db, [store.tables.notes], batch=1, on_progress=stop_at_the_link)
-    assert kinds(store.findings(declared=False)) == ["reference_not_ready"]
+    store.monkeypatch.setattr(registry, "_registered", {})
+    notes = Table("note", tables.Note, key=("user", "id"))
+    store.db.run(lambda txn: txn.delete(notes.schema.place.catalog_key))
+    with pytikv.connect(store.server.url) as other:
+        notes.put(other, tables.Note(1, 1))
+    remove_schema(store.db, notes)
+    before = list(store.db.snapshot().scan())
+    (finding,) = store.findings()
+    assert (finding["kind"], "pytikv schema make" in str(finding)) == ("table_mismatch", True)
+    assert list(store.db.snapshot().scan()) == before
 
 
 @pytest.mark.long

@@ -117,7 +117,7 @@ class Build(TableJob):
         after = (await self._db.run(self._catalog.read)).work.get(f"build {self._name}")
         is_covering = bool(self._schema.indexes[self._name].covering)
         head = None if is_covering or self._schema.is_text else self._schema.place.index_head(self._name)
-        walk = Walk(self._db, self._pace, self._on_progress, small=head, calls_program=self._layout.sees_records)
+        walk = Walk(self._db, self._pace, self._on_progress, small=head)
         return await walk.run_passes(ledger, passes, after=after, finish=finish)
 
     async def _end_if_unwanted(self) -> None:

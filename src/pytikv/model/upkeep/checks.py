@@ -206,6 +206,10 @@ class Check(TableJob):
             self._links = self._declaration.duty(catalog).links
         names = [name for name in indexes if self._declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
+        if self._of_class is not None:
+            # The schema gets a new index of the class only with the next write.
+            own, new = self._of_class.catalog.declaration, declared.schema.indexes.keys() - indexes.keys()
+            report.skipped += sorted(name for name in new if own.state(catalog, name) != READY)
         await self._find_shared(names)
         return {name: catalog.since.get(name, 0) for name in names}
 
