@@ -157,6 +157,9 @@ class Application:
         old_client = dataclasses.replace(client, program=client.old_program)
         for call in first_rows(client.draw):
             await old_client.single(call)
+        # An empty write stores no schema, and that of a program with fewer checks would refuse the others.
+        for table in client.draw.schema.tables.values() if self.releases.first_migrated else ():
+            await client.short_write(table)
         if is_adopted:
             await self._first_migration().apply(client.db, stopped=True)
         self._first_pairs = await self._pairs(client)

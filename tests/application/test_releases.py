@@ -1,6 +1,7 @@
 """Applications with generated migrations: restores, and proof that the simulation notices faults of managed tables."""
 
 import asyncio
+import dataclasses
 import itertools
 from unittest import mock
 
@@ -10,13 +11,18 @@ from pytikv.model.managed.participants import OmittedFields, Validation
 from pytikv.model.managed.rows import _BoundRules
 from pytikv.model.migrations.runner import backfills, loop, planning
 from tests.application.restores import run_with_restores
-from tests.application.runs import KINDS, run_app, seed_with, seed_with_releases
+from tests.application.runs import KINDS, run_app, run_focused, seed_with, seed_with_releases
 from tests.application.truth.replay import Disagreement
 from tests.application.workload.draw import Draw
 from tests.application.workload.focus import APPLICATION, DEPLOYMENTS
 from tests.support.seed_order import starting_at
 
 pytestmark = pytest.mark.long
+
+
+def run_with_migrations(seed):
+    """Run deployments that have migrations from the start."""
+    return run_focused(dataclasses.replace(DEPLOYMENTS, shares={**DEPLOYMENTS.shares, "automatic schemas": 0}), seed)
 
 
 def test_releases_agree_with_the_truth_despite_faults_of_the_network():
@@ -64,13 +70,13 @@ def test_some_seed_finds_a_new_field_that_is_written_before_the_old_leases_end(m
 @pytest.mark.parametrize("participant", [OmittedFields, Validation])
 def test_some_seed_finds_writes_that_ignore_the_stored_schema(monkeypatch, participant):
     monkeypatch.setattr(participant, "revise", lambda *_: None)
-    outcomes = map(KINDS["deployments"], starting_at(0, 250))
+    outcomes = map(run_with_migrations, starting_at(0, 250))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     assert isinstance(failed.error, (Disagreement, AssertionError)), failed.describe()
 
 
 def test_an_operator_converts_the_rows_again_after_an_interrupted_stopped_run():
-    outcomes = map(KINDS["deployments"], starting_at(39, 250))
+    outcomes = map(run_with_migrations, starting_at(39, 250))
     outcome = next(one for one in outcomes if not one.ok or one.counts().get("repeated conversions"))
     assert outcome.ok, outcome.describe()
 
@@ -84,12 +90,12 @@ def test_an_operator_converts_the_rows_again_after_an_interrupted_stopped_run():
 )
 def test_some_seed_finds_a_stopped_run_that_ignores_its_interruption(monkeypatch, module, guard, complaint):
     monkeypatch.setattr(module, guard, mock.create_autospec(getattr(module, guard)))
-    failed = next(outcome for outcome in map(KINDS["deployments"], starting_at(39, 250)) if not outcome.ok)
+    failed = next(outcome for outcome in map(run_with_migrations, starting_at(39, 250)) if not outcome.ok)
     assert complaint in str(failed.error), failed.describe()
 
 
 def test_some_seed_finds_an_interrupted_backfill_that_starts_again(monkeypatch):
     numbers = itertools.count()
     monkeypatch.setattr(backfills, "_job_name", lambda job: f"job{next(numbers)}")
-    failed = next(outcome for outcome in map(KINDS["deployments"], starting_at(25, 250)) if not outcome.ok)
+    failed = next(outcome for outcome in map(run_with_migrations, starting_at(25, 250)) if not outcome.ok)
     assert "wrongly_changed" in str(failed.error), failed.describe()
