@@ -240,7 +240,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     ) -> Coroutine[Any, Any, ReflectedTable]: ...
     @staticmethod
     def reflect(db: object, name: str, *, prefix: bytes = b"") -> object:
-        """Return a read-only table of dicts, by the description in the store. It needs no class.
+        """Return a read-only table of dicts, by the schema in the store. It needs no class.
 
         Raises SchemaError if the store has no such table, and ConfigError without the extra `model`.
         """
@@ -535,7 +535,7 @@ class ReflectedTable(Table[dict[str, Any]]):
     Methods that write or need the class raise WrongType.
 
     Attributes:
-        missing: If the store has no description of the table, a sentence that says what is unknown. Otherwise empty.
+        missing: If the table has no schema or description, a sentence that says what is unknown. Otherwise empty.
         seen_types: Without a description, the classes that the values of each field have in the first rows, by name.
     """
 
@@ -555,7 +555,7 @@ class ReflectedTable(Table[dict[str, Any]]):
 
     @property
     def description(self) -> Description:
-        """The description in the store, or what the rows show if there is none."""
+        """The stored schema, the description of an earlier version, or else what the rows show."""
         return self._reflection.description
 
     def __reduce__(self) -> tuple[Any, ...]:

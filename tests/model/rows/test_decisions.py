@@ -157,7 +157,7 @@ def test_a_table_has_only_the_participants_that_it_declares():
         "index": {"Indexes"},
         "unique": {"Indexes", "UniqueValues", "UnsettledValues", "UncheckedValues"},
         "ids": {"Ids"},
-        "revision": {"Revisions", "OtherVersions"},
+        "revision": {"Revisions"},
         "expires": {"Indexes", "Expiry"},
         "updated": {"Updated"},
         "groups": set(),

@@ -458,8 +458,8 @@ class TextRows(Generic[R]):
         # Reflection adds the version to a row of another release. It is no stored field.
         if names := [name for name in self.records.extras(record) if name != VERSION]:
             raise self.records.error(
-                f"has a stored field {names[0]!r} that its description lacks, so it has no column: run pytikv table "
-                "apply with the newest classes, or use the format jsonl"
+                f"has a stored field {names[0]!r} that its description lacks, so it has no column: export with the "
+                "newest classes in --tables, or use the format jsonl"
             )
 
     def to_cells(self, record: R, *, is_whole: bool = True) -> list[str | None]:

@@ -38,7 +38,6 @@ from pytikv.model.rows.row_checks import Checks, RowChecks
 from pytikv.model.rows.stamps import Revisions, Updated
 from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
 from pytikv.model.rows.writer import Writer
-from pytikv.model.rows.writes import OtherVersions
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.model.storage.table_schema import DeclaredTable
@@ -81,7 +80,6 @@ class Rows(Generic[R]):
         self.has_exact_fields = stored.has_exact_fields
         self.inexact_fields = stored.inexact_fields
         self.catalog = catalog
-        self.other_versions = OtherVersions(codec, has_revisions=revision is not None)
         self._is_reflected = records.kind == "reflected"
         self._head = codec.head
         """How the values of this version begin. With text keys, values have no version."""
@@ -104,9 +102,7 @@ class Rows(Generic[R]):
             None if updated is None else Updated(updated, schema, records, revision),
             Checks(RowChecks(schema.name, schema.checks, records.get)) if schema.checks else None,
         )
-        self.writer: Writer[R] = Writer(
-            encoder, self.catalog, self.other_versions, tuple(filter(None, participants)), self.bindings
-        )
+        self.writer: Writer[R] = Writer(encoder, self.catalog, tuple(filter(None, participants)), self.bindings)
         self.origin: Callable[[], tuple[Any, ...]] | None = None
         """Implements `__reduce__`. A declared table sets it, so that jobs can send this object to their workers."""
         self.relatives: Sequence[object] = ()
@@ -214,9 +210,7 @@ class Rows(Generic[R]):
         return self.record(txn, row_key, (value,))
 
     def record(self, txn: Reader, row_key: bytes, values: Sequence[bytes]) -> R:
-        """Return the record of a row that the program reads, and may put back. Raises RowError."""
-        if not values[0].startswith(self._head) and not self._is_reflected:
-            self.other_versions.note(txn, row_key, values[0])
+        """Return the record of a row that the program reads. Raises RowError."""
         record = self.stored.record(row_key, values)
         if (checks := self.catalog.record_checks) is not None:
             checks.require(backend_of(txn), row_key, values, record)

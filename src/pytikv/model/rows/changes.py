@@ -33,8 +33,6 @@ class RowChange(Generic[R]):
     old: StoredRow | None = None
     is_expired = False
     """Whether the old row is expired."""
-    was_read = False
-    """Whether the transaction has read the row, and its version is not the class's; see `writes`."""
     is_time_kept = False
     """See `NewRow`."""
     before: Sequence[Entry] = ()

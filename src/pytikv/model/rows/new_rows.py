@@ -177,16 +177,6 @@ class Encoder(Generic[R]):
                 pass  # each rule has its way with a row that does not fit
         return StoredRow(key, encoded_key, row_key, (value,), record)
 
-    def like_update(self, row: NewRow[R], seen: Seen) -> NewRow[R]:
-        """Return the row of a put as an update would store it, with the old version and the unknown fields."""
-        places = self.stored.places(row.encoded_key)
-        try:
-            record, values = self._readable([seen.get(place) for place in places], {})
-        except RowError:
-            # A row that does not fit the class cannot be the source of the record, so it is replaced.
-            return row
-        return dataclasses.replace(row, puts=row.puts | self._merged(places, values, record, row.record))
-
     def updated(
         self,
         row: StoredRow,

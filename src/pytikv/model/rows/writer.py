@@ -20,7 +20,7 @@ from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow, Recoder
 from pytikv.model.rows.participants import Participant, Pending, read_to_write
 from pytikv.model.rows.stamps import Revisions
-from pytikv.model.rows.writes import OtherVersions, Way
+from pytikv.model.rows.writes import Way
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
@@ -36,12 +36,11 @@ class Writer(Generic[R]):
         self,
         encoder: Encoder[R],
         catalog: Catalog,
-        others: OtherVersions,
         participants: tuple[Participant, ...],
         bindings: Bindings[Any],
     ) -> None:
         self.encoder = encoder
-        self.way = Way(catalog, others, participants, bindings)
+        self.way = Way(catalog, participants, bindings)
         self._bindings = bindings
         self.recoder: Recoder | None = None
         self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)

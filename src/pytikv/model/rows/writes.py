@@ -8,9 +8,8 @@ except for locks of a pessimistic one.
 from __future__ import annotations
 
 import copy
-import weakref
 from collections.abc import Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from pytikv.client.txn.for_tables.access import (
     backend_of,
@@ -29,12 +28,10 @@ from pytikv.model.catalog.referrers import due_children
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError, RowExists, UniqueViolation
-from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import (
     DELETE,
     INSERT,
-    PROGRAM,
     PUT,
     UPDATE,
     Write,
@@ -52,13 +49,10 @@ R = TypeVar("R")
 class Way:
     """The participants of one table, and the steps that its writes take with them. Threads and tasks may share it."""
 
-    def __init__(
-        self, catalog: Catalog, others: OtherVersions, participants: tuple[Participant, ...], bindings: Bindings[Any]
-    ) -> None:
+    def __init__(self, catalog: Catalog, participants: tuple[Participant, ...], bindings: Bindings[Any]) -> None:
         self.participants = participants
         self._bindings = bindings
         self._catalog = catalog
-        self._others = others
         self.steps = self._new_steps(catalog.declaration.duty(CatalogRow({}, {})))
         """The steps for the latest duty."""
 
@@ -69,17 +63,14 @@ class Way:
 
     def participants_for(self, duty: Duty) -> list[Participant]:
         """Return the rules that take part in the writes of a duty, in their order."""
-        # The rule for rows of other versions comes last, because it needs the final records.
-        candidates = (*self.participants, self._others)
-        return [one for one in candidates if one.takes_part(duty)]
+        return [one for one in self.participants if one.takes_part(duty)]
 
     def _new_steps(self, duty: Duty) -> Steps:
         return Steps(self.participants_for(duty), duty)
 
     def _steps_for(self, duty: Duty) -> Steps:
         steps = self.steps
-        # The rule for rows of other versions joins when the program has met the first one.
-        if steps.duty is not duty or (self._others.is_used and self._others not in steps.participants):
+        if steps.duty is not duty:
             steps = self.steps = self._new_steps(duty)
         return steps
 
@@ -214,9 +205,6 @@ class Way:
             write.find_old_rows()
         if write.kind == UPDATE:
             apply_updates(write, write_limit_bytes(pending.txn))
-            for row in write.rows:
-                assert row.old is not None
-                self._others.note(pending.txn, row.row_key, row.old.values[0])
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""
@@ -305,75 +293,3 @@ async def _is_newer(txn: AsyncTransaction, write: Write[Any], error: RowExists |
     # The error has the class's name for the index, which may not be the stored one.
     index = next((one.index_name for row in write.rows for one in row.claims if one.key == key), error.index)
     return write.owner(index, key, newest) != write.owner(index, key, at_start)
-
-
-# --- other versions ---------------------------------------------------------------------------------------------------
-# Remember which rows of another version a transaction has read.
-#
-# A row's version says which conversions its values have had. A record that was read has had the same conversions,
-# whatever the version of its class. If `put` stored the record with the writer's version, a newer row would be
-# converted twice, and an older row never. So a transaction that has read such a row writes it back as `update` does.
-
-_MAX_KEYS: Final = 1_000_000
-"""A transaction that has read more rows of other versions is treated as if it had read all."""
-
-
-class OtherVersions(Participant):
-    """The rows of one table that open transactions have read. Threads and tasks may share it."""
-
-    sees_records = False
-    allows_plain_rows = True
-    allows_plain_updates = True
-
-    def __init__(self, codec: RowCodec[Any], *, has_revisions: bool) -> None:
-        self._has_revisions = has_revisions
-        self._codec = codec
-        self._read: weakref.WeakKeyDictionary[object, set[bytes]] = weakref.WeakKeyDictionary()
-        self.is_used = False
-        """Whether any transaction has read such a row. It spares other programs the look-up."""
-
-    def _version(self, value: bytes) -> int:
-        try:
-            return self._codec.version_of(value)
-        except RowError:
-            return self._codec.version  # decoding the value reports the damage
-
-    def is_other(self, value: bytes) -> bool:
-        """Tell whether the record of a main value has another version than the class."""
-        codec = self._codec
-        return not value.startswith(codec.frame_head) and not codec.is_plain and self._version(value) != codec.version
-
-    def note(self, txn: object, row_key: bytes, value: bytes) -> None:
-        """Note that a transaction or snapshot has read the row with this main value."""
-        if not self.is_other(value):
-            return
-        if isinstance(txn, AsyncTransaction):
-            self.is_used = True
-            keys = self._read.setdefault(txn, set())
-            if len(keys) < _MAX_KEYS:
-                keys.add(row_key)
-
-    def takes_part(self, duty: Duty) -> bool:
-        return self.is_used or self._has_revisions
-
-    async def examine(self, write: Write[Any], pending: Pending) -> None:
-        if write.kind != PUT:
-            return
-        # The put succeeds only if the revisions match, so the record was made from the row.
-        for row in write.rows if self._has_revisions and write.source == PROGRAM else ():
-            if row.old is not None and not row.is_expired:
-                self.note(pending.txn, row.row_key, row.old.values[0])
-        if self.is_used and (keys := self._read.get(pending.txn)):
-            places = []
-            for row in write.rows:
-                row.was_read = row.row_key in keys or len(keys) >= _MAX_KEYS
-                if row.was_read:
-                    places += write.encoder.stored.places(row.encoded_key)
-            await pending.fetch(write, places)
-            write.find_old_rows()
-
-    def revise(self, write: Write[Any]) -> None:
-        for row in write.rows:
-            # A record cannot have been made from an expired row, so it must not inherit that row's version.
-            if row.was_read and row.old and row.new and not row.is_expired and self.is_other(row.old.values[0]):
-                row.new = write.encoder.like_update(row.new, write.seen)

@@ -110,6 +110,6 @@ def test_an_index_over_repeated_numbers_takes_ints_and_floats(db, tuples):
 
 def test_the_description_of_an_earlier_version_may_have_the_former_name_of_a_number(tuples):
     earlier = tuples.table("string mail = 2; int64 n = 3")
-    description = Description(name="user", key=(), codec="protobuf", **described(view_of(earlier.cls), {}))
+    description = Description(name="user", key=(), codec="protobuf", **described(view_of(earlier.cls)))
     assert not list(message_differences(schema_of(tuples.table("string email = 2; int64 n = 3")), description))
     assert list(message_differences(schema_of(tuples.table("string mail = 2; sint64 n = 3")), description))

@@ -101,7 +101,7 @@ def _state_of_records(
 
 
 async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:
-    """A catalog row alone does not count, because a query leaves one. A writer first stores a description."""
+    """A catalog row alone does not count, because the first write of a related table may leave one."""
     if row is not None and (row.schema or row.description):
         return row.closed != CREATING
     # The first releases stored no descriptions.
