@@ -75,6 +75,11 @@ def catalog_of(table):
     return table.rows.catalog
 
 
+async def writing_catalog_of(table, txn):
+    """Like `catalog_of`, under the schema that a write in this asyncio transaction would use, or store."""
+    return (await table.rows.bindings.for_writing(txn)).catalog
+
+
 def writer_of(table):
     """Return the object that carries out the table's writes."""
     return table.rows.writer

@@ -6,12 +6,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pytikv.errors import TransactionAborted
-from pytikv.model import Index, Table, accept
+from pytikv.model import Index, Table, columns
 from tests.model.managed.stores import dataclass
 
 Booking = dataclass("Booking", id=int, room=int, guest=int)
 Note = dataclass("Note", id=int)
-TAKEN = Index("room", name="taken", where=lambda booking: booking.guest > 0)
+TAKEN = Index("room", name="taken", where=columns(Booking).guest > 0)
 
 READS = {
     "exists": lambda query, txn: query.exists(txn),
@@ -36,7 +36,7 @@ def elsewhere(function, *args):
 
 def book_without_the_index(db):
     table = Table("booking", Booking, key="id", index=["guest"])
-    accept(db, [table], ["booking.taken"])
+    table.drop_index(db, "taken")
     table.put(db, Booking(id=2, room=7, guest=2))
 
 
@@ -57,11 +57,12 @@ def test_a_commit_fails_if_an_index_that_was_read_is_out_of_use(db, bookings, re
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 def test_a_commit_does_not_depend_on_other_indexes(db, bookings, pessimistic):
+    notes = Table("note", Note, key="id")
     with db.begin(isolation="serializable", pessimistic=pessimistic) as txn:
         assert not bookings.select(guest=3).exists(txn)
         elsewhere(book_without_the_index, db)
-        bookings.put(txn, Booking(id=3, room=8, guest=3))
-    assert bookings.get(db, 3).room == 8
+        notes.put(txn, Note(id=3))
+    assert notes.exists(db, 3)
 
 
 def test_a_transaction_that_only_reads_does_not_depend_on_its_index(db, bookings):

@@ -10,8 +10,6 @@ from pytikv.model import Desc, Index, SchemaError
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import difference, widened
 from pytikv.model.catalog.row import CatalogRow, is_catalog
-from pytikv.model.inferred.description.memory import Memory
-from tests.model.description.built import choice, described, field, nested
 from tests.support.table_parts import catalog_of
 from tests.support.user_releases import NAME, release
 
@@ -33,8 +31,7 @@ def test_a_row_keeps_its_bytes_and_the_members_of_later_releases():
     held |= {"versions": {"12": "ready"}, "noted": {"12": 0}, "description": "ab", "memory": memory, "later": [1]}
     row = row_of(**held)
     assert row.encode() == json.dumps(held).encode()
-    memory = Memory.of(row)
-    assert (memory.retired[""], memory.upgrades, row.work) == ({"a", "b"}, {1, 8}, {"build y": b"\0\xff"})
+    assert (row.stored_memory, row.work) == (memory, {"build y": b"\0\xff"})
     assert json.loads(row_of().encode()).keys() == {"indexes", "since", "work", "rows", "forms"}
 
 
@@ -72,49 +69,6 @@ def test_a_group_is_unsettled_until_all_programs_know_all_its_fields():
     form = groups.settled(form, declared)
     assert form == {"groups": {"a": ["x"], "b": ["y"]}}
     assert groups.announced(form, {"a": {"z"}}) == {"groups": {"a": ["x", "z"], "b": ["y"]}, "new_groups": ["a"]}
-
-
-# --- memory -----------------------------------------------------------------------------------------------------------
-
-
-def test_the_memory_names_at_most_eight_writers_and_keeps_the_fields_of_all():
-    memory = Memory()
-    for name in "abcdefghij":
-        memory = memory.after_write(described(), described(field(name)))
-    assert (len(memory.writers), memory.undescribed) == (8, {"": set("abcdefghij")})
-    assert memory.after_storing(described(), described(field("a"))) == Memory({"": frozenset("bcdefghij")}, reshaped=0)
-
-
-def test_the_memory_has_the_last_version_that_added_a_field():
-    memory = Memory().after_storing(described(version=1), described(version=2))
-    assert memory.reshaped == memory.after_storing(described(version=2), described(version=3)).reshaped == 1
-    assert memory.after_write(nested(version=2), nested(field("a"), version=3)).reshaped == 3
-    assert Memory().after_storing(described(), described()) == Memory()
-
-
-def test_one_writer_that_ignores_the_expiry_is_not_forgotten():
-    expiring, plain = described(field("a"), expires="a"), described(field("a"))
-    assert Memory().after_write(expiring, plain).after_write(expiring, expiring).ignores_expiry
-    assert not Memory().after_write(plain, expiring).ignores_expiry
-
-
-def test_the_first_meaning_of_a_member_stays():
-    def release(**members):
-        return described(field("a", choice(**members)))
-
-    memory = (
-        Memory().after_write(release(A=1), release(A=1, B=2)).after_write(release(A=1), release(A=1, X=2, B=3, C=4))
-    )
-    assert memory.members == {".a.A": {"B": 2, "C": 4}}
-    assert memory.after_storing(release(A=1), release(A=1, B=2)).former_members == {".a.A": {"C": 4}}
-    assert memory.after_storing(release(A=1), described(field("a", {"enum": [1]}))).former_members == {}
-
-
-def test_an_old_name_that_is_still_declared_is_not_removed():
-    memory = Memory({"": frozenset("ab"), "Home": frozenset("ac"), "Gone": frozenset("d")})
-    release = nested(field("c"), renamed={"a": "home"})
-    assert memory.removed_names(release, release) == {"": {"b"}, "Home": {"a"}}
-    assert memory.after_storing(release, release).retired == memory.retired
 
 
 # --- forms ------------------------------------------------------------------------------------------------------------
@@ -204,11 +158,10 @@ def test_a_writer_says_why_it_cannot_maintain_an_undeclared_index():
         assert duty(writer, form).layout.schema.indexes["x"].each == each
 
 
-def test_only_a_lower_version_leaves_notes_and_cannot_keep_a_mark():
+def test_only_a_lower_version_cannot_keep_a_mark():
     writer = declaration(version=2)
-    own, later = (writer.duty(row_of(versions={version: "ready"}, noted={version: 0})) for version in "23")
-    assert (own.blocked, own.leaves_notes) == ({}, False)
-    assert (later.blocked, later.leaves_notes) == ({"@3": "its version is 2"}, True)
+    own, later = (writer.duty(row_of(versions={version: "ready"})) for version in "23")
+    assert (own.blocked, later.blocked) == ({}, {"@3": "its version is 2"})
 
 
 def test_writes_fulfil_a_later_duty_unless_it_demands_more():
@@ -218,7 +171,6 @@ def test_writes_fulfil_a_later_duty_unless_it_demands_more():
         {"indexes": {"name": "building"}},
         {"indexes": {"x": "ready"}, "forms": {"x": rows}},
         {"versions": {"2": "building"}},
-        {"noted": {"2": 0}},
         {"rows": rows | {"shards": 2}},
         {"rows": rows | {"groups": {"large": ["photo"]}}},
     ]:
@@ -230,7 +182,7 @@ def test_writes_fulfil_a_later_duty_unless_it_demands_more():
 
 def test_a_writer_knows_the_names_that_other_releases_use_for_its_fields():
     writer, row = declaration(NAME), row_of(renamed={"login": "name", "name": "legal", "id": "name"})
-    assert writer.duty(row).renamed == {"login": "name", "legal": "name"}
+    assert writer.renames(row) == {"login": "name", "legal": "name"}
     writer.note(row)
     assert row.renamed == {"login": "name", "name": "legal"}
 
@@ -243,15 +195,6 @@ def test_the_marks_of_a_declaration_are_its_version_and_that_of_its_last_upgrade
         ({"keys": "text"}, []),
     ]:
         assert declaration(**options).marks == wanted
-
-
-def test_a_declaration_is_noted_if_the_row_has_all_of_it_and_its_indexes_are_ready():
-    writer = declaration(NAME, index=["name"])
-    whole = {"indexes": {"name": "ready"}, "rows": writer.rows, "forms": writer.forms}
-    assert writer.is_noted(row_of(**whole).encode())
-    assert writer.duty(row_of(**whole)).usable == {"name": 0}
-    for members in [{"indexes": {"name": "building"}}, {"forms": {}}, {"rows": writer.rows | {"shards": 2}}]:
-        assert not writer.is_noted(row_of(**whole | members).encode())
 
 
 def test_a_copy_cannot_declare_an_index_whose_keys_belong_to_the_original():

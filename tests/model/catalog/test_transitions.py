@@ -3,7 +3,6 @@
 import base64
 import contextlib
 import json
-import re
 
 import pytest
 
@@ -20,9 +19,8 @@ from pytikv.model.upkeep.table_job import require, revise
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.dropped_tables import drop_stored_table
 from tests.support.expiry import Clock
-from tests.support.table_parts import catalog_key_of, catalog_of, row_pairs_of
+from tests.support.table_parts import catalog_key_of, catalog_of, row_pairs_of, writing_catalog_of
 from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
-from tests.support.waivers import waived
 
 
 @pytest.fixture
@@ -78,21 +76,6 @@ def test_an_index_becomes_ready_only_in_the_period_that_its_build_began(db):
     assert "outdated" not in catalog(db, table)
 
 
-@waived
-def test_a_request_for_notes_keeps_its_time_until_a_migration_has_reached_its_version(db):
-    filled(db, release(), 1)
-    second, third = (release(version=version, upgrade={version - 1: dict}) for version in (2, 3))
-
-    def ask(table):
-        in_client(db, lambda core: Transitions(catalog_of(table).declaration, backend_of(core)).ask_for_notes())
-        return catalog(db, table)["noted"]
-
-    assert ask(second)["2"] == ask(second)["2"] > 0
-    assert ask(third).keys() == {"2", "3"}
-    second.migrate(db)
-    assert catalog(db, second)["noted"].keys() == {"3"}
-
-
 def test_a_step_is_refused_only_by_the_newest_catalog_row(db):
     table = filled(db, release(), 1)
     edit_catalog(db, table, lambda row: row.update(work={"mine": "00"}))
@@ -131,14 +114,6 @@ def test_a_drop_stops_if_another_program_builds_the_index(db, other):
     with pytest.raises(SchemaError, match="another program builds it"):
         release(NAME).drop_index(db, "name", batch=2, on_progress=lambda _: indexed.build_index(other, "name"))
     assert indexed.select(name="").count(db) == 4
-
-
-@waived
-def test_a_migration_leaves_no_mark_and_no_position_if_an_older_release_writes(db, other):
-    old, new = filled(db, release(), 4), release(version=2, upgrade={1: dict})
-    writes = [old.cls(0)]
-    new.migrate(db, batch=2, on_progress=lambda _: writes and old.put(other, writes.pop()))
-    assert (catalog(db, new)["versions"]["2"], catalog(db, new)["work"]) == ("missing", {})
 
 
 def test_a_table_that_gets_a_row_during_its_drop_keeps_all_of_that_row(db, other):
@@ -227,7 +202,9 @@ def test_a_new_index_of_an_empty_table_needs_a_build_if_a_row_arrives_meanwhile(
     old.truncate(db)
     pairs = row_pairs_of(old, old.cls(1))
     during_the_next_wait(monkeypatch, lambda: core_of(db).run(lambda txn: txn.batch_put(pairs)))
-    assert release(NAME, index=["name"]).index_states(db) == {"name": "building"}
+    new = release(NAME, index=["name"])
+    new.delete(db, 7)
+    assert new.index_states(db) == {"name": "building"}
 
 
 def test_a_drop_gives_the_catalog_back_to_a_row_that_was_written_under_a_lease(db, monkeypatch):
@@ -246,7 +223,7 @@ def test_a_drop_takes_the_indexes_out_of_use_first_and_leaves_no_key(db, other):
     assert (list(db.snapshot().scan()), drop_stored_table(db, table)) == ([], None)
     write_row_only(db, table, 1)
     assert drop_stored_table(db, table) == 1
-    table.index_states(db)
+    table.delete(db, 1)
     assert drop_stored_table(db, table) == 0
 
 
@@ -315,10 +292,11 @@ def test_a_step_writes_the_catalog_row_only_if_it_changes(db):
 
 def test_a_step_that_writes_the_catalog_row_must_fulfil_the_duty_of_that_row(db):
     table = filled(db, release(), 1)
+    child = table.schema.place._replace(name="child")
 
     async def step(txn):
         await table.put(txn, table.cls(1))
-        await revise(catalog_of(table), txn, lambda row: row.indexes.update(unknown="building"))
+        await revise(await writing_catalog_of(table, txn), txn, lambda row: row.children.add(child))
 
     with pytest.raises(TransactionAborted, match="changed while the transaction ran"):
         in_client(db, lambda core: core.run(step, attempts=1))
@@ -334,18 +312,16 @@ def test_rows_without_a_catalog_have_their_indexes_only_with_text_keys(db, keys,
     assert release(NAME, index=["id"], keys=keys).index_report(db)["id"].state == "unbuilt"
 
 
-def test_a_writer_names_each_undeclared_index_once_and_no_version_mark(db, caplog):
-    filled(db, release(NAME, CENTS, index=["name", "cents"], version=2), 1)
-    filled(db, older := release(NAME), 1)
-    filled(db, older, 1)
-    assert re.findall(r"index '(.*)' that this program does not declare", caplog.text) == ["name"]
-    # The writer computes the entries of the other index from the stored values.
-    assert not catalog(db, older).get("outdated")
+def test_a_writer_maintains_the_indexes_that_it_does_not_declare(db):
+    full = filled(db, release(NAME, CENTS, index=["name", "cents"]), 1, cents=7)
+    filled(db, release(NAME), 2, name="Ann")
+    assert (full.select(name="Ann").count(db), full.select(cents=7).count(db), full.check(db).problems) == (2, 1, [])
 
 
 def test_a_reader_looks_again_before_it_refuses_an_index(db):
     filled(db, release(NAME), 1)
     table = release(NAME, index=["name"])
+    filled(db, table, 1)
     assert table.index_states(db) == {"name": "missing"}
     edit_catalog(db, table, lambda row: row["indexes"].update(name="ready"))
     assert table.select(name="Ann").count(db) == 0
@@ -366,9 +342,10 @@ def test_an_index_serves_snapshots_from_the_timestamp_at_which_it_was_complete(d
 def test_only_the_first_write_of_a_lease_reads_the_catalog(db):
     clock = Clock(db)
     filled(db, release(NAME), 1)
-    for table in (release(NAME), release(NAME, unique=["name"])):
+    for table in (release(NAME), release(NAME, index=["name"])):
         filled(db, table, 1)
+        bound = in_client(db, lambda core, table: writing_catalog_of(table, core.snapshot()), table)
         for seconds, is_known in [(1.5, True), (1, False)]:
             clock.now += seconds
             with db.begin() as txn:
-                assert (catalog_of(table).known_duty(core_of(txn)) is not None) == is_known
+                assert (bound.known_duty(core_of(txn)) is not None) == is_known

@@ -5,12 +5,10 @@ import json
 
 import pytest
 
-from pytikv.model import RowError, Table
-from tests.support.earlier_release import act, listed, tables
+from pytikv.model import SchemaError, Table
+from tests.support.earlier_release import tables
 from tests.support.sample_paths import EARLIER_DESCRIPTIONS
-from tests.support.waivers import accept_all, plan, waived
-
-NAMES = ["plain", "model", "checked", "tagged", "peer"]
+from tests.support.user_releases import edit_catalog
 
 
 @pytest.fixture
@@ -21,28 +19,23 @@ def restored(db, monkeypatch):
     return db
 
 
-@waived
-@pytest.mark.long(on_tikv=True)
-def test_the_first_plan_lists_only_the_description_for_unchanged_classes(restored):
-    for action in ("read", "write"):
-        act(restored, action)
-        assert listed(restored) == {name: ["describe"] for name in NAMES}
-    assert {step.when for step in plan(restored, [table for table, _ in tables()])} == {"before"}
-    act(restored, "apply")
-    assert listed(restored) == {name: [] for name in NAMES}
+def test_the_rows_are_read_with_their_classes_and_without_them(restored):
+    for table, record in tables():
+        assert table.select().all(restored) == [record]
+        assert Table.reflect(restored, table.name).get(restored, 1)["id"] == 1
+    for table, _ in tables()[1:]:
+        assert all(table.select().using(name).count(restored) == 1 for name in table.schema.indexes)
 
 
 def test_what_an_earlier_description_has_is_still_compared(restored):
-    fields = [("id", int), ("count", int | None), ("size", int, 3)]
+    fields = [("id", int), ("count", int), ("size", int, 4)]
     changed = Table("checked", dataclasses.make_dataclass("Checked", fields), key="id", codec="msgpack")
-    assert [step.subject for step in plan(restored, [changed]) if step.action == "unsafe"] == ["checked.count"]
+    with pytest.raises(SchemaError, match="the default of the field 'size' has changed"):
+        changed.get(restored, 1)
 
 
 def test_an_upgrade_in_an_earlier_description_is_remembered(restored):
-    (table, record), *_ = tables()
-    older = Table("plain", table.cls, key="id", version=1)
-    accept_all(restored, older)
-    older.delete(restored, 1)  # a put would keep the version of the row
-    older.put(restored, record)
-    with pytest.raises(RowError, match=r"needs upgrade\[1\]"):
+    (table, _), *_ = tables()
+    edit_catalog(restored, table, lambda row: row.pop("versions"))
+    with pytest.raises(SchemaError, match="rows may await the upgrade to version 2"):
         Table("plain", table.cls, key="id", version=2).get(restored, 1)

@@ -1,26 +1,19 @@
-"""A declaration becomes a description, which the store keeps as JSON."""
+"""A declaration becomes a description, and so does the JSON that earlier versions have stored."""
 
 import dataclasses
-import datetime
 import json
 import typing
-import uuid
 
 import pydantic
 import pytest
 
-from pytikv.model import Desc, Index, SchemaError, Sequence, Table
-from pytikv.model.description.field_types import ranked, type_text, union
-from pytikv.model.description.stored_form import decode, digest_of, encode, parts_of
-from pytikv.model.description.value import Description, FieldDescription, IndexDescription
-from pytikv.model.inferred.description.fingerprints import fingerprint
+from pytikv.model import SchemaError, Table
+from pytikv.model.description.field_types import type_text, union
+from pytikv.model.description.stored_form import decode, parts_of
+from pytikv.model.description.value import IndexDescription
 from pytikv.model.storage.place import Place
 from pytikv.proto import metapb_pb2
 from tests.model.description.classes import FIELDS, KINDS
-
-
-def stored_again(description):
-    return decode(encode(description), description.place).description
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -29,48 +22,10 @@ def test_every_kind_of_class_has_the_same_types(kind):
     assert {name: description.type_text(field.schema) for name, field in description.fields.items()} == {
         name: one[1] for name, one in FIELDS.items()
     }
-    assert stored_again(description) == description
 
 
-@dataclasses.dataclass
-class Order:
-    shop: str
-    id: int | None
-    until: datetime.datetime | None = None
-    token: uuid.UUID = dataclasses.field(default_factory=uuid.uuid4)
-    tags: list[str] = dataclasses.field(default_factory=list)
-    photo: bytes = b"\xff"
-    rev: int = 0
-
-    @property
-    def initial(self) -> str:
-        return self.shop[:1]
-
-
-def orders():
-    return Table(
-        "described-order",
-        Order,
-        key=(Desc("shop"), "id"),
-        unique=[Index("token", covering=["rev"])],
-        index=[Index("tags", each="tags", where=bool), "initial"],
-        groups={"large": ["photo"]},
-        shards=4,
-        codec="msgpack",
-        compress=True,
-        version=3,
-        upgrade={1: dict},
-        renamed={"labels": "tags"},
-        expires="until",
-        revision="rev",
-        ids=Sequence("order"),
-    )
-
-
-def test_the_stored_form_has_every_option():
-    description = orders().description
-    assert stored_again(description) == description
-    assert json.loads(encode(description)) == {
+def test_every_option_of_the_stored_form_is_decoded():
+    held = {
         "format": 1,
         "key": ["-shop", "id"],
         "shards": 4,
@@ -84,7 +39,7 @@ def test_the_stored_form_has_every_option():
                 "shop": {"type": "string"},
                 "id": {"anyOf": [{"type": "integer"}, {"type": "null"}]},
                 "until": {"anyOf": [{"type": "string", "format": "date-time"}, {"type": "null"}], "default": None},
-                "token": {"type": "string", "format": "uuid", "x-field-code": {"factory": fingerprint(uuid.uuid4)}},
+                "token": {"type": "string", "format": "uuid", "x-field-code": {"factory": "0123456789abcdef"}},
                 "tags": {"type": "array", "items": {"type": "string"}, "default": []},
                 "photo": {"type": "string", "contentEncoding": "base64", "default": "/w=="},
                 "rev": {"type": "integer", "default": 0},
@@ -104,17 +59,30 @@ def test_the_stored_form_has_every_option():
         "revision": "rev",
         "ids": "order",
         "code": {
-            "index initial": fingerprint([Order.initial.fget]),
-            "index tags": fingerprint([bool]),
-            "upgrade 1": fingerprint(dict),
+            "index initial": "0123456789abcdef",
+            "index tags": "0123456789abcdef",
+            "upgrade 1": "0123456789abcdef",
         },
         "meanings": True,
-        "digest": digest_of(description),
+        "digest": "fedcba9876543210",
     }
-
-
-def test_one_declaration_has_one_digest():
-    assert digest_of(orders().description) == digest_of(stored_again(orders().description))
+    one = decode(json.dumps(held).encode(), Place("order", b"", is_text=False))
+    assert (one.key, one.groups, one.upgrades) == (parts_of(["-shop", "id"]), {"large": ("photo",)}, (1,))
+    for option in ("shards", "codec", "compress", "version", "renamed", "expires", "revision", "ids"):
+        assert getattr(one, option) == held[option]
+    assert one.indexes["token"] == IndexDescription("token", parts_of(["token"]), is_unique=True, covering=("rev",))
+    assert one.indexes["tags"] == IndexDescription("tags", parts_of(["tags"]), each="tags", is_partial=True)
+    assert {
+        name: (one.type_text(field.schema), field.is_required, field.default) for name, field in one.fields.items()
+    } == {
+        "shop": ("str", True, ()),
+        "id": ("int | None", True, ()),
+        "until": ("datetime | None", False, (None,)),
+        "token": ("UUID", False, ()),
+        "tags": ("list[str]", False, ([],)),
+        "photo": ("bytes", False, ("/w==",)),
+        "rev": ("int", False, (0,)),
+    }
 
 
 def test_types_that_contain_themselves_and_defaults_that_json_lacks():
@@ -131,14 +99,12 @@ def test_types_that_contain_themselves_and_defaults_that_json_lacks():
     description = Table("described-odd", Odd, key="id", codec="msgpack").description
     assert description.type_text(description.fields["tree"].schema) == "dict[str, Any] | list[Any] | int"
     assert [field.default for field in description.fields.values()] == [(), (), (None,), (), ()]
-    assert stored_again(description) == description
 
 
 def test_a_message_is_described_with_its_descriptor():
     description = Table("described-region", metapb_pb2.Region, key="id").description
     assert description.type_text(description.fields["peers"].schema) == "list[pytikv.metapb.Peer]"
     assert (description.message, description.fields["peers"].number) == ("pytikv.metapb.Region", 5)
-    assert stored_again(description) == description
 
 
 @pytest.mark.parametrize(
@@ -163,26 +129,10 @@ def test_a_field_that_may_hold_anything_has_an_empty_schema(hint):
     assert Table("described-open", cls, key="id").description.fields["value"].schema == {}
 
 
-def test_a_description_stores_no_option_that_it_does_not_use():
-    plain = Description(
-        name="t",
-        key=parts_of(["id"]),
-        fields={"id": FieldDescription("id", "id", {})},
-        indexes={"x": IndexDescription("x", parts_of(["-id"]))},
-    )
-    held = json.loads(encode(plain))
-    assert held.keys() == {"format", "key", "codec", "fields", "indexes", "meanings", "digest"}
-    assert (held["fields"]["properties"], held["fields"]["required"]) == ({"id": {}}, [])
-    assert held["indexes"] == {"x": {"fields": ["-id"]}}
-    assert decode(encode(plain), plain.place).description == plain
-    with pytest.raises(dataclasses.FrozenInstanceError):
-        plain.version = 1
-
-
 def test_a_union_has_each_alternative_once_whatever_the_order_of_its_keywords():
     date, null = {"type": "string", "format": "date"}, {"type": "null"}
     same = dict(reversed(date.items()))
-    assert (union([null, date, same]), ranked([date, same])) == ({"anyOf": [date, null]}, [date])
+    assert union([null, date, same]) == {"anyOf": [date, null]}
 
 
 def test_containers_are_shown_as_python_writes_them():

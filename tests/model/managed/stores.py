@@ -38,6 +38,10 @@ def create(db, *tables):
 
 def change(db, table, *changes):
     """Change the schema of a table by steps, or by functions such as their `announce`."""
+    return in_client(db, change_async, table, *changes)
+
+
+async def change_async(db, table, *changes):
     place = table.schema.place
 
     async def store(txn):
@@ -46,7 +50,7 @@ def change(db, table, *changes):
             schema = getattr(one, "apply", one)(schema)
         await _store(txn, CatalogRow.decode(await txn.get(place.catalog_key)), schema)
 
-    return in_client(db, _changing, [place], store)
+    await _changing(db, [place], store)
 
 
 async def _store(txn, row, schema):

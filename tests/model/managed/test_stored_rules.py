@@ -35,6 +35,7 @@ from tests.model.managed.stores import (
     stored,
     users,
 )
+from tests.support.earlier_tables import add_code
 
 
 def test_a_class_keeps_its_own_rules_before_finish(db):
@@ -55,7 +56,8 @@ def test_a_class_keeps_its_own_rules_before_finish(db):
 def test_an_index_with_code_serves_until_its_adoption_is_finished(db, tmp_path):
     old = users(dataclass, {"unique": [Index("email", where=lambda user: user.id > 0)]}, email=str)
     new = Table("user", old.cls, key="id", unique=[Index("email", where=old.c.id > 0)])
-    old.put(db, old.cls(id=0, email="a"))
+    new.put(db, old.cls(id=0, email="a"))
+    add_code(db, new, "email")
     migrations = Migrations(tmp_path)
     migrations.make([new], "initial")
     migrations.apply(db)

@@ -81,7 +81,6 @@ FACTS = {
         lambda f, txn: f.posts.select(parent=1).exists(txn),
         lambda f, txn: is_refused(f.users.delete, txn, 1),
         lambda f, db: f.posts.insert(db, Row(1, 1)),
-        lambda f, db: f.posts.delete(db, 1),
         declares_reference=False,
     ),
     "a unique value is taken": Fact(

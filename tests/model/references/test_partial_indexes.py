@@ -5,6 +5,7 @@ import dataclasses
 import pytest
 
 from pytikv.model import Has, Index, Migrations, Ref, ReferenceViolation, SchemaError, Table, apply, columns
+from tests.support.deployments import deploy
 
 
 @dataclasses.dataclass
@@ -91,9 +92,9 @@ def before_the_reference():
 
 
 @pytest.mark.long
-def test_a_table_with_rows_gets_the_reference_without_a_migration(db):
+def test_a_table_with_rows_gets_the_reference_with_its_adoption(db, migrations):
     fill(db, *before_the_reference())
-    apply(db, list(declare(IN_TEAMS)))
+    deploy(db, migrations, declare(IN_TEAMS))
     earlier_teams, _ = before_the_reference()
     with pytest.raises(ReferenceViolation):
         earlier_teams.delete(db, 1)

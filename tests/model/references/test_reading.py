@@ -269,8 +269,9 @@ def test_children_are_searched_by_their_parent_even_if_another_index_fits(db, ne
     assert "'status'" in str(query.where(author=1).explain())
 
     read = []
-    decode = inner_table(posts).records_of
-    inner_table(posts).records_of = lambda txn, found: read.extend(found) or decode(txn, found)
+    rows, _ = inner_table(posts).bindings.latest
+    decode = rows.records_of
+    rows.records_of = lambda txn, found: read.extend(found) or decode(txn, found)
     users.select().with_children(query, via="author").all(db)
     assert sorted(judged) == list(range(50))
     assert len(read) == 50

@@ -22,7 +22,8 @@ class Racing(Work):
         self.borders = tuple(self.calls.borders())
 
     async def prepare(self, db):
-        await self.calls.prepare(db)
+        # The first write of each table takes several requests, and the network of some seeds is slow.
+        await self.calls.prepare(db.with_options(timeout=60))
 
     async def client(self, db, name, rt, rng):
         for _ in range(25):

@@ -12,10 +12,10 @@ import pytest
 from pytikv import IncompleteWrite, TransactionTooLarge, WriteConflict
 from pytikv.model import Index, Ref, ReferenceViolation, SchemaError, Table, bulk
 from pytikv.model.references import cascade
+from tests.support.earlier_tables import remove_schema
 from tests.support.expiry import at, stored_ids
 from tests.support.racing_references import Row
 from tests.support.rivals import as_rival
-from tests.support.waivers import waived
 
 __all__ = ["at"]
 
@@ -123,29 +123,26 @@ def test_every_delete_cascades(db, delete):
     assert posts.select().all(db) == [Row(2, 2)]
 
 
-@waived
-def test_a_migration_cannot_write_an_orphan(db):
+def test_a_backfill_cannot_write_an_orphan(db):
     users, posts = family()
     users.put(db, Row(1))
     posts.put(db, Row(1, 1))
-    posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref(users)}, version=1)
     with pytest.raises(ReferenceViolation):
-        posts.migrate(db, convert=lambda row: dataclasses.replace(row, parent=7))
+        posts.select().backfill(db, lambda row: {"parent": 7})
     assert posts.select().all(db) == [Row(1, 1)]
 
 
-@waived
 def test_a_parent_is_not_deleted_while_an_upgrade_changes_the_references_to_it(db):
     users, posts = family("cascade")
     users.put_many(db, [Row(1), Row(2)])
     posts.put(db, Row(1, 1))
+    for table in (users, posts):
+        remove_schema(db, table)
     options = {"version": 1, "upgrade": {0: lambda row: row | {"parent": 2}}}
     posts = Table("post", Row, key="id", index=["parent"], refs={"parent": Ref(users, "cascade")}, **options)
-    with pytest.raises(SchemaError, match="not migrated"):
+    with pytest.raises(SchemaError, match="upgrade"):
         users.delete(db, 2)
-    posts.migrate(db)
-    users.delete(db, 2)
-    assert posts.select().count(db) == 0
+    assert (users.exists(db, 2), posts.select().all(db)) == (True, [Row(1, 2)])
 
 
 def test_a_load_skips_the_rows_without_a_parent(db):
@@ -275,10 +272,11 @@ def test_a_program_that_has_not_imported_the_child_leaves_no_orphans(db, on_dele
     del users, posts
     gc.collect()
     users = Table("user", Row, key="id")
-    with pytest.raises(ReferenceViolation, match="import that table"):
+    with pytest.raises(ReferenceViolation) if on_delete == "restrict" else contextlib.nullcontext():
         users.delete(db, 1)
     assert users.delete(db, 2)
-    assert users.select().all(db) == [Row(1)]
+    left = {"restrict": ([Row(1)], [Row(1, 1)]), "cascade": ([], []), "set_null": ([], [Row(1)])}
+    assert (users.select().all(db), Table("post", Row, key="id").select().all(db)) == left[on_delete]
 
 
 @pytest.mark.long(on_tikv=True)

@@ -16,21 +16,20 @@ from google.protobuf import struct_pb2
 from pyarrow import parquet
 
 from pytikv import WrongType
-from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
-from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Table, apply, plan
+from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Table, columns
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.export import export
-from pytikv.model.inferred.catalog.descriptions import save_description
 from pytikv.model.reflection.dicts import DictCodec, DictRecords
 from pytikv.model.reflection.rows import Reflection, reflected_rows
-from pytikv.model.storage.place import Place
 from pytikv.proto import metapb_pb2
 from tests.model.description.built import described, field
 from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs, write_row_only
+from tests.support.dropped_tables import drop_stored_table
+from tests.support.earlier_tables import description_of, remove_schema
 from tests.support.released_rows import SAMPLES
 from tests.support.table_parts import (
     catalog_key_of,
@@ -41,7 +40,6 @@ from tests.support.table_parts import (
     row_value_of,
 )
 from tests.support.user_releases import NAME, edit_catalog, filled, release
-from tests.support.waivers import accept_all, waived
 
 PAST, FUTURE = NOON.replace(year=2000), NOON.replace(year=2200)
 
@@ -55,10 +53,6 @@ class User:
     until: datetime.datetime | None = None
     photo: bytes = b""
 
-    @property
-    def initial(self) -> str:
-        return self.email[0]
-
 
 USERS = [User(n, f"{n}@x", 20 + n, ["all", f"t{n % 2}"], FUTURE if n else None, b"\xff") for n in range(6)]
 ROWS = list(map(dataclasses.asdict, USERS))
@@ -71,7 +65,7 @@ def users(db):
         User,
         key=Desc("id"),
         unique=[Index("email", covering=["age"])],
-        index=["age", "initial", Index("tags", each="tags"), Index("age", where=lambda u: u.id > 3, name="late")],
+        index=["age", Index("tags", each="tags"), Index("age", where=columns(User).id > 3, name="late")],
         groups={"large": ["photo"]},
         shards=3,
         expires="until",
@@ -95,7 +89,7 @@ def test_values_have_their_types(db, kind, codec, tmp_path):
     assert row == REFLECTED
     assert list(map(type, row.values())) == list(map(type, REFLECTED.values()))
     assert type(row["tree"]["children"][0]["price"]) is decimal.Decimal
-    assert (type(row), reflected.missing, reflected.description) == (dict, "", table.description)
+    assert (type(row), reflected.missing, reflected.description.fields) == (dict, "", table.description.fields)
     for name in ("rows.jsonl", "rows.csv", "rows.parquet"):
         export(db, reflected, tmp_path / name)
         copy = Table(name, KINDS[kind], key="id")
@@ -140,8 +134,6 @@ def test_all_that_writes_or_needs_the_class_is_refused(db, users):
             lambda name=name: getattr(reflected, name)(db, 1)
             for name in methods - reads - {"index_states", "reflect", "select"}
         ),
-        lambda: plan(db, [reflected]),
-        lambda: apply(db, [reflected]),
         lambda: load(db, reflected, [ROWS[0]]),
         lambda: batch.put(reflected, ROWS[0]),
         lambda: batch.delete(reflected, 1),
@@ -160,23 +152,24 @@ def test_the_watch_returns_dicts(db, users):
     assert (change.key, change.old_record, change.record) == (1, ROWS[1], ROWS[1] | {"age": 50})
 
 
-def test_an_index_that_is_not_built_is_not_used(db):
+@pytest.mark.parametrize("has_schema", [True, False])
+def test_an_index_that_is_not_built_is_not_used(db, has_schema):
     Table("user", User, key="id").put_many(db, USERS)
-    Table("user", User, key="id", index=["age"]).put(db, USERS[0])
-    with pytest.raises(SchemaError, match="index 'age' of table 'user' is missing"):
+    indexed = Table("user", User, key="id", index=["age"])
+    indexed.put(db, USERS[0])
+    if not has_schema:
+        remove_schema(db, indexed, description_of(indexed))
+    with pytest.raises((SchemaError, RowError), match=r"index 'age' of table 'user' is missing|no key or index that"):
         Table.reflect(db, "user").select(age=22).first(db)
 
 
-@waived
 def test_a_row_that_waits_for_an_upgrade_is_shown_as_stored(db, tmp_path):
     old = dataclasses.make_dataclass("Old", [("id", uuid.UUID), ("price", float), ("size", str)])
     new = dataclasses.make_dataclass("New", [("id", uuid.UUID), ("size", int), ("cents", int, 0)])
     Table("item", old, key="id", version=1).put(db, old(ID, 1.5, "big"))
-    upgrade = {1: lambda row: {"id": row["id"], "size": 3, "cents": int(row["price"] * 100)}}
-    items, other = Table("item", new, key="id", version=2, upgrade=upgrade), uuid.UUID(int=8)
-    accept_all(db, items)
-    items.put(db, new(other, 1, 5))
-    runtime_of(db).run(save_description(backend_of(core_of(db)), items.description))
+    items, other = Table("item", new, key="id", version=2), uuid.UUID(int=8)
+    write_pairs(db, row_pairs_of(items, new(other, 1, 5)))
+    remove_schema(db, items, description_of(items, upgrades=[1]))
     reflected = Table.reflect(db, "item")
     assert reflected.select().all(db) == [
         {"id": ID, "size": "big", "price": 1.5, "@version": 1},
@@ -185,16 +178,14 @@ def test_a_row_that_waits_for_an_upgrade_is_shown_as_stored(db, tmp_path):
     export(db, reflected, tmp_path / "items.csv")
     waiting = next(csv.DictReader((tmp_path / "items.csv").read_text().splitlines()))
     assert json.loads(waiting["model_extra:json"]) == {"price": 1.5, "@version": 1}
-    items.migrate(db)
-    assert reflected.get(db, ID) == {"id": ID, "size": 3, "cents": 150}
 
 
 def test_old_rows_get_defaults_and_new_names_and_keep_what_does_not_fit(db):
     old = dataclasses.make_dataclass("Old", [("id", int), ("mail", str), ("until", str), ("fax", int)])
     Table("user", old, key="id").put(db, old(1, "a@x", "soon", 5))
-    with db.begin() as txn:
-        txn.delete(Place("user", b"", is_text=False).description_key)
-    Table("user", User, key="id", renamed={"mail": "email"}).put(db, USERS[2])
+    new = Table("user", User, key="id", renamed={"mail": "email"})
+    write_pairs(db, row_pairs_of(new, USERS[2]))
+    remove_schema(db, new, description_of(new, renamed={"mail": "email"}))
     assert Table.reflect(db, "user").select().all(db) == [
         {"id": 1, "email": "a@x", "age": 30, "tags": [], "until": "soon", "photo": b"", "fax": 5},
         ROWS[2],
@@ -205,11 +196,8 @@ def test_an_index_that_was_built_before_its_field_was_renamed_is_used(db):
     old = dataclasses.make_dataclass("Old", [("id", int), ("mail", str)])
     Table("user", old, key="id", unique=[Index("mail", name="address")]).put(db, old(1, "a@x"))
     new = Table("user", User, key="id", unique=[Index("email", name="address")], renamed={"mail": "email"})
-    catalog = db.snapshot().get(catalog_key_of(new))
-    apply(db, [new])
     # Only the description knows the new name.
-    with db.begin() as txn:
-        txn.put(catalog_key_of(new), catalog)
+    remove_schema(db, new, description_of(new, renamed={"mail": "email"}))
     reflected = Table.reflect(db, "user")
     assert [row["id"] for row in reflected.select(email="a@x").iter(db)] == [1]
     assert reflected.select().only("email").all(db) == [{"email": "a@x"}]
@@ -254,9 +242,10 @@ def test_messages_are_read_by_their_descriptor(db, keys, tmp_path):
 
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
 def test_text_keys(db, codec):
-    Table("user", User, key="id", unique=["email"], keys="text", codec=codec).put_many(db, USERS)
+    table = Table("user", User, key="id", unique=["email"], keys="text", codec=codec)
+    table.put_many(db, USERS)
     assert Table.reflect(db, "user").by(db, email="2@x") == ROWS[2]
-    db.run(lambda txn: txn.delete(Place("user", b"", is_text=True).description_key))
+    remove_schema(db, table)
     assert Table.reflect(db, "user").get(db, 2)["email"] == "2@x"
 
 
@@ -288,10 +277,11 @@ def test_a_key_without_a_name_shows_the_type_of_its_values(db):
     assert Table.reflect(db, "Data-json").seen_types["@key"] == ["int"]
 
 
-@waived
 def test_a_table_that_began_after_its_upgrades_exports_no_column_for_waiting_rows(db, tmp_path):
     cls = dataclasses.make_dataclass("Item", [("id", int), ("size", int)])
-    Table("item", cls, key="id", version=2, upgrade={1: lambda row: row | {"size": 3}}).put(db, cls(1, 5))
+    table = Table("item", cls, key="id", version=2)
+    table.put(db, cls(1, 5))
+    remove_schema(db, table, description_of(table, upgrades=[1]))
     export(db, Table.reflect(db, "item"), tmp_path / "items.csv")
     assert (tmp_path / "items.csv").read_text().splitlines() == ["id,size", "1,5"]
 
@@ -308,8 +298,9 @@ def test_a_missing_table_is_named_with_its_prefix(db):
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("options", [{"key": Desc("id")}, {"shards": 2}, {"groups": {"large": ["name"]}}], ids=str)
 def test_a_reflected_table_notices_that_its_rows_are_stored_elsewhere_by_now(db, options):
-    filled(db, release(NAME), 1).truncate(db)
+    first = filled(db, release(NAME), 1)
     reflected = Table.reflect(db, "user")
+    drop_stored_table(db, first)
     filled(db, release(NAME, **options), 1, name="Ann")
     with pytest.raises(SchemaError, match="reflect it again"):
         reflected.get(db, 0)
@@ -330,7 +321,7 @@ def test_without_a_description_keys_and_indexes_show_the_types_of_their_fields(d
     fields = ("name", str | None), ("tags", list[str]), ("size", float)
     table = release(*fields, key=Desc("id"), index=["name", "id", Index("tags", each="tags")], shards=2)
     table.put_many(db, [table.cls(1, None, [], 0.5), table.cls(2, "Ann", ["a"], 1.5)])
-    db.run(lambda txn: txn.delete(Place("user", b"", is_text=False).description_key))
+    remove_schema(db, table)
     bare = Table.reflect(db, "user")
     types = [bare.description.type_text(field.schema) for field in bare.description.fields.values()]
     assert (types, bare.seen_types["name"]) == (["int", "str | None", "Any", "Any"], ["str", "None"])
@@ -358,9 +349,9 @@ def test_the_map_of_a_message_is_a_dict_in_the_order_of_its_keys():
     assert [(key, one["number_value"]) for key, one in held.items()] == [("a", 1), ("b", 2), ("c", 3)]
 
 
-@waived
 def test_only_rows_between_the_last_upgrade_and_the_described_version_get_defaults(db):
-    table = filled(db, release(NAME, version=3, upgrade={1: dict}), 1)
+    table = filled(db, release(NAME, version=3), 1)
+    remove_schema(db, table, description_of(table, upgrades=[1]))
     for version in range(5):
         write_row_only(db, release(version=version), version)
     rows = Table.reflect(db, table.name).select().all(db)
@@ -387,6 +378,7 @@ def test_cells_are_plain_if_the_first_rows_have_values_of_one_kind():
 
 def test_the_first_and_the_last_sixteen_rows_show_fields_that_nothing_has_announced(db):
     old, new = filled(db, release(), 34), release(NAME)
+    remove_schema(db, old, description_of(old))
     for key, wanted in [(15, True), (16, False), (17, False), (18, True)]:
         write_row_only(db, new, key)
         assert record_access_of(Table.reflect(db, "user")).has_extras == wanted
@@ -399,9 +391,8 @@ def test_without_a_description_text_keys_have_the_types_and_the_codec_of_the_fir
     table = filled(
         db, release(NAME, ("new", bool, True), key=("id", "new", "name"), keys="text", index=["id"]), 1, name="a"
     )
-    write_pairs(
-        db, {table.description.place.description_key: None, encoded_row(table, table.cls(1, "a")).row_key: b"{"}
-    )
+    remove_schema(db, table)
+    write_pairs(db, {encoded_row(table, table.cls(1, "a")).row_key: b"{"})
     bare = Table.reflect(db, "user")
     types = [bare.description.type_text(field.schema) for field in bare.description.fields.values()]
     assert (types, bare.description.codec, bare.index_states(db)) == (["int", "bool", "str"], "json", {})
@@ -409,7 +400,7 @@ def test_without_a_description_text_keys_have_the_types_and_the_codec_of_the_fir
 
 def test_without_a_description_groups_have_their_fields_and_an_empty_table_its_key(db):
     table = filled(db, release(NAME, groups={"large": ["name"]}, shards=2), 1)
-    write_pairs(db, {Place("user", b"", is_text=False).description_key: None})
+    remove_schema(db, table)
     assert Table.reflect(db, "user").description.groups == {"large": ("name",)}
     write_pairs(db, dict.fromkeys(row_pairs_of(table, table.cls(0))))
     assert list(Table.reflect(db, "user").description.fields) == ["id"]
@@ -417,6 +408,7 @@ def test_without_a_description_groups_have_their_fields_and_an_empty_table_its_k
 
 def test_a_table_without_a_form_of_its_rows_keeps_its_description_and_its_expiry(db):
     table = filled(db, release(("until", datetime.datetime), expires="until"), 1, until=PAST)
+    remove_schema(db, table, description_of(table))
     write_pairs(db, {catalog_key_of(table): None})
     reflected = Table.reflect(db, "user")
     assert (reflected.missing, reflected.get(db, 0)) == ("", None)

@@ -9,13 +9,15 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from pyarrow import parquet
 
-from pytikv.model import RowError, Table, apply
+from pytikv.model import RowError, Table
 from pytikv.model.export import export
 from tests.support.cases import each_value
+from tests.support.deployments import deploy
+from tests.support.direct_writes import write_row_only
+from tests.support.earlier_tables import description_of, remove_schema
 from tests.support.item_tables import message
 from tests.support.table_parts import row_key_of, row_value_of
-from tests.support.user_releases import NAME, edit_catalog, filled, release
-from tests.support.waivers import waived
+from tests.support.user_releases import NAME, filled, release
 
 UNTIL = ("until", datetime.datetime | None, None)
 PAST = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
@@ -32,24 +34,24 @@ def exported(db, path):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @each_value(
-    pytest.mark.parametrize("suffix", ["csv", "parquet", "jsonl"]), pytest.mark.parametrize("is_retired", [False, True])
+    pytest.mark.parametrize("suffix", ["csv", "parquet", "jsonl"]),
+    pytest.mark.parametrize("memory", [None, "undescribed", "retired"]),
 )
-def test_an_export_keeps_a_field_that_the_description_lacks(db, tmp_path, suffix, is_retired):
+def test_an_export_keeps_a_field_that_the_description_lacks(db, tmp_path, suffix, memory):
     old, new = filled(db, release()), release(NAME)
     new.put(db, new.cls(20, "Ann"))
-    if is_retired:
-        apply(db, [old])
+    if memory:
+        remove_schema(db, old, description_of(old), memory={memory: {"": ["name"]}})
     assert "Ann" in exported(db, tmp_path / f"rows.{suffix}")
 
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("suffix", ["csv", "parquet"])
 def test_an_export_fails_for_a_field_that_nothing_has_announced(db, tmp_path, suffix):
-    filled(db, release())
-    new = release(NAME)
+    old, new = filled(db, release()), release(NAME)
     new.put(db, new.cls(20, "Ann"))
     # Programs with an earlier version of pytikv leave no trace in the catalog.
-    edit_catalog(db, new, lambda row: row.pop("memory"))
+    remove_schema(db, old, description_of(old))
     with pytest.raises(RowError, match="stored field 'name' that its description lacks"):
         exported(db, tmp_path / f"rows.{suffix}")
     assert not list(tmp_path.glob("rows.*"))
@@ -60,9 +62,9 @@ def test_an_export_fails_for_a_field_that_nothing_has_announced(db, tmp_path, su
 
 
 def test_a_row_of_a_higher_version_stops_no_export(db, tmp_path):
-    filled(db, release(NAME))
-    new = release(NAME, version=2)
-    new.put(db, new.cls(20, "Ann"))
+    old = filled(db, release(NAME))
+    remove_schema(db, old, description_of(old))
+    write_row_only(db, release(NAME, version=2), 20, "Ann")
     assert exported(db, tmp_path / "rows.csv") == str({"id": "20", "name": "Ann"})
 
 
@@ -100,22 +102,26 @@ def test_an_export_keeps_a_field_of_a_nested_message_that_the_schema_lacks(db, t
     assert new.cls.FromString(base64.b64decode(json.loads(line["model_extra:json"])["@protobuf"])) == row
 
 
-@waived
-@pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
-    "removal",
-    [
-        lambda db, table: table.put(db, table.cls(9)),
-        lambda db, table: apply(db, [table]),
-        lambda db, table: table.drop_index(db, "until"),
-    ],
-    ids=["write", "apply", "drop_index"],
+    "trace", [{"memory": {"ignores_expiry": True}}, {"indexes": {}, "forms": {}}], ids=["write", "drop_index"]
 )
-def test_no_row_is_hidden_after_expiry_was_removed(db, removal):
-    filled(db, release(UNTIL, expires="until"), 1, until=PAST)
+def test_no_row_is_hidden_after_an_earlier_version_has_removed_the_expiry(db, trace):
+    table = filled(db, release(UNTIL, expires="until"), 1, until=PAST)
+    remove_schema(db, table, description_of(table))
     assert Table.reflect(db, "user").get(db, 0) is None
-    removal(db, release(UNTIL))
+    remove_schema(db, table, description_of(table), **trace)
     assert Table.reflect(db, "user").get(db, 0) == {"id": 0, "until": PAST}
+
+
+def test_the_expiry_hides_rows_until_a_migration_removes_it(db, migrations):
+    table = filled(db, release(UNTIL, expires="until"), 1, until=PAST)
+    plain = release(UNTIL)
+    plain.put(db, plain.cls(9))
+    assert Table.reflect(db, "user").get(db, 0) is None
+    deploy(db, migrations, [table])
+    deploy(db, migrations, [plain])
+    plain.put(db, plain.cls(1, PAST))
+    assert Table.reflect(db, "user").get(db, 1) == {"id": 1, "until": PAST}
 
 
 def test_expired_rows_stay_hidden_after_a_write_of_a_release_with_the_same_expiry(db):

@@ -5,7 +5,7 @@ import dataclasses
 import msgspec
 import pytest
 
-from pytikv.model import Index, Migrations, Table, apply
+from pytikv.model import Index, Migrations, Table
 
 
 @dataclasses.dataclass
@@ -25,20 +25,13 @@ class Ticket(msgspec.Struct):
     owner: int | msgspec.UnsetType | None = msgspec.UNSET
 
 
-BUILDS = {
-    "build_index": lambda users, db, batch: users.build_index(db, "level", batch=batch),
-    "apply": lambda users, db, batch: apply(db, [users], batch=batch),
-}
-
-
 # A step of one row is pessimistic. Conflicts make steps that small too.
 @pytest.mark.parametrize("batch", [1, 2])
-@pytest.mark.parametrize("build", BUILDS)
-def test_a_build_indexes_the_rows_whose_default_it_stores(db, build, batch):
+def test_a_build_indexes_the_rows_that_lack_the_field(db, batch):
     Table("user", OldUser, key="id").put_many(db, [OldUser(1), OldUser(2), OldUser(3)])
     users = Table("user", User, key="id", index="level")
 
-    BUILDS[build](users, db, batch)
+    users.build_index(db, "level", batch=batch)
 
     assert users.select(users.c.level == 1).values("id").all(db) == [1, 2, 3]
     assert users.check(db).is_sound

@@ -8,11 +8,10 @@ import datetime
 import pytest
 
 from pytikv.errors import ConnectionFailed, InvalidArgument
-from pytikv.model import Index, RowError, Table, UniqueViolation
+from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation
 from pytikv.model.catalog.transitions import Transitions
 from tests.support.cases import each_value
 from tests.support.user_releases import NAME, filled, release
-from tests.support.waivers import waived
 
 NOON = datetime.datetime(2024, 5, 1, 12, tzinfo=datetime.UTC)
 
@@ -65,11 +64,11 @@ def test_both_releases_go_on_and_the_rows_can_be_corrected(db, fault, jobs):
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_an_index_is_not_replaced_by_one_that_fails(db, fault):
-    field, is_unique, value, error = FAULTS[fault]
+    field, is_unique, value, _ = FAULTS[fault]
     old = Table("order", Order, key="id", index=[Index("note", name="it")])
     new = Table("order", Order, key="id", index=[Index(field, unique=is_unique, name="it")])
     old.put_many(db, [order(0), order(1), order(2, **{field: value})])
-    with pytest.raises(error):
+    with pytest.raises(SchemaError, match="index 'it' is declared otherwise"):
         new.build_index(db, "it", batch=2)
     assert old.select(note="").count(db.snapshot()) == 3
 
@@ -103,21 +102,3 @@ def test_the_error_says_if_the_index_could_not_be_taken_out_of_use(db, monkeypat
     with pytest.raises(UniqueViolation, match=r"may still refuse such rows to all programs \(down\)"):
         table.build_index(db, "name")
     assert table.index_states(db) == {"name": "building"}
-
-
-@pytest.mark.parametrize("memory_bytes", [0, 1 << 20])
-def test_the_trial_before_a_replacement_compares_any_number_of_values(db, monkeypatch, memory_bytes):
-    monkeypatch.setattr("pytikv.transfer.large.MEMORY_BYTES", memory_bytes)
-    old = release(NAME, index=["name"])
-    old.put_many(db, [old.cls(*pair) for pair in enumerate("abb")])
-    with pytest.raises(UniqueViolation):
-        release(NAME, unique=["name"]).build_index(db, "name")
-    assert old.index_report(db)["name"].state == "ready"
-
-
-@waived
-def test_duplicates_that_an_upgrade_corrects_do_not_stop_a_replacement(db):
-    filled(db, release(NAME, index=["name"]), 2)
-    new = release(NAME, unique=["name"], version=2, upgrade={1: lambda row: row | {"name": str(row["id"])}})
-    new.build_index(db, "name")
-    assert new.by(db, name="1").id == 1

@@ -1,22 +1,22 @@
-"""Builds, migrations and checks with several jobs and a rate, and how they continue after an interruption."""
+"""Builds, backfills and checks with several jobs and a rate, and how they continue after an interruption."""
 
 from __future__ import annotations
 
 import asyncio
 import dataclasses
+import functools
 import itertools
 
 import pytest
 
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model import Progress, SchemaError, Table, UniqueViolation, apply
+from pytikv.model import Progress, SchemaError, Table, UniqueViolation
 from pytikv.model.catalog.leases import LEASE_S
 from tests.support.cases import each_value
 from tests.support.stopped_jobs import stop_after
 from tests.support.table_parts import index_range_of, layout_of, row_key_of
 from tests.support.two_clients import simulated
-from tests.support.waivers import ignores_waivers
 
 _prefixes = itertools.count()
 
@@ -44,7 +44,11 @@ def declare():
 
 
 def older(row):
-    return dataclasses.replace(row, age=row.age + 10)
+    return {"age": row.age + 10}
+
+
+def backfill(table, db, **options):
+    return table.select().backfill(db, older, **options)
 
 
 @pytest.mark.long(on_tikv=True)
@@ -54,11 +58,11 @@ def older(row):
 )
 def test_jobs_see_each_row_once(db, declare, options, jobs, batch):
     declare(**options).put_many(db, PEOPLE)
-    table, seen = declare(unique=["email"], version=1, **options), []
+    table, seen = declare(unique=["email"], **options), []
     assert table.build_index(db, "email", jobs=jobs, batch=batch, on_progress=seen.append) == Progress(100, 100, None)
     positions = [one.position for one in seen]
     assert positions == [*sorted(positions[:-1]), None]
-    assert table.migrate(db, jobs=jobs, batch=batch) == Progress(100, 100, None)
+    assert backfill(table, db, jobs=jobs, batch=batch) == Progress(100, 100, None)
     report = table.check(db, jobs=jobs, batch=batch)
     assert (report.rows, report.entries, report.problems, report.skipped) == (100, 100, [], [])
 
@@ -85,39 +89,23 @@ def test_a_duplicate_is_found_in_any_range(db, declare, other):
         declare(unique=["email"]).build_index(db, "email", jobs=4, batch=5)
 
 
-@ignores_waivers
 @pytest.mark.long(on_tikv=True)
 @each_value(
     pytest.mark.parametrize(("first", "second"), [(4, 1), (1, 4), (4, 2)]),
     pytest.mark.parametrize("error", [InterruptedError, KeyboardInterrupt]),
 )
 def test_work_continues_with_any_number_of_jobs(db, declare, first, second, error):
-    db = db.with_options(strict=False)
     declare().put_many(db, PEOPLE)
-    table = declare(index=["age"], version=1)
+    table = declare(index=["age"])
     with pytest.raises(error):
         table.build_index(db, "age", jobs=first, batch=5, on_progress=stop_after(50, error))
     assert 0 < table.build_index(db, "age", jobs=second, batch=5).rows < 100
+    name = f"older {table.schema.prefix.decode()}"
     with pytest.raises(error):
-        table.migrate(db, convert=older, jobs=first, batch=5, on_progress=stop_after(50, error))
-    assert 0 < table.migrate(db, convert=older, jobs=second, batch=5).rows < 100
-    assert table.select().all(db.snapshot()) == list(map(older, PEOPLE))
+        backfill(table, db, name=name, once=True, jobs=first, batch=5, on_progress=stop_after(50, error))
+    assert 0 < backfill(table, db, name=name, once=True, jobs=second, batch=5).rows < 100
+    assert table.select().all(db.snapshot()) == [dataclasses.replace(row, **older(row)) for row in PEOPLE]
     assert table.check(db).problems == []
-
-
-@ignores_waivers
-@pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("jobs", [1, 3])
-def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare, jobs):
-    db = db.with_options(strict=False)
-    old, new = declare(version=1), declare(version=2)
-    old.put_many(db, PEOPLE)
-    with pytest.raises(InterruptedError):
-        new.migrate(db, convert=older, batch=10, on_progress=stop_after(30))
-    old.delete(db, 1)  # a put would keep the version of the row
-    old.put(db, PEOPLE[1])
-    assert new.migrate(db, convert=older, jobs=jobs, batch=10) == Progress(100, 71, None)
-    assert new.select().all(db.snapshot()) == list(map(older, PEOPLE))
 
 
 @pytest.mark.parametrize(
@@ -132,16 +120,13 @@ def test_a_migration_starts_again_if_an_old_release_wrote_meanwhile(db, declare,
 )
 def test_bad_options(db, declare, options, error, says):
     table = declare(index=["age"])
-    for call in (table.check, table.migrate, lambda db, **options: table.build_index(db, "age", **options)):
+    for call in (
+        table.check,
+        functools.partial(backfill, table),
+        lambda db, **options: table.build_index(db, "age", **options),
+    ):
         with pytest.raises(error, match=says):
             call(db, **options)
-
-
-@ignores_waivers
-def test_rows_without_a_version_are_converted_by_one_job(db, declare):
-    db = db.with_options(strict=False)
-    with pytest.raises(InvalidArgument, match="use convert with jobs=1"):
-        declare(keys="text", version=1).migrate(db, convert=older, jobs=2)
 
 
 @pytest.mark.long
@@ -149,8 +134,8 @@ def test_rows_without_a_version_are_converted_by_one_job(db, declare):
 def test_the_rate_holds_for_all_jobs_together(declare, jobs):
     async def test(rt, db, _):
         await declare().put_many(db, PEOPLE)
-        table, times = declare(index=["age"], version=1), []
-        for call in (lambda db, **options: table.build_index(db, "age", **options), table.migrate):
+        table, times = declare(index=["age"]), []
+        for call in (lambda db, **options: table.build_index(db, "age", **options), functools.partial(backfill, table)):
             times.clear()
             await call(db, jobs=jobs, rate=8, on_progress=lambda at: times.append((rt.now(), at.rows)))
             assert all(rows <= 8 * (now - times[0][0] + 1.1) for now, rows in times)
@@ -158,20 +143,6 @@ def test_the_rate_holds_for_all_jobs_together(declare, jobs):
         start = rt.now()
         await table.check(db, jobs=jobs, rate=8)
         assert 200 / 8 - 2 < rt.now() - start < 200 / 8 + 2  # rows and entries
-
-    simulated(test)
-
-
-@pytest.mark.parametrize(
-    ("version", "sample"), [(1, 1), (0, None)], ids=["search for old rows", "all rows as the sample"]
-)
-def test_the_rate_of_apply_holds_while_it_plans(declare, version, sample):
-    async def test(rt, db, _):
-        table = declare(version=version)
-        await table.put_many(db, PEOPLE)
-        start = rt.now()
-        assert await apply(db, [table], sample=sample, jobs=2, rate=8) == []
-        assert 100 / 8 - 2 < rt.now() - start < 100 / 8 + 2
 
     simulated(test)
 
@@ -184,16 +155,16 @@ def test_jobs_wait_for_the_store_at_the_same_time(declare):
         await declare().put_many(db, [Person(at, f"e{at}", 0) for at in range(160)])
         seconds = {}
         for jobs, name in ((1, "age"), (8, "email")):
-            table, start = declare(index=["age", "email"][: 1 + (jobs > 1)], version=jobs), rt.now()
+            table, start = declare(index=["age", "email"][: 1 + (jobs > 1)]), rt.now()
             await table.build_index(db, name, jobs=jobs, batch=2)
             built = rt.now()
-            await table.migrate(db, jobs=jobs, batch=2)
-            migrated = rt.now()
+            await backfill(table, db, jobs=jobs, batch=2)
+            filled = rt.now()
             await table.check(db, jobs=jobs, batch=2)
             seconds[jobs] = [
                 built - start - LEASE_S,
-                migrated - built - LEASE_S,
-                (rt.now() - migrated) / (1 + len(table.schema.indexes)),
+                filled - built,
+                (rt.now() - filled) / (1 + len(table.schema.indexes)),
             ]
         speedups = [one / many for one, many in zip(seconds[1], seconds[8], strict=True)]
         assert min(speedups) > 3
@@ -239,14 +210,14 @@ def test_asyncio(new_place, declare):
     async def run():
         async with await pytikv.AsyncTransactionClient.connect(new_place().url) as db:
             await declare().put_many(db, PEOPLE)
-            table, options = declare(unique=["email"], version=1), {"jobs": 4, "batch": 5, "rate": 1e6}
+            table, options = declare(unique=["email"]), {"jobs": 4, "batch": 5, "rate": 1e6}
             with pytest.raises(InterruptedError):
                 await table.build_index(db, "email", on_progress=stop_after(50), **options)
             await table.build_index(db, "email", **options)
-            return await table.migrate(db, **options), await table.check(db, **options)
+            return await backfill(table, db, **options), await table.check(db, **options)
 
-    migrated, report = asyncio.run(run())
-    assert (migrated.changed, report.entries, report.problems) == (100, 100, [])
+    filled, report = asyncio.run(run())
+    assert (filled.changed, report.entries, report.problems) == (100, 100, [])
 
 
 @pytest.mark.parametrize(("batch", "text"), [(0, "batch must be"), (5, "has no rows that expire")])

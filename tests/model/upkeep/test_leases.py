@@ -11,14 +11,10 @@ import pytest
 from pytikv import deadline
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
-from pytikv.model import Index, SchemaError, Table, UniqueViolation, accept
+from pytikv.model import Index, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.catalog.leases import LEASE_S, Leases
-from pytikv.model.catalog.transitions import Transitions
-from pytikv.types import Timestamp
 from tests.support.model_simulation import Work, run
-from tests.support.table_parts import catalog_of
 from tests.support.two_clients import PROTOCOLS, simulated
-from tests.support.waivers import waived
 
 
 @dataclasses.dataclass
@@ -27,16 +23,20 @@ class User:
     city: str
     email: str | None = None
 
-    @property
-    def town(self) -> str:
-        return self.city.lower()
+
+@dataclasses.dataclass
+class Wider(User):
+    age: int = 0
+
+
+TOWN = columns(User).city.lower()
 
 
 def declared(*index):
     return Table("leased", User, key="id", index=index)
 
 
-PLAIN, BY_CITY, BY_TOWN = declared(), declared("city"), declared("town")
+PLAIN, BY_CITY, BY_TOWN = declared(), declared("city"), declared(Index(TOWN, name="town"))
 
 
 async def ids(table, db, **query):
@@ -66,7 +66,7 @@ def test_a_commit_after_the_lease_checks_again(options):
         txn = await old.begin(**options)
         await PLAIN.put(txn, User(3, "Oslo"))
         await BY_CITY.build_index(new, "city")
-        with pytest.raises(TransactionAborted, match="the indexes of table 'leased' changed") as raised:
+        with pytest.raises(TransactionAborted, match="the schema of table 'leased' changed") as raised:
             await txn.commit()
         assert raised.value.retryable
         assert await ids(BY_CITY, new, city="Oslo") == await ids(PLAIN, new) == [1, 2]
@@ -124,71 +124,39 @@ def test_a_query_raises_after_another_program_dropped_its_index(isolation):
     simulated(test)
 
 
-@pytest.mark.long
-def test_readers_notice_an_outdated_index_before_the_write_that_it_lacks(caplog):
+def test_a_writer_maintains_an_expression_index_that_it_does_not_declare():
     async def test(rt, old, new):
         await new.run(BY_TOWN.put, User(1, "Oslo"))
-        assert await ids(BY_TOWN, new, town="oslo") == [1]
-        await accept(new, [PLAIN], ["leased.town"])
         await old.run(PLAIN.put, User(2, "Oslo"))
-        with pytest.raises(SchemaError, match="is out of date, because a program wrote rows and could not maintain"):
-            await ids(BY_TOWN, new, town="oslo")
-        await BY_TOWN.build_index(new, "town")
-        assert await ids(BY_TOWN, new, town="oslo") == [1, 2]
-
-    simulated(test)
-    assert sum("the index is now out of date" in text for text in caplog.messages) == 1
-
-
-@waived
-@pytest.mark.long(after=1)
-@pytest.mark.parametrize("delay_s", [0, LEASE_S / 2, LEASE_S - 0.01, LEASE_S + 0.01, 3 * LEASE_S])
-def test_a_row_that_an_upgrade_changes_is_found_whenever_an_old_release_writes_it(delay_s, monkeypatch):
-    monkeypatch.setattr("pytikv.model.inferred.catalog.upgrade_proofs._PAGE", 8)
-    upgrade = {0: lambda row: row | {"city": row["city"].replace("Christiania", "Oslo")}}
-    upgraded = Table("leased", User, key="id", index=["city"], version=1, upgrade=upgrade)
-
-    async def test(rt, old, new):
-        await old.run(BY_CITY.put_many, [User(key, "Rome") for key in range(12)])
-        assert await ids(upgraded, new, city="Oslo") == []
-        await rt.sleep(delay_s)
-        assert await ids(upgraded, new, city="Oslo") == []
-        await old.run(BY_CITY.put, User(1, "Christiania"))
-        with pytest.raises(SchemaError, match="an upgrade changes its values"):
-            await ids(upgraded, new, city="Oslo")
+        assert await BY_TOWN.select(TOWN == "oslo").values("id").all(new) == [1, 2]
 
     simulated(test)
 
 
 def test_a_writer_with_short_deadlines_gets_through():
     async def test(rt, old, new):
-        await new.run(BY_TOWN.put, User(1, "Oslo"))
-        await accept(new, [PLAIN], ["leased.town"])
+        await old.run(PLAIN.put, User(1, "Oslo"))
+        wider = Table("leased", Wider, key="id")
         for attempt in itertools.count():
             assert attempt < 10
             with contextlib.suppress(DeadlineExceeded), deadline(LEASE_S / 4):
-                await old.run(PLAIN.put, User(2, "Oslo"), attempts=1)
+                await new.run(wider.put, Wider(2, "Oslo"), attempts=1)
                 break
         assert attempt > 2
 
     simulated(test)
 
 
-def test_a_build_fails_if_a_writer_cannot_maintain_the_index():
+def test_a_build_includes_a_write_during_its_wait():
     async def test(rt, old, new):
         await old.run(PLAIN.put_many, [User(at, "Oslo") for at in range(4)])
 
         async def write():
             await rt.sleep(LEASE_S * 0.9)
-            await catalog_of(PLAIN).load(old._backend)
             await old.run(PLAIN.put, User(0, "Rome"))
 
-        async def build():
-            with pytest.raises(SchemaError, match="was not built, because a program wrote rows and could not"):
-                await BY_TOWN.build_index(new, "town")
-
-        await rt.gather(write(), build())
-        assert (await BY_TOWN.index_report(new))["town"].state == "outdated"
+        await rt.gather(write(), BY_TOWN.build_index(new, "town"))
+        assert await BY_TOWN.select(TOWN == "rome").values("id").all(new) == [0]
 
     simulated(test)
 
@@ -275,10 +243,10 @@ class Changing(Work):
                 self.achieved += 1
                 if sorted(row["id"] for row in found) != [row.id for row in rows]:
                     self.wrong.append(name)
-                for value in {getattr(row, name) for row in rows}:
-                    if await table.select(**{name: value}).count(snapshot) != sum(
-                        getattr(one, name) == value for one in rows
-                    ):
+                column = TOWN if name == "town" else table.c[name]
+                values = [row.city.lower() if name == "town" else getattr(row, name) for row in rows]
+                for value in dict.fromkeys(values):
+                    if await table.select(column == value).count(snapshot) != values.count(value):
                         self.wrong.append(name)
 
 
@@ -314,16 +282,5 @@ def test_a_wait_takes_one_lease_and_continues_only_for_the_same_step():
             with deadline(wanted_s + 0.5):
                 await leases.outwait(backend, step)
             assert rt.now() - began == pytest.approx(wanted_s, abs=0.1)
-
-    simulated(test)
-
-
-def test_notes_count_one_lease_after_the_request_and_nobody_waits_for_that():
-    async def test(rt, one, other):
-        catalog = catalog_of(Table("leased", User, key="id", version=1, upgrade={0: dict}))
-        began = await one.current_timestamp()
-        await Transitions(catalog.declaration, backend_of(one)).ask_for_notes()
-        ended, since = await one.current_timestamp(), (await one.run(catalog.read)).noted["1"]
-        assert began < since - Timestamp.compose(2000) < ended < since
 
     simulated(test)

@@ -1,10 +1,9 @@
-"""Indexes and tables are built, checked, migrated, emptied and dropped in the embedded store."""
+"""Indexes and tables are built, checked, emptied and dropped in the embedded store."""
 
 from __future__ import annotations
 
 import asyncio
 import dataclasses
-import decimal
 import itertools
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -18,8 +17,10 @@ from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.tuples import encode
 from pytikv.model.storage.walk import Progress
 from tests.support.cases import each_value
+from tests.support.deployments import deploy
+from tests.support.dropped_tables import drop_stored_table
+from tests.support.earlier_tables import description_of, remove_schema
 from tests.support.table_parts import encoded_key_of, index_range_of, key_ranges_of, layout_of, row_key_of, row_value_of
-from tests.support.waivers import accept_all, ignores_waivers
 
 _prefixes = itertools.count()
 
@@ -30,19 +31,6 @@ class Person:
     email: str | None
     age: int
     tags: list[str]
-
-    @property
-    def initial(self) -> str:
-        return (self.email or "")[:1]
-
-
-@dataclasses.dataclass
-class Newer:
-    id: int
-    email: str | None
-    age: int
-    tags: list[str]
-    name: str = "?"
 
 
 PEOPLE = [Person(at, f"e{at}", at % 3, ["x", "y"][: at % 3]) for at in range(30)]
@@ -163,62 +151,37 @@ def test_deleting_a_duplicate_keeps_the_entry_of_the_other_row(
 # --- changed declarations ---------------------------------------------------------------------------------------------
 
 
-@dataclasses.dataclass
-class Exact:
-    id: int
-    email: str | None
-    age: decimal.Decimal
-    tags: list[str]
-
-
-CHANGES: dict[str, tuple[dict[str, Any], Any, dict[str, Any], str]] = {
-    "unique": ({"index": ["email"]}, Person, {"unique": ["email"]}, "unique: none, now True"),
-    "not unique": ({"unique": ["email"]}, Person, {"index": ["email"]}, "unique: True, now none"),
-    "descending": ({"index": [Index("email")]}, Person, {"index": [Index(Desc("email"), name="email")]}, "now -email"),
-    "covers": ({"index": ["email"]}, Person, {"index": [Index("email", covering=["age"])]}, "covers: none, now age"),
+CHANGES = {
+    "unique": ({"index": ["email"]}, {"unique": ["email"]}),
+    "not unique": ({"unique": ["email"]}, {"index": ["email"]}),
+    "descending": ({"index": [Index("email")]}, {"index": [Index(Desc("email"), name="email")]}),
+    "covers": ({"index": ["email"]}, {"index": [Index("email", covering=["age"])]}),
     "another field": (
         {"index": [Index("email", "id", name="email")]},
-        Person,
         {"index": [Index("email", "age", name="email")]},
-        "fields: email, id, now email, age",
-    ),
-    "a field instead of a property": (
-        {"index": [Index("initial", name="email")]},
-        Person,
-        {"index": [Index("email")]},
-        "fields: initial, now email",
-    ),
-    "another type": (
-        {"index": [Index("age", name="email")]},
-        Exact,
-        {"index": [Index("age", name="email")]},
-        "types: integer, now decimal",
     ),
 }
 
 
-@ignores_waivers
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("change", CHANGES)
-def test_an_index_that_is_declared_otherwise_is_built_again(
-    db: pytikv.TransactionClient, prefix: bytes, change: str
-) -> None:
+@pytest.mark.parametrize("has_schema", [True, False])
+def test_an_index_that_is_declared_otherwise_is_dropped_and_built_again(db, prefix, change, has_schema):
     """The old entries would be wrong: a query would miss rows, and a unique index would accept duplicates."""
-    db = db.with_options(strict=False)
-    before, cls, after, says = CHANGES[change]
+    before, after = CHANGES[change]
     older = Table("person", Person, key="id", prefix=prefix, **before)
-    with db.begin() as txn:
-        older.put_many(txn, PEOPLE)
+    older.put_many(db, PEOPLE)
+    if not has_schema:
+        remove_schema(db, older, description_of(older))
     del older
-    table: Table[Any] = Table("person", cls, key="id", prefix=prefix, **after)
-    accept_all(db, table)
-    with db.begin() as txn:
-        with pytest.raises(SchemaError, match=f"is missing, because its declaration changed .*{says}.*build_index"):
-            table.select().using("email").first(txn)
-        # A unique index that is not built refuses new values to the release that declares it.
-        writer = Table("person", cls, key="id", prefix=prefix) if "unique" in after else table
-        writer.put(txn, dataclasses.replace(table.get(txn, 1), id=30, email="new"))
-        writer.delete(txn, 0)
+    table = Table("person", Person, key="id", prefix=prefix, **after)
+    for use in (table.select().using("email").first, lambda db: table.build_index(db, "email")):
+        with pytest.raises(SchemaError, match=r"index 'email' .*(is declared otherwise|its declaration changed)"):
+            use(db)
+    plain = Table("person", Person, key="id", prefix=prefix)
+    plain.drop_index(db, "email")
+    plain.put(db, dataclasses.replace(PEOPLE[1], id=30, email="new"))
+    plain.delete(db, 0)
 
     def stop(progress: Progress) -> None:
         raise KeyboardInterrupt
@@ -262,49 +225,23 @@ def test_rows_that_both_releases_wrote_before_the_build(db: pytikv.TransactionCl
         newer.insert(txn, Person(50, "n5", 1, []))
 
 
-@ignores_waivers
-def test_changes_that_keep_the_entries(db: pytikv.TransactionClient, prefix: bytes) -> None:
-    db = db.with_options(strict=False)
-
+def test_a_rename_keeps_the_entries(db, prefix, migrations):
     @dataclasses.dataclass
     class Renamed:
         id: int
-        mail: str
-        age: int | None = None
+        mail: str | None
+        age: int
+        tags: list[str]
 
     older = Table("person", Person, key="id", index=["age", Index("email", name="mail")], prefix=prefix)
-    with db.begin() as txn:
-        older.put_many(txn, PEOPLE)
+    older.put_many(db, PEOPLE)
+    deploy(db, migrations, [older])
+    entries = list(db.snapshot().scan(*index_range_of(older, "mail")))
     del older
-    table = Table(
-        "person", Renamed, key="id", index=["age", "mail"], prefix=prefix, renamed={"email": "mail"}, version=2
-    )
-    with db.begin() as txn:
-        assert table.select(age=1).count(txn) == 10
-        assert [row.id for row in table.select(mail="e7").iter(txn)] == [7]
-
-
-@ignores_waivers
-def test_a_field_gets_another_type_without_a_new_index(db: pytikv.TransactionClient, prefix: bytes) -> None:
-    """First the class accepts both types, then the rows are migrated, then only the new type is left."""
-    db = db.with_options(strict=False)
-    rows = [("id", int), ("code", str)], [("id", int), ("code", int | str)], [("id", int), ("code", int)]
-    classes = [dataclasses.make_dataclass("Item", fields) for fields in rows]
-
-    def declared(release: int) -> Table[Any]:
-        return Table("item", classes[release], key="id", index=["code"], version=release, prefix=prefix)
-
-    table = declared(0)
-    with db.begin() as txn:
-        table.put_many(txn, [classes[0](at, str(at)) for at in range(20)])
-    table = declared(1)
-    with db.begin() as txn:
-        assert [row.id for row in table.select(code="7").iter(txn)] == [7]
-    table.migrate(db, convert=lambda row: dataclasses.replace(row, code=int(row.code)))
-    table = declared(2)
-    with db.begin() as txn:
-        assert [row.id for row in table.select(table.c.code >= 7, table.c.code < 10).iter(txn)] == [7, 8, 9]
-    assert table.check(db).problems == []
+    table = Table("person", Renamed, key="id", index=["age", "mail"], prefix=prefix)
+    deploy(db, migrations, [table], renames={"person.email": "mail"})
+    assert (table.select(age=1).count(db), table.select(mail="e7").values("id").all(db)) == (10, [7])
+    assert list(db.snapshot().scan(*index_range_of(table, "mail"))) == entries
 
 
 def test_a_unique_index_is_replaced_without_a_pause(db: pytikv.TransactionClient, prefix: bytes) -> None:
@@ -325,11 +262,11 @@ def test_a_unique_index_is_replaced_without_a_pause(db: pytikv.TransactionClient
     assert table.check(db).problems == []
 
 
-def test_an_empty_table_takes_any_declaration(db: pytikv.TransactionClient, prefix: bytes) -> None:
+def test_a_dropped_table_takes_any_declaration(db: pytikv.TransactionClient, prefix: bytes) -> None:
     older = Table("person", Person, key="id", index=["email"], prefix=prefix)
     with db.begin() as txn:
         older.put_many(txn, PEOPLE)
-    older.truncate(db)
+    drop_stored_table(db, older)
     del older
     table = Table("person", Person, key="email", unique=["id"], index=["email"], shards=4, prefix=prefix)
     with db.begin() as txn:
@@ -346,12 +283,13 @@ def test_an_empty_table_takes_any_declaration(db: pytikv.TransactionClient, pref
         ({"key": "email"}, "fields: id, now email"),
     ],
 )
-def test_rows_that_would_not_be_found(
-    db: pytikv.TransactionClient, prefix: bytes, options: dict[str, Any], says: str
-) -> None:
+@pytest.mark.parametrize("has_schema", [True, False])
+def test_rows_that_would_not_be_found(db, prefix, options, says, has_schema):
     older = Table("person", Person, key="id", index=["age"], prefix=prefix)
     with db.begin() as txn:
         older.put_many(txn, PEOPLE)
+    if not has_schema:
+        remove_schema(db, older)
     del older
     table = Table("person", Person, index=["age"], prefix=prefix, **options)
     uses: list[Callable[[Any], Any]] = [
@@ -360,8 +298,13 @@ def test_rows_that_would_not_be_found(
         lambda txn: table.build_index(db, "age"),
         lambda txn: table.check(db),
     ]
+    text = (
+        "Declare the table as it is stored"
+        if has_schema
+        else rf"another key or other shards \({says}\): declare it as before"
+    )
     for use in uses:
-        with pytest.raises(SchemaError, match=rf"another key or other shards \({says}\): declare it as before"):
+        with pytest.raises(SchemaError, match=text):
             use(db)
 
 
@@ -438,67 +381,10 @@ def test_indexes_that_are_not_built_are_skipped(db: pytikv.TransactionClient, pr
     assert (report.skipped, report.found, report.entries) == (["email", "tags"], 0, 30)
 
 
-# --- migrate ----------------------------------------------------------------------------------------------------------
-
-
-@ignores_waivers
-@pytest.mark.long(on_tikv=True)
-def test_migrate_rewrites_rows_of_other_versions(db: pytikv.TransactionClient, prefix: bytes) -> None:
-    db = db.with_options(strict=False)
-    older = indexed(prefix, version=1)
-    with db.begin() as txn:
-        older.put_many(txn, PEOPLE)
-    newer = indexed(prefix, Newer, version=2)
-    with db.begin() as txn:
-        newer.put(txn, Newer(3, "e3", 0, [], "new already"))
-        newer.update(txn, 4, tags=["x"])  # the row is still to be converted
-
-    class Killed(Exception):
-        pass
-
-    def die(progress: Progress) -> None:
-        if progress.rows >= 10:
-            raise Killed
-
-    def convert(row: Newer) -> Newer:
-        return dataclasses.replace(row, name=f"n{row.id}", age=row.age + 10)
-
-    with pytest.raises(Killed):
-        newer.migrate(db, convert=convert, batch=5, on_progress=die)
-    done = newer.migrate(db, convert=convert, batch=5)
-    assert (done.rows, done.changed) == (20, 20)
-    assert (newer.migrate(db).rows, newer.migrate(db, convert=convert).changed) == (30, 0)
-    with db.begin() as txn:
-        assert newer.get(txn, 3) == Newer(3, "e3", 0, [], "new already")
-        assert newer.get(txn, 4) == Newer(4, "e4", 11, ["x"], "n4")
-        assert newer.select(age=11).count(txn) == 10
-    assert newer.check(db).problems == []
-
-
-@ignores_waivers
-def test_migrate_does_not_move_rows(db: pytikv.TransactionClient, prefix: bytes) -> None:
-    db = db.with_options(strict=False)
-    older = indexed(prefix, version=1)
-    with db.begin() as txn:
-        older.put_many(txn, PEOPLE)
-
-    def move(row: Person) -> Person:
-        row.id += 1
-        return row
-
-    newer = indexed(prefix, version=2)
-    with pytest.raises(RowError, match=r"table 'person' cannot be migrated: convert changed a key \(id\): Person"):
-        newer.migrate(db, convert=move)
-    with pytest.raises(RowError, match="stores records of class Person, not NoneType"):
-        newer.migrate(db, convert=lambda row: None)
-    with db.begin() as txn:
-        assert newer.select().count(txn) == 30
-
-
 # --- truncate and drop ---
 
 
-def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes, caplog: pytest.LogCaptureFixture) -> None:
+def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes) -> None:
     table = indexed(prefix)
     with db.begin() as txn:
         table.put_many(txn, PEOPLE)
@@ -511,7 +397,6 @@ def test_truncate_and_drop(db: pytikv.TransactionClient, prefix: bytes, caplog: 
     for _ in range(2):
         with db.begin() as txn:
             assert fewer.by(txn, email="e5") == PEOPLE[5]
-    assert ["does not declare" in text for text in caplog.messages] == [True]
     assert fewer.drop_index(db, "age", batch=8).changed == 30
     assert fewer.drop_index(db, "age").changed == 0
     with db.begin() as txn:
@@ -581,10 +466,9 @@ def test_asyncio(new_place, prefix: bytes) -> None:
             table = indexed(prefix)
             done = await table.build_index(db, "email", batch=9)
             report = await table.check(db)
-            migrated = await table.migrate(db)
             states = await table.index_states(db)
             deleted = await table.select(email="e4").delete_in_steps(db)
             emptied = await table.truncate(db)
-            return [done.rows, report.rows, migrated.changed, states["email"], deleted.changed, emptied.changed]
+            return [done.rows, report.rows, states["email"], deleted.changed, emptied.changed]
 
-    assert asyncio.run(run()) == [30, 30, 0, "ready", 1, 29]
+    assert asyncio.run(run()) == [30, 30, "ready", 1, 29]

@@ -9,11 +9,9 @@ import uuid
 
 import pytest
 
-from pytikv.errors import TransactionAborted
-from pytikv.model import Index, SchemaError, Table, apply
-from tests.support.rivals import as_rival
+from pytikv.model import Index, SchemaError, Table
+from tests.support.earlier_tables import description_of, remove_schema
 from tests.support.table_parts import catalog_key_of
-from tests.support.waivers import accept_all, waived
 
 
 @pytest.fixture(autouse=True)
@@ -48,6 +46,7 @@ GROUP = {"groups": {"large": ["photo"]}}
 def test_a_release_without_a_group_is_refused_after_the_first_write_to_it(db):
     old, new = release(ID, NAME, PHOTO), release(ID, NAME, PHOTO, **GROUP)
     old.put(db, old.cls(1, "ann", "first"))
+    remove_schema(db, old, description_of(old))
     assert rows(db, new) == rows(db, old) == [(1, "ann", "first")]
 
     new.update(db, 1, name="anna")
@@ -57,18 +56,18 @@ def test_a_release_without_a_group_is_refused_after_the_first_write_to_it(db):
         lambda: old.update(db, 1, photo="second"),
         lambda: old.delete(db, 1),
     ):
-        with pytest.raises(SchemaError, match=r"the field 'photo' is in the group 'large'.*declare the group"):
+        with pytest.raises(SchemaError, match="the field 'photo' .*group"):
             call()
     assert rows(db, new) == [(1, "anna", "first")]
 
 
-def test_a_write_that_began_before_the_group_does_not_commit(db):
+def test_a_field_does_not_move_into_a_group_once_the_table_has_a_schema(db):
     old, new = release(ID, NAME, PHOTO), release(ID, NAME, PHOTO, **GROUP)
     old.put(db, old.cls(1, "ann", "first"))
-    with pytest.raises(TransactionAborted, match="changed while the transaction ran"), db.begin() as txn:  # noqa: PT012
-        old.put(txn, old.cls(2, "bob", "late"))
-        with as_rival():
-            new.update(db, 1, name="anna")
+    remove_schema(db, old, description_of(old))
+    old.put(db, old.cls(2, "bob", "second"))
+    with pytest.raises(SchemaError, match="the field 'photo' is not stored in the group 'large'"):
+        new.update(db, 1, name="anna")
 
 
 def test_a_release_without_the_fields_of_a_group_deletes_them_with_the_row(db):
@@ -92,6 +91,7 @@ def test_a_row_that_replaces_an_expired_one_does_not_inherit_its_groups(db):
 def test_another_key_field_is_no_rename(db):
     old = release(ID, ("cents", int))
     old.put(db, old.cls(1, 1250))
+    remove_schema(db, old)
     with pytest.raises(SchemaError, match="fields: id, now cents"):
         release(("cents", int), key="cents").get(db, 1)
     assert rows(db, release(("number", int), key="number", renamed={"id": "number"})) == [(1,)]
@@ -105,6 +105,7 @@ def test_another_covered_field_is_no_rename(db, is_earlier):
 
     old = covering("credit", ("credit", int), ("cents", int, 0))
     old.put(db, old.cls(1, "ann", 12, 1250))
+    remove_schema(db, old)
     if is_earlier:
         forget(db, old, "cover_names")
     renamed = covering("balance", ("balance", int), renamed={"credit": "balance"})
@@ -113,26 +114,25 @@ def test_another_covered_field_is_no_rename(db, is_earlier):
     other = covering("cents", ("cents", int, 0))
     with pytest.raises(SchemaError, match=r"out of date|missing"):
         other.select(name="ann").only("cents").first(db.snapshot())
-    apply(db, [other])
+    release(ID, NAME, ("credit", int), ("cents", int, 0)).drop_index(db, "name")
+    other = covering("cents", ("credit", int), ("cents", int, 0))
+    other.build_index(db, "name")
     assert other.select(name="ann").only("cents").first(db.snapshot()) == {"cents": 1250}
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("hint", [list[uuid.UUID], set[uuid.UUID] | None, tuple[uuid.UUID, ...]])
-def test_an_index_over_elements_of_another_type_is_built_again(db, hint):
+@pytest.mark.parametrize("has_schema", [True, False])
+def test_an_index_over_elements_of_another_type_is_not_used(db, hint, has_schema):
     tag, index = uuid.UUID(int=7), [Index("tags", each="tags")]
     old, new = release(ID, ("tags", list[str]), index=index), release(ID, ("tags", hint), index=index)
     old.put(db, old.cls(1, [str(tag)]))
-    with pytest.raises(SchemaError, match="types: "):
-        rows(db, new, tags=tag)
-    apply(db, [new])
-    assert len(rows(db, new, tags=tag)) == 1
-
-    # The old release cannot write entries of the new type, so it takes the index out of use.
-    old.put(db, old.cls(2, [str(tag)]))
-    with pytest.raises(SchemaError, match="out of date"):
-        rows(db, new, tags=tag)
+    if not has_schema:
+        remove_schema(db, old)
+    for call in (lambda: rows(db, new, tags=tag), lambda: new.delete(db, 1)):
+        with pytest.raises(SchemaError, match="'tags'"):
+            call()
+    assert len(rows(db, old, tags=str(tag))) == 1
 
 
 @dataclasses.dataclass
@@ -140,18 +140,16 @@ class Tag:
     name: str
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("hint", "tags"),
     [(list[Tag], [Tag("a")]), (list[str | Tag] | None, [Tag("a")]), (list[list[str]], [["a"]]), (Tag, Tag("a"))],
 )
-def test_an_undeclared_index_over_elements_that_no_key_can_hold_is_taken_out_of_use(db, hint, tags):
+def test_an_undeclared_index_over_elements_that_no_key_can_hold_refuses_the_first_write(db, hint, tags):
     old = release(ID, ("tags", list[str]), index=[Index("tags", each="tags")])
     old.put(db, old.cls(1, ["a"]))
+    remove_schema(db, old)
     new = release(ID, ("tags", hint))
-    old.delete(db, 1)  # the new class cannot read this row
-    accept_all(db, new)
-    new.put(db, new.cls(2, tags))
-    with pytest.raises(SchemaError, match="out of date"):
-        rows(db, old, tags="a")
+    with pytest.raises(SchemaError, match="its index 'tags' cannot be maintained by the class"):
+        new.put(db, new.cls(2, tags))
+    assert rows(db, old, tags="a") == [(1, ["a"])]

@@ -7,6 +7,7 @@ import pytest
 import pytikv
 from pytikv.model import SchemaError, Table
 from pytikv.model.export import export
+from tests.support.dropped_tables import drop_stored_table
 
 
 @dataclasses.dataclass
@@ -61,7 +62,7 @@ def test_a_job_is_refused_and_leaves_the_rows_and_other_jobs_alone(db, job, stor
 
 
 @pytest.mark.parametrize("job", ["truncate", "check"])
-def test_an_empty_table_may_get_other_shards(db, job):
+def test_a_dropped_table_may_get_other_shards(db, job):
     visits(0).put(db, Visit(1))
-    visits(0).truncate(db)
+    drop_stored_table(db, visits(0))
     assert JOBS[job](db, visits(4)).rows == 0

@@ -1,4 +1,4 @@
-"""A table lives through random releases: its class and indexes change, rows are written, indexes are built again.
+"""A table lives through random releases: its indexes change, rows are written, indexes are built again.
 
 After each step all queries return what filtering a dictionary of the rows returns, or say that an index is missing.
 """
@@ -6,7 +6,6 @@ After each step all queries return what filtering a dictionary of the rows retur
 from __future__ import annotations
 
 import dataclasses
-import decimal
 import functools
 import random
 import weakref
@@ -16,25 +15,22 @@ from typing import Any
 import pytest
 
 import pytikv
-from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolation
+from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.storage import registry
-from tests.support.waivers import accept_all, waived
 
 Row = dict[str, Any]
 
 
-def low(person: Any) -> str:
-    return person.city.lower()  # type: ignore[no-any-return]
+@dataclasses.dataclass
+class Person:
+    id: int
+    city: str
+    age: int
+    email: str | None
+    tags: list[str]
 
 
-def release_class(kind: type) -> Any:
-    """Return the class of a release whose ages have the type `kind`."""
-    fields = [("id", int), ("city", str), ("age", kind), ("email", str | None), ("tags", list[str])]
-    return dataclasses.make_dataclass("Person", fields, namespace={"low": property(low)})
-
-
-AGES = (int, float, decimal.Decimal)  # the types of ages in successive releases
-CLASSES = {kind: release_class(kind) for kind in AGES}
+LOW = columns(Person).city.lower()
 INDEXES: list[Callable[[], Index]] = [
     lambda: Index("city", name="one"),
     lambda: Index("age", name="one"),
@@ -43,10 +39,10 @@ INDEXES: list[Callable[[], Index]] = [
     lambda: Index("email", unique=True, name="one"),
     lambda: Index("email", unique=True, covering=["city"], name="one"),
     lambda: Index("tags", each="tags", name="one"),
-    lambda: Index("low", name="one"),
+    lambda: Index(LOW, name="one"),
     lambda: Index("city", "age", name="two"),
-    lambda: Index("age", where=lambda person: person.age >= 2, name="two"),
-    lambda: Index("low", Desc("age"), name="two"),
+    lambda: Index("age", where=columns(Person).age >= 2, name="two"),
+    lambda: Index(LOW, Desc("age"), name="two"),
     lambda: Index("tags", "age", each="tags", name="two"),
 ]
 
@@ -58,9 +54,9 @@ def has_entry(index: Index, row: Row) -> bool:
 class Release:
     """One release of a program, and the rows that its table should have."""
 
-    def __init__(self, db: Any, rng: random.Random, age: Any, indexes: list[Index], rows: dict[int, Row]) -> None:
-        self.db, self.rng, self.rows, self.indexes, self.age = db, rng, rows, indexes, age
-        self.table: Table[Any] = Table("person", CLASSES[age], key="id", index=indexes)
+    def __init__(self, db: Any, rng: random.Random, indexes: list[Index], rows: dict[int, Row]) -> None:
+        self.db, self.rng, self.rows, self.indexes = db, rng, rows, indexes
+        self.table: Table[Any] = Table("person", Person, key="id", index=indexes)
 
     def write(self) -> None:
         for _ in range(self.rng.randrange(8)):
@@ -73,15 +69,15 @@ class Release:
                     if way == 0:
                         self.table.delete(txn, key)
                     elif way == 1:
-                        self.table.update(txn, key, city=row["city"], age=self.age(age))
+                        self.table.update(txn, key, city=row["city"], age=age)
                     else:
-                        self.table.put(txn, self.table.cls(**{**row, "age": self.age(age)}))
+                        self.table.put(txn, Person(**row))
             except UniqueViolation:
                 others = [one["email"] for one in self.rows.values() if one["id"] != key]
                 assert row["email"] in others
                 continue
             except SchemaError as error:
-                if "is not built" not in str(error):
+                if "build_index(db, " not in str(error):
                     raise
                 continue
             if way == 0:
@@ -96,12 +92,10 @@ class Release:
         questions: list[tuple[Any, Callable[[Row], Any]]] = [
             (select(), lambda row: True),
             (select(city="b"), lambda row: row["city"] == "b"),
-            (select(c.age >= self.age(1), c.age < self.age(3)), lambda row: 1 <= row["age"] < 3),
+            (select(c.age >= 1, c.age < 3), lambda row: 1 <= row["age"] < 3),
             (select(email="a"), lambda row: row["email"] == "a"),
         ]
-        if any("low" in one.fields for one in self.table.schema.indexes.values()):
-            lowered = select(low="b", age=self.age(2))
-            questions.append((lowered, lambda row: row["city"].lower() == "b" and row["age"] == 2))
+        questions.append((select(LOW == "b", age=2), lambda row: row["city"].lower() == "b" and row["age"] == 2))
         questions += [(select().using(one.name), functools.partial(has_entry, one)) for one in self.indexes]
         for query, meets in questions:
             try:
@@ -130,22 +124,21 @@ class Release:
                         row["email"] = None
 
 
-@waived
 @pytest.mark.long(after=2)
 @pytest.mark.parametrize("seed", range(5))
 def test_releases(new_place, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     rows: dict[int, Row] = {}
-    before: set[str | None] = set()
+    before: dict[str | None, int] = {}
     with pytikv.TransactionClient.connect(new_place().url) as db:
-        for age in sorted(rng.choices(AGES, k=6), key=AGES.index):
+        for _ in range(6):
             monkeypatch.setattr(registry, "_registered", weakref.WeakValueDictionary())  # another program
-            indexes = {one.name: one for one in [make() for make in rng.sample(INDEXES, 3)]}
-            release = Release(db, rng, age, list(indexes.values()), rows)
-            for name in before - indexes.keys():
-                release.table.drop_index(db, str(name))
-            before = set(indexes)
-            accept_all(db, release.table)
+            chosen = {INDEXES[at]().name: at for at in rng.sample(range(len(INDEXES)), 3)}
+            for name in before:
+                if chosen.get(name) != before[name]:
+                    Table("person", Person, key="id").drop_index(db, str(name))
+            before = chosen
+            release = Release(db, rng, [INDEXES[at]() for at in chosen.values()], rows)
             release.write()
             release.check(is_built=False)
             release.build()

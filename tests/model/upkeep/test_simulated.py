@@ -1,4 +1,4 @@
-"""Indexes are built, checked and repaired, and rows migrated, while others write, and servers and clients crash."""
+"""Indexes are built, checked and repaired, and rows swept, while others write, and servers and clients crash."""
 
 from __future__ import annotations
 
@@ -28,7 +28,6 @@ from tests.support.expiry import Login
 from tests.support.model_simulation import Work, run
 from tests.support.seed_order import starting_at
 from tests.support.table_parts import encoded_key_of, layout_of
-from tests.support.waivers import waived
 
 IDS = range(16)
 EMAILS = [None, *"abcdefghij"]
@@ -40,15 +39,6 @@ class Person:
     email: str | None
     age: int
     tags: list[str]
-
-
-@dataclasses.dataclass
-class Newer:
-    id: int
-    email: str | None
-    age: int
-    tags: list[str]
-    doubled: int = -1
 
 
 _prefixes = itertools.count()
@@ -176,17 +166,20 @@ class Building(Work):
 
 
 class Rebuilding(Building):
-    """The indexes were declared otherwise before. Two clients build them again, each with several jobs."""
+    """The indexes were declared otherwise before, and then dropped. Two clients build them again, each with several jobs."""
 
     jobs = 3
 
     async def prepare(self, db: AsyncTransactionClient) -> None:
+        db = db.with_options(timeout=60)
         indexes: list[Any] = ["email", Index(Desc("age"), name="age"), Index("tags", each="tags", covering=["age"])]
         older = Table("person", Person, key="id", prefix=self.prefix, index=indexes)
         async with db.begin() as txn:
             await older.put_many(txn, [drawn(random.Random(key), key) for key in IDS[:12]])
         assert set((await older.index_states(db)).values()) == {"ready"}
         del older
+        for name in self.builds:
+            await Table("person", Person, key="id", prefix=self.prefix).drop_index(db, name)
         self.people = self.declared()
 
     async def client(self, db: AsyncTransactionClient, name: str, rt: SimRuntime, rng: random.Random) -> None:
@@ -203,7 +196,7 @@ class Repairing(Work):
         self.reports: list[CheckReport] = []
 
     async def prepare(self, db: AsyncTransactionClient) -> None:
-        layout = layout_of(self.people)
+        db, layout = db.with_options(timeout=60), layout_of(self.people)
         async with db.begin() as txn:
             rows = [Person(key, EMAILS[key] if key < 8 else None, key % 4, ["x"]) for key in IDS]
             await self.people.put_many(txn, rows)
@@ -243,46 +236,8 @@ class Repairing(Work):
         self.achieved = sum(report.repaired for report in self.reports)
 
 
-class Migrating(Work):
-    """Rows of an older class are converted exactly once, while other clients write."""
-
-    def __init__(self) -> None:
-        prefix, self.borders = new_place()
-        self.older = Table("person", Person, key="id", index=["age"], version=1, prefix=prefix)
-        self.newer = Table("person", Newer, key="id", index=["age"], version=2, prefix=prefix)
-
-    async def prepare(self, db: AsyncTransactionClient) -> None:
-        async with db.begin() as txn:
-            await self.older.put_many(txn, [Person(key, None, key, []) for key in IDS])
-
-    def convert(self, row: Newer) -> Newer:
-        assert row.doubled == -1  # not converted before
-        return dataclasses.replace(row, doubled=row.age * 2, age=row.age + 100)
-
-    async def client(self, db: AsyncTransactionClient, name: str, rt: SimRuntime, rng: random.Random) -> None:
-        for _ in range(8):
-            with contextlib.suppress(TikvError):
-                if name == "client-0":
-                    done = await self.newer.migrate(db, convert=self.convert, batch=3, jobs=rng.choice((1, 3)))
-                    self.achieved += done.rows
-                else:
-                    update = functools.partial(self.older.update, key=rng.choice(IDS), email="e")
-                    await db.run(update, pessimistic=rng.random() < 0.5)
-            await rt.sleep(rng.random() * 0.1)
-
-    async def finish(self, db: AsyncTransactionClient) -> None:
-        last = await self.newer.migrate(
-            db, convert=lambda row: dataclasses.replace(row, doubled=0) if row.doubled < 0 else row
-        )
-        assert last.rows == len(IDS)
-        assert (await self.newer.migrate(db)).changed == 0
-        async for row in self.newer.select().iter(db.snapshot()):
-            assert row.doubled >= 0
-        assert (await self.newer.check(db)).problems == []
-
-
 class Sweeping(Work):
-    """Sweeps run beside writers, some without expiry, that make rows permanent and take the tokens of expired ones."""
+    """Sweeps run beside writers, some of which omit the expiry, that make rows permanent and take the tokens of expired ones."""
 
     def __init__(self) -> None:
         prefix, self.borders = new_place()
@@ -292,7 +247,7 @@ class Sweeping(Work):
 
     async def prepare(self, db: AsyncTransactionClient) -> None:
         for key in IDS:
-            await db.run(self.log_in, key, str(key), key / 20)
+            await db.with_options(timeout=60).run(self.log_in, key, str(key), key / 20)
 
     async def log_in(self, txn: AsyncTransaction, key: int, token: str, life_s: float) -> None:
         await self.newer.insert(txn, Login(key, token, await time_of(txn) + datetime.timedelta(seconds=life_s)))
@@ -314,15 +269,15 @@ class Sweeping(Work):
     async def finish(self, db: AsyncTransactionClient) -> None:
         await db._backend.rt.sleep(1)
         self.achieved += (await self.newer.sweep(db, full=True)).changed
-        stored = {row.id async for row in self.older.select().iter(db.snapshot())}
+        layout = layout_of(self.newer)
+        stored = {layout.key_of_row(key)[0] async for key, _ in db.snapshot().scan(*layout.ranges(None)[0])}
         assert self.permanent <= stored
         assert None not in await self.newer.get_many(db.snapshot(), stored)
         assert (await self.newer.check(db)).problems == []
 
 
-@waived
 @pytest.mark.long
-@pytest.mark.parametrize("work", [Building, Rebuilding, Repairing, Migrating, Sweeping])
+@pytest.mark.parametrize("work", [Building, Rebuilding, Repairing, Sweeping])
 def test_nothing_is_lost_under_faults(work: type[Work]) -> None:
     achieved = 0
     # A run of sweeps achieves less than the others.

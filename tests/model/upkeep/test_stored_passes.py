@@ -60,19 +60,3 @@ def test_a_build_finishes_the_stored_passes_over_entries_and_earlier_rows(db, jo
     assert in_client(db, list_jobs) == []
     report = table.check(db)
     assert (report.rows, report.entries, report.problems) == (40, 40, [])
-
-
-def test_a_migration_finishes_the_stored_pass_over_earlier_rows(db):
-    old, new = (Table("person", Person, key="id", version=version) for version in (1, 2))
-    old.put_many(db, PEOPLE)
-    with pytest.raises(InterruptedError):
-        new.migrate(db, batch=10, on_progress=stop_after(20))
-    start, _ = layout_of(new).ranges(None)[0]
-    add_parts(db, {1: (start, row_key_of(new, 20))})
-    with db.begin() as txn:
-        txn.put(row_key_of(old, 1), row_value_of(old, PEOPLE[1]))
-
-    progress = new.migrate(db, batch=10)
-    assert (progress.rows, progress.changed) == (20, 21)
-    assert in_client(db, list_jobs) == []
-    assert [new.get(db, row.id) for row in PEOPLE] == PEOPLE

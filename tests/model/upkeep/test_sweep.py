@@ -12,7 +12,7 @@ import pytest
 import pytikv
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
-from pytikv.model import Index, SchemaError, Sweeper, apply, plan
+from pytikv.model import SchemaError, Sweeper
 from pytikv.model.patterns import Lease
 from pytikv.model.rows.writer import Writer
 from pytikv.model.storage.dispatch import in_client
@@ -23,13 +23,13 @@ from pytikv.server.serve import Server
 from pytikv.testing.sim import World
 from pytikv.types import Timestamp
 from tests.support.cases import each_value
+from tests.support.deployments import deploy, deploy_async
 from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids, sweep_keys
 from tests.support.rivals import as_rival
-from tests.support.table_parts import encoded_row, inner_table, row_pairs_of
+from tests.support.table_parts import encoded_row, inner_table, row_key_of, row_pairs_of
 from tests.support.two_clients import simulated
 from tests.support.waiting import until
-from tests.support.waivers import waived
 
 __all__ = ["at"]
 
@@ -150,22 +150,24 @@ def test_only_near_times_leave_notes(db, at):
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("how", ["full", "an hour later", "rebuilt"])
-def test_a_sweep_from_the_beginning_finds_the_past_times_of_a_release_without_expiry(db, at, how):
-    table, older = logins(), logins(expires=None)
+@pytest.mark.parametrize("how", ["full", "an hour later"])
+def test_a_sweep_from_the_beginning_finds_the_past_times_that_an_earlier_version_has_written(db, at, how):
+    table = logins()
     table.sweep(db)
-    if how == "rebuilt":
-        db.run(older.put, Login(2))
-        older.drop_index(db, "until")
-        assert sweep_keys(db, table) == []
-    db.run(older.put, Login(1, "a", at(-9 * HOUR)))
-    apply(db, [table])
+    write_pairs(db, row_pairs_of(table, Login(1, "a", at(-9 * HOUR))))
     at.now = HOUR + 1 if how == "an hour later" else 1
     assert table.sweep(db, full=how == "full").changed == 1
 
 
-@waived
-def test_the_next_hour_finds_the_rows_of_a_slow_transaction_and_of_a_release_without_expiry(db, at):
+def test_a_class_that_omits_the_expiry_tells_the_next_sweep_of_a_past_time(db, at):
+    table = logins()
+    table.sweep(db)
+    logins(expires=None).put(db, Login(1, "a", at(-9 * HOUR)))
+    at.now = 1
+    assert table.sweep(db).changed == 1
+
+
+def test_the_next_hour_finds_the_rows_of_a_slow_transaction_and_of_an_earlier_version(db, at):
     table = logins()
     table.sweep(db)
     at.now = 64 * HOUR
@@ -174,7 +176,7 @@ def test_the_next_hour_finds_the_rows_of_a_slow_transaction_and_of_a_release_wit
         at.now += 60
         with as_rival():
             assert table.sweep(db).changed == 0
-    db.run(logins(expires=None).put, Login(3, None, at(at.now - 100)))
+    write_pairs(db, row_pairs_of(table, Login(3, None, at(at.now - 100))))
     at.now += HOUR
     assert table.sweep(db).changed == 3
 
@@ -215,7 +217,6 @@ def test_the_sweeps_of_a_year_cross_each_deletion_a_few_times():
     assert crossed < 5 * (position.swept - start)
 
 
-@waived
 @pytest.mark.parametrize("count", [1, 5])
 def test_a_row_that_is_extended_during_the_sweep_stays(db, at, count, monkeypatch):
     table, older, delete = logins(), logins(expires=None), Writer.delete_expired
@@ -223,7 +224,7 @@ def test_a_row_that_is_extended_during_the_sweep_stays(db, at, count, monkeypatc
 
     async def extend_meanwhile(self, txn, row_keys):
         monkeypatch.undo()
-        await db._core.run(lambda txn: older.update(txn, 0, until=at(9)))
+        await db._core.run(lambda txn: older.put(txn, Login(0, "0", at(9))))
         return await delete(self, txn, row_keys)
 
     monkeypatch.setattr(Writer, "delete_expired", extend_meanwhile)
@@ -232,7 +233,6 @@ def test_a_row_that_is_extended_during_the_sweep_stays(db, at, count, monkeypatc
     assert table.check(db).is_sound
 
 
-@waived
 def test_an_extension_conflicts_with_the_takeover_of_the_rows_unique_value(db, at):
     table = logins()
     db.run(table.put, Login(1, "a", at(5)))
@@ -265,30 +265,28 @@ def test_a_sweep_corrects_the_entries_of_a_release_that_ignores_the_index(db, at
 
 @pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"shards": 3}], ids=str)
-def test_expiry_is_added_to_a_table_in_use_and_removed_again(db, at, options):
+def test_expiry_is_added_to_a_table_in_use_and_removed_again(db, at, migrations, options):
     table, older = logins(**options), logins(expires=None, **options)
-    db.run(older.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(-1)), Login(3, "c", at(20))])
-    assert table.get(db.snapshot(), 1) is None
-    with pytest.raises(SchemaError, match="build"):
+    db.run(older.put_many, [Login(1, "a", at(10)), Login(2, "b", at(10)), Login(3, "c", at(40))])
+    with pytest.raises(SchemaError, match="needs a migration"):
         table.sweep(db)
-    assert [(step.action, step.name) for step in plan(db, [table])] == [("describe", ""), ("build", "until")]
-    apply(db, [table])
-    assert (plan(db, [table]), stored_ids(db, table)) == ([], [1, 2, 3])
-    db.run(lambda txn: older.update(txn, 2, until=at(50)))
+    deploy(db, migrations, [older])
+    deploy(db, migrations, [table])
+    older.update(db, 2, until=at(50))
+    at.now = 20
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [2, 3])
-    at.now = 30
-    assert [(step.action, step.name) for step in plan(db, [older])] == [("describe", ""), ("drop", "until")]
-    older.drop_index(db, "until")
-    assert older.select().count(db.snapshot()) == 2
-    with pytest.raises(SchemaError, match="build"):
+    deploy(db, migrations, [older])
+    at.now = 60
+    assert (older.select().count(db), sweep_keys(db, table)) == (2, [])
+    with pytest.raises(SchemaError, match="expires"):
         table.sweep(db)
 
 
-@waived
 def test_a_release_whose_class_lacks_the_field_keeps_the_time_and_its_entry(db, at):
-    table, older = logins(), dataclasses.make_dataclass("Older", [("id", int), ("token", str)])
-    db.run(table.put_many, [Login(1, "a", at(-1)), Login(2, "b", at(-1))])
+    table, older = logins(), dataclasses.make_dataclass("Older", [("id", int), ("token", str | None)])
+    db.run(table.put_many, [Login(1, "a", at(5)), Login(2, "b", at(5))])
     db.run(logins(cls=older, expires=None).put, older(2, "c"))
+    at.now = 5
     assert table.check(db).problems == []
     assert (table.sweep(db).changed, stored_ids(db, table)) == (2, [])
 
@@ -326,12 +324,12 @@ async def server_with_two_clients(world):
 
 
 def test_a_sweeper_that_always_fails_lets_another_one_sweep():
-    table, unbuilt, swept = logins(), logins(index=[Index("until", name="other")]), []
+    table, misfit, swept = logins(), logins(codec="msgpack"), []
 
     async def main(world):
         server, first, second = await server_with_two_clients(world)
         await first.run(table.put, Login(1))
-        async with Sweeper(first, [unbuilt], every_s=5):
+        async with Sweeper(first, [misfit], every_s=5):
             await server.rt.sleep(1)
             async with Sweeper(second, [table], every_s=5, on_sweep=lambda *result: swept.append(result)):
                 await server.rt.sleep(7)
@@ -345,7 +343,7 @@ def test_a_sweeper_that_always_fails_lets_another_one_sweep():
 
 
 @pytest.mark.long
-def test_one_sweeper_at_a_time_and_another_after_a_crash(caplog):
+def test_one_sweeper_at_a_time_and_another_after_a_crash(caplog, migrations):
     table, swept = logins(), []
 
     async def main(world):
@@ -358,8 +356,8 @@ def test_one_sweeper_at_a_time_and_another_after_a_crash(caplog):
         async with sweeper(first, "first"):
             await server.rt.sleep(1)
             async with sweeper(second, "second"):
-                assert "'until' of table 'login' is missing" in caplog.text
-                await apply(first, [table])
+                assert "needs a migration" in caplog.text
+                await deploy_async(first, migrations, [table])
                 await server.rt.sleep(12)
                 (holder,) = set(swept)
                 await {"first": first, "second": second}[holder].close()
@@ -414,7 +412,6 @@ def test_a_long_sweep_renews_its_lease(monkeypatch):
     simulated(main)
 
 
-@waived
 def test_a_sweeper_stops_without_a_warning_if_another_program_has_its_lease(monkeypatch, caplog):
     monkeypatch.setattr("pytikv.model.patterns.sweeper._POLL_S", 32)
     table, past = logins(), datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
@@ -431,7 +428,7 @@ def test_a_sweeper_stops_without_a_warning_if_another_program_has_its_lease(monk
             monkeypatch.undo()
             began = rt.now()
         assert rt.now() - began < 0.5
-        assert await logins(expires=None).exists(other, 1)
+        assert await other.snapshot().get(row_key_of(table, 1)) is not None
         await lease.renew(other)
 
     with caplog.at_level(logging.INFO, "pytikv"):

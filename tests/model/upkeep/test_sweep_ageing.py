@@ -13,10 +13,10 @@ from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
 from pytikv.types import Timestamp
 from tests.support.deleted_keys import skipped
+from tests.support.direct_writes import write_pairs
 from tests.support.expiry import Login, at, logins, stored_ids
-from tests.support.table_parts import inner_table
+from tests.support.table_parts import inner_table, row_pairs_of
 from tests.support.two_clients import simulated
-from tests.support.waivers import waived
 
 __all__ = ["at", "skipped"]
 
@@ -112,7 +112,6 @@ def test_a_sweeper_continues_at_the_position_of_another(skipped):
     simulated(main)
 
 
-@waived
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_generated_histories(db, at, skipped, seed):
@@ -124,10 +123,14 @@ def test_generated_histories(db, at, skipped, seed):
     for _ in range(30):
         for key in rng.sample(range(30), 3):
             times[key] = at.now + rng.choice([-9 * HOUR, -1, 0, 5, 30, 200, 9 * HOUR])
-            writer = rng.choice([table, table, table, without_expiry])
-            writer.put(db, Login(key, None, at(times[key])))
-            if writer is without_expiry:
+            row, writer = Login(key, None, at(times[key])), rng.choice([table, table, without_expiry, None])
+            if writer is None:
+                # An earlier version leaves no note if its class lacks the expiry.
+                table.delete(db, key)
+                write_pairs(db, row_pairs_of(table, row))
                 unnoted.add(key)
+            else:
+                writer.put(db, row)
         at.now += rng.choice([1, 11, 60])
         if rng.random() < 0.3:
             with pytest.raises(InterruptedError):

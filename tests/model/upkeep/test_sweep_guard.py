@@ -1,6 +1,7 @@
-"""A guarded sweep writes only while the stored description has its expiry, and no restore writes to its table."""
+"""A guarded sweep writes only while the stored schema has its expiry, and no restore writes to its table."""
 
 import dataclasses
+import datetime
 
 import msgspec
 import pytest
@@ -8,18 +9,17 @@ import pytest
 import pytikv
 from pytikv.backup import Unfinished
 from pytikv.backup.spans import Span
-from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
-from pytikv.model import SchemaError, apply
-from pytikv.model.inferred.catalog.descriptions import save_description
-from pytikv.model.inferred.rules import rules_of
+from pytikv.model import SchemaError
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
+from tests.model.managed.stores import change_async
 from tests.support.cases import each_pair
+from tests.support.deployments import deploy
 from tests.support.direct_writes import write_pairs
 from tests.support.expiry import Clock, Login, at, logins, stored_ids
-from tests.support.table_parts import catalog_of, encoded_row, inner_table, layout_of
+from tests.support.table_parts import encoded_row, inner_table, layout_of
 
 __all__ = ["at"]
 
@@ -38,12 +38,12 @@ def mark(start):
     return lambda core: core.run(lambda txn: txn.put(marker.key, msgspec.json.encode(marker)))
 
 
-def describe(table):
-    return lambda core: save_description(backend_of(core), rules_of(catalog_of(table)).comparisons.declared)
+def remove_expiry(table):
+    return lambda core: change_async(core, table, lambda schema: schema.replace(expires=None))
 
 
 CHANGES = {
-    "expiry removed": lambda table, options: describe(logins(expires=None, **options)),
+    "expiry removed": lambda table, options: remove_expiry(table),
     "a row restored": lambda table, options: mark(encoded_row(table, Login(3)).row_key),
     "entries restored": lambda table, options: mark(table.schema.place.index_head(table.schema.expiry_index)),
     "position restored": lambda table, options: mark(layout_of(table).sweep_key(table.schema.expiry_index)),
@@ -77,13 +77,15 @@ def test_a_sweep_writes_nothing_after_a_change(db, at, options, change, left):
     assert (len(stored_ids(db, table)), list(db.snapshot().scan())) == (left, seen)
 
 
-def test_neither_a_restore_of_other_keys_nor_a_renamed_field_stops_a_sweep(db, at):
+def test_neither_a_restore_of_other_keys_nor_a_renamed_field_stops_a_sweep(db, at, migrations):
     table = logins(unique=[], index=[pytikv.model.Index("until", name="time")])
+    deploy(db, migrations, [table])
     table.put(db, Login(1, None, at(-1)))
-    renamed = dataclasses.make_dataclass("Login", [("id", int), ("end", Login.__annotations__["until"], None)])
-    renamed.__module__ = Login.__module__
+    fields = [("id", int), ("token", str | None, None), ("end", datetime.datetime | None, None), ("user", int, 0)]
     index = pytikv.model.Index("end", name="time")
-    in_client(db, describe(logins(cls=renamed, unique=[], index=[index], expires="end", renamed={"until": "end"})))
+    renamed = logins(cls=dataclasses.make_dataclass("Login", fields), unique=[], index=[index], expires="end")
+    migrations.make([renamed], "rename", renames={"login.until": "end"})
+    migrations.apply(db)
     in_client(db, mark(b"other"))
     assert sweep(db, table, Unattended()).changed == 1
 
@@ -93,18 +95,18 @@ def test_the_sweep_of_an_earlier_release_is_refused(strict):
     with pytikv.TransactionClient.connect("embedded://:memory:", strict=strict) as db:
         table = logins()
         table.put(db, Login(1, None, Clock(db)(-1)))
-        in_client(db, describe(logins(expires=None)))
-        with pytest.raises(SchemaError, match="expires=None"):
+        in_client(db, remove_expiry(table))
+        with pytest.raises(SchemaError, match="expires"):
             table.sweep(db)
         assert stored_ids(db, table) == [1]
 
 
-def test_a_client_sweeps_with_a_new_expiry_that_is_not_applied_yet():
-    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
-        older = logins(expires=None, index=["until"])
-        apply(db, [older])
-        older.put(db, Login(1, None, Clock(db)(-1)))
-        assert logins(index=["until"]).sweep(db).changed == 1
+def test_a_new_expiry_deletes_no_row_without_a_migration(db, at):
+    older = logins(expires=None, index=["until"])
+    older.put(db, Login(1, None, at(-1)))
+    with pytest.raises(SchemaError, match="needs a migration"):
+        logins(index=["until"]).sweep(db)
+    assert stored_ids(db, older) == [1]
 
 
 def test_an_idle_sweep_remembers_its_position_until_a_restore(db, at):

@@ -17,9 +17,10 @@ from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import WatchOptions
 from tests.client.watch.conftest import QUICK, Driven, connect, db, place, quick, read_up_to, take, watcher, write
 from tests.support.cases import each_value
+from tests.support.deployments import deploy
+from tests.support.earlier_tables import remove_schema
 from tests.support.serving import Serving
 from tests.support.table_parts import encoded_row, key_ranges_of, layout_of, row_pairs_of
-from tests.support.waivers import waived
 
 __all__ = ["connect", "db", "place", "quick", "watcher"]
 
@@ -145,17 +146,25 @@ def test_the_position_passes_writes_that_change_no_record(db, watcher):
     assert db.gc(life_time=0).safe_point == mark.resume_ts
 
 
-@waived
 @embedded
-def test_old_rows_are_upgraded_and_a_migration_reports_equal_records(db, watcher):
+def test_old_rows_of_an_earlier_version_are_upgraded(db, watcher):
     old = release(dataclasses.make_dataclass("Old", [("id", int), ("mail", str)]), version=1)
     start = db.current_timestamp()
-    commit(db, (old.put, old.cls(1, "a")))
+    write(db, row_pairs_of(old, old.cls(1, "a")))
     users = release(version=2, renamed={"mail": "email"}, upgrade={1: lambda row: row | {"bio": "upgraded"}})
-    users.migrate(db)
-    user = User(1, "a", bio="upgraded")
     with begun(watcher, users, start_ts=start) as changes:
-        assert told(take(changes, 2)) == [(1, user, None), (1, user, user)]
+        assert told(take(changes, 1)) == [(1, User(1, "a", bio="upgraded"), None)]
+
+
+@embedded
+def test_rows_from_before_a_rename_have_the_new_name(db, watcher, migrations):
+    old = release(dataclasses.make_dataclass("Old", [("id", int), ("mail", str, "")]))
+    start = db.current_timestamp()
+    commit(db, (old.put, old.cls(1, "a")))
+    deploy(db, migrations, [old])
+    deploy(db, migrations, [users := release()], renames={"user.mail": "email"})
+    with begun(watcher, users, start_ts=start) as changes:
+        assert told(take(changes, 1)) == [(1, User(1, "a"), None)]
 
 
 @embedded
@@ -235,13 +244,12 @@ def test_a_table_takes_all_options_of_the_client():
     assert WatchOptions.__optional_keys__ == parameters - {"self", "prefix", "start", "end"}
 
 
-@waived
 @embedded
 def test_a_stored_key_that_is_no_member_of_its_enum_stays_a_value(db):
     plan = enum.Enum("Plan", {"FREE": "free"})
     older, newer = (release(dataclasses.make_dataclass("Price", [("id", hint)])) for hint in (str, plan | None))
     with newer.watch(db) as changes:
-        commit_ts = commit(db, (older.put, older.cls("free")), (older.put, older.cls("gone")))
+        commit_ts = write(db, row_pairs_of(older, older.cls("free")) | row_pairs_of(older, older.cls("gone")))
         first, last = take(changes, 2)
     assert (first.key, last.key) == (plan.FREE, "gone")
     assert (first.resume_ts, last.resume_ts) == (commit_ts - 1, commit_ts)
@@ -277,8 +285,10 @@ def test_a_watch_stops_at_the_changes_that_it_would_misread(db):
     with users.watch(db) as changes:
         commit(db, (users.put, User(1)))
         take(changes, 1)
+        # No schema lets a field move into a group, but a table of an earlier version may have done that.
+        remove_schema(db, users)
         commit(db, (grouped.put, User(1, photo="photo")))
-        with pytest.raises(SchemaError, match="other groups"):
+        with pytest.raises(SchemaError, match="group"):
             take(changes, 1)
-    with pytest.raises(SchemaError, match="other groups"):
+    with pytest.raises(SchemaError, match="group"):
         users.watch(db)

@@ -8,7 +8,7 @@ from pytikv.model.catalog.linking import read_links
 from pytikv.model.catalog.referrers import referrers
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.storage.dispatch import in_client
-from tests.support.table_parts import catalog_of, row_key_of
+from tests.support.table_parts import row_key_of, writing_catalog_of
 
 
 @dataclasses.dataclass
@@ -45,11 +45,19 @@ def states(db, table, name=None):
 
 
 def duty(txn, table):
-    return runtime_of(txn).run(catalog_of(table).duty(core_of(txn)))
+    return runtime_of(txn).run(duty_async(core_of(txn), table))
+
+
+async def duty_async(txn, table):
+    return await (await writing_catalog_of(table, txn)).duty(txn)
 
 
 def referrers_of(txn, table):
-    return runtime_of(txn).run(referrers(catalog_of(table), core_of(txn)))
+    return runtime_of(txn).run(referrers_async(core_of(txn), table))
+
+
+async def referrers_async(txn, table):
+    return await referrers(await writing_catalog_of(table, txn), txn)
 
 
 def delete_unawares(db, table, key):
@@ -61,7 +69,3 @@ def filled(db, users, posts):
     users.put_many(db, [User(1), User(2)])
     posts.put_many(db, [Post(1, 1), Post(2, 2), Post(3)])
     return users, posts
-
-
-def steps(found):
-    return [(step.action, step.subject) for step in found]

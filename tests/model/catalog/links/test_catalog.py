@@ -5,11 +5,12 @@ import datetime
 
 import pytest
 
-from pytikv.model import Desc, Index, Ref, SchemaError, Table
+from pytikv.model import Desc, Index, Ref, ReferenceViolation, SchemaError, Table
 from tests.model.catalog.links.support import Post, User, catalog, duty, referrers_of, release, states
 from tests.support.cases import each_pair, only
+from tests.support.deployments import deploy
+from tests.support.earlier_tables import remove_schema
 from tests.support.table_parts import catalog_key_of
-from tests.support.waivers import waived
 
 
 @pytest.mark.long(after=3, on_tikv=True)
@@ -32,16 +33,16 @@ def test_the_first_write_makes_the_reference_of_an_empty_table_ready(db, first):
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_write_stores_no_reference_for_a_table_with_rows(db, caplog):
-    release()[1].put(db, Post(1, 7))
-    users, posts = release("restrict")
-    for id in (2, 3):
-        posts.put(db, Post(id))
-    assert states(db, posts) == {}
-    assert caplog.text.count("the reference 'author' of table 'post' is not checked") == 1
-    with db.begin() as txn:
-        assert [link.name for link in duty(txn, posts).links] == ["author"]
-        assert [(one.is_declared, one.index) for one in referrers_of(txn, users)] == [(True, "author")]
+@pytest.mark.parametrize("has_schema", [False, True])
+def test_a_write_stores_no_reference_for_a_table_with_rows(db, has_schema):
+    earlier = release()[1]
+    earlier.put(db, Post(1, 7))
+    if not has_schema:
+        remove_schema(db, earlier)
+    posts = release("restrict")[1]
+    with pytest.raises(SchemaError, match="reference of .*author.*run pytikv schema make initial"):
+        posts.put(db, Post(2))
+    assert (states(db, posts), earlier.select().all(db)) == ({}, [Post(1, 7)])
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -50,7 +51,7 @@ def test_a_release_without_the_reference_gets_it_from_the_catalog(db):
     users, posts = release()
     with db.begin() as txn:
         assert [(link.fields, link.on_delete) for link in duty(txn, posts).links] == [(("author",), "cascade")]
-        assert [(one.link.child.name, one.is_declared) for one in referrers_of(txn, users)] == [("post", False)]
+        assert [one.link.child.name for one in referrers_of(txn, users)] == ["post"]
 
 
 def test_a_table_without_references_has_none_in_its_catalog_row(db):
@@ -61,25 +62,24 @@ def test_a_table_without_references_has_none_in_its_catalog_row(db):
         assert (duty(txn, posts).links, duty(txn, users).children) == ((), frozenset())
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_link_follows_the_renames_of_its_field(db):
+def test_a_link_follows_the_rename_of_its_field(db, migrations):
     @dataclasses.dataclass
     class Renamed:
         id: int
         writer: int | None = None
+        title: str = ""
 
     users, posts = release("restrict")
     posts.put(db, Post(1))
+    deploy(db, migrations, [users, posts])
     options = {"key": "id", "prefix": b"links/", "index": [Index("writer", name="author")]}
-    for more in (
-        {"renamed": {"author": "writer"}},
-        {"renamed": {"author": "writer"}, "refs": {"writer": Ref(users)}},
-        {},
-    ):
+    renamed = Table("post", Renamed, **options, refs={"writer": Ref(users)})
+    deploy(db, migrations, [users, renamed], renames={"post.author": "writer"})
+    for table in (renamed, Table("post", Renamed, **options)):
         with db.begin() as txn:
-            assert [link.fields for link in duty(txn, Table("post", Renamed, **options, **more)).links] == [("writer",)]
-    assert states(db, posts) == {"author": True}
+            assert [link.fields for link in duty(txn, table).links] == [("writer",)]
+    assert list(states(db, posts).values()) == [True]
 
 
 @pytest.mark.long(after=2, on_tikv=True)
@@ -143,20 +143,13 @@ def test_the_only_index_of_a_reference_cannot_be_dropped(db):
     assert states(db, posts) == {"author": True}
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_rollback_to_a_class_without_the_field_takes_the_reference_out_of_use(db):
+def test_a_class_without_the_field_keeps_the_reference(db):
     users, posts = release("restrict")
-    posts.put(db, Post(1))
-    # A writer can keep a reference of a field that it lacks, unless the table has no description of that field.
-    db.run(lambda txn: txn.delete(posts.schema.place.description_key))
-    Table("post", User, key="id", prefix=b"links/").put(db, User(2))
-    assert states(db, posts) == {"author": False}
-    earlier = release()
-    with db.begin() as txn:
-        assert referrers_of(txn, earlier[0]) == []
-    posts.index_states(db)
-    with db.begin() as txn, pytest.raises(SchemaError, match="has no index that is ready: run pytikv schema apply"):
-        referrers_of(txn, users)
-    posts.build_index(db, "author")
-    assert states(db, posts) == {"author": False}
+    users.put(db, User(1))
+    posts.put(db, Post(1, 1))
+    smaller = Table("post", dataclasses.make_dataclass("Smaller", [("id", int)]), key="id", prefix=b"links/")
+    smaller.put_many(db, [smaller.cls(1), smaller.cls(2)])
+    assert (states(db, posts), posts.select(author=1).count(db)) == ({"author": True}, 1)
+    with pytest.raises(ReferenceViolation):
+        users.delete(db, 1)

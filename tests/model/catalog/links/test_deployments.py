@@ -1,10 +1,14 @@
 """What the writes of two releases do while a reference is added, changed or removed."""
 
+import contextlib
+import gc
+
 import pytest
 
 from pytikv.backup import backup, restore
-from pytikv.model import Ref, ReferenceViolation, SchemaError, Table, apply
+from pytikv.model import Ref, ReferenceViolation, SchemaError, Table
 from tests.model.catalog.links.support import Post, User, filled, release, states
+from tests.support.deployments import deploy
 
 
 def refuses_orphans(db, users, posts):
@@ -23,34 +27,38 @@ def refuses_orphans(db, users, posts):
 
 
 @pytest.mark.long(on_tikv=True)
-def test_a_reference_holds_for_its_own_release_at_once_and_for_others_from_apply_to_apply(db):
-    old, new = filled(db, *release()), release("restrict")
-    assert (refuses_orphans(db, *old), refuses_orphans(db, *new)) == ([False, False], [True, True])
-    apply(db, new)
+def test_a_reference_holds_for_all_releases_until_a_migration_removes_it(db, migrations):
+    old = filled(db, *release())
+    assert refuses_orphans(db, *old) == [False, False]
+    new = release("restrict")
+    with pytest.raises(SchemaError, match="needs a migration"):
+        new[1].put(db, Post(9, 9))
+    deploy(db, migrations, new)
     assert (refuses_orphans(db, *old), refuses_orphans(db, *new)) == ([True, True], [True, True])
-    apply(db, old)
-    assert (refuses_orphans(db, *old), refuses_orphans(db, *new)) == ([False, False], [True, True])
+    deploy(db, migrations, old)
+    del new
+    gc.collect()
+    assert refuses_orphans(db, *old) == [False, False]
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_each_release_does_only_the_on_delete_that_it_declares(db):
-    posts = filled(db, *release("cascade"))[1]
-    for on_delete in (None, "restrict"):
-        users, _ = release(on_delete)
-        with pytest.raises(ReferenceViolation):
-            users.delete(db, 1)
-    users, _ = release("set_null")
-    users.delete(db, 1)
-    assert posts.get(db, 1) == Post(1, None)
-
-
-@pytest.mark.long(after=1, on_tikv=True)
-def test_a_parent_is_not_deleted_before_the_index_is_built(db):
-    filled(db, *release(index=[]))
-    users, posts = release("cascade")
-    with pytest.raises(SchemaError, match="has no index that is ready"):
+@pytest.mark.parametrize("on_delete", [None, "restrict", "set_null"])
+def test_a_release_follows_the_stored_on_delete_or_is_refused(db, on_delete):
+    filled(db, *release("cascade"))
+    gc.collect()
+    users, _posts = release(on_delete)
+    with pytest.raises(SchemaError, match="on_delete") if on_delete else contextlib.nullcontext():
         users.delete(db, 1)
-    posts.build_index(db, "author")
+    assert release()[1].get(db, 1) == (Post(1, 1) if on_delete else None)
+
+
+@pytest.mark.long(after=1, on_tikv=True)
+def test_a_parent_is_not_deleted_before_a_migration_has_added_the_reference(db, migrations):
+    deploy(db, migrations, filled(db, *release(index=[])))
+    users, posts = release("cascade")
+    with pytest.raises(SchemaError):
+        users.delete(db, 1)
+    deploy(db, migrations, [users, posts])
     assert (users.delete(db, 1), posts.get(db, 1)) == (True, None)
 
 

@@ -6,11 +6,21 @@ import sys
 import pytest
 
 from pytikv import TransactionClient
-from pytikv.model import Table, apply, plan
-from tests.model.catalog.links.support import Post, User, catalog, filled, referrers_of, release, states, steps
+from pytikv.model import Ref, SchemaError, Table
+from tests.model.catalog.links.support import Post, User, catalog, filled, referrers_of, release, states
+from tests.support.deployments import deploy
+from tests.support.earlier_tables import remove_schema
 from tests.support.releases import environment_of
 
 pytestmark = [pytest.mark.long, pytest.mark.process]
+
+
+def earlier_tables(db):
+    tables = filled(db, *release("cascade"))
+    for table in tables:
+        remove_schema(db, table)
+    return tables
+
 
 PRELUDE = """
 import dataclasses, sys, pytikv, pytikv.model
@@ -51,7 +61,7 @@ def run_release(place, tmp_path):
 
 @pytest.mark.parametrize("commit", ["0f4b2f3a", "87a67ec4", "ff8a47f2"])
 def test_a_release_keeps_the_links_but_not_the_rule(db, run_release, commit):
-    users, posts = filled(db, *release("cascade"))
+    users, posts = earlier_tables(db)
     run_release(commit, WRITE + ("pytikv.model.apply(db, [users, posts])\n" if commit == "ff8a47f2" else ""))
     assert "title" in catalog(db, posts).indexes
     assert (states(db, posts), catalog(db, users).children) == ({"author": True}, {posts.schema.place})
@@ -60,18 +70,22 @@ def test_a_release_keeps_the_links_but_not_the_rule(db, run_release, commit):
 
 
 @pytest.mark.parametrize("commit", ["e7ed9f8", "447a041"])
-def test_apply_brings_back_the_links_that_the_first_releases_drop(db, run_release, commit):
-    users, posts = tables = filled(db, *release("cascade"))
+def test_a_migration_brings_back_the_links_that_the_first_releases_drop(db, migrations, run_release, commit):
+    users, posts = earlier_tables(db)
     run_release(commit, WRITE)
     assert states(db, posts) == {}
-    assert ("unsafe", "post.author") in steps(plan(db, tables))
+    users = Table("user", User, key="id", prefix=b"links/", index=["name"])
+    refs = {"author": Ref(users, "cascade")}
+    posts = Table("post", Post, key="id", prefix=b"links/", index=["author", "title"], refs=refs)
+    with pytest.raises(SchemaError, match="stored rows may lack their parents"):
+        posts.put(db, Post(5))
     users.put(db, User(2))
-    assert ("link", "post.author") in steps(apply(db, tables))
+    deploy(db, migrations, [users, posts])
     assert states(db, posts) == {"author": True}
 
 
 def test_a_copy_by_a_release_takes_no_part_in_the_references(db, run_release):
-    users, posts = filled(db, *release("cascade"))
+    users, posts = earlier_tables(db)
     renames = '{"user": "user2", "post": "post2"}'
     program = f"""
 from pytikv.backup import backup, restore

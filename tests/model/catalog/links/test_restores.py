@@ -8,14 +8,13 @@ import pytest
 from pytikv import TransactionClient
 from pytikv.backup import PartsLost, backup, copy, restore
 from pytikv.backup.store.writer import Writer
-from pytikv.model import Ref, Table, apply, plan
+from pytikv.model import Ref, Table
 from tests.backup.conftest import make_parts_small
 from tests.backup.following import at_once
-from tests.model.catalog.links.support import Post, User, catalog, duty, filled, referrers_of, release, states, steps
+from tests.model.catalog.links.support import Post, User, catalog, duty, filled, referrers_of, release, states
 from tests.support.damaged_backups import damage
+from tests.support.deployments import deploy
 from tests.support.table_parts import row_key_of
-
-LINK = [("link", "post.author")]
 
 pytestmark = pytest.mark.parametrize(
     "place", ["embedded", pytest.param("served v2", marks=pytest.mark.long(on_tikv=True))], indirect=True
@@ -53,12 +52,15 @@ either_table = pytest.mark.parametrize("which", [0, 1], ids=["parent", "child"])
 @pytest.mark.long(after=1, on_tikv=True)
 @every_way
 @either_table
-def test_one_table_leaves_the_reference_unchecked_and_known(db, tables, tmp_path, other, how, which, caplog):
+def test_one_table_leaves_the_reference_unchecked_and_known(
+    db, tables, tmp_path, other, how, which, caplog, migrations
+):
     users, posts = tables
     bring_back(how, db, tmp_path, other, tables[which])
     assert (states(db, posts), catalog(db, users).children) == ({"author": False}, {posts.schema.place})
-    assert "so rows may lack their parents: run `pytikv table apply`" in caplog.text
-    assert steps(apply(db, tables)) == LINK
+    assert "so rows may lack their parents: run `pytikv schema make initial --from-store`" in caplog.text
+    migrations.make(tables, "initial", from_store=db)
+    deploy(db, migrations, tables)
     assert states(db, posts) == {"author": True}
 
 
@@ -81,30 +83,32 @@ def test_an_interrupted_run_leaves_no_reference_ready(db, tables, tmp_path, othe
 
 @pytest.mark.long(on_tikv=True)
 @every_way
-def test_a_parent_from_before_the_reference_gets_its_child_back(db, tmp_path, other, how):
+def test_a_parent_from_before_the_reference_gets_its_child_back(db, migrations, tmp_path, other, how):
     filled(db, *release())
     backup(db, tmp_path, kind="txn")
     users, posts = tables = release("restrict")
-    apply(db, tables)
+    deploy(db, migrations, tables)
     users.put(db, User(3))
     posts.put(db, Post(4, 3))
     bring_back(how, db, tmp_path, other, users)
     assert (states(db, posts), catalog(db, users).children) == ({"author": False}, {posts.schema.place})
     assert [one.row for one in posts.check(db).problems] == [4]
-    assert steps(plan(db, tables)) == [("unsafe", "post.author"), *LINK]
+    with pytest.raises(SchemaError, match="the row 4 has 3"):
+        deploy(db, migrations, tables)
 
 
 @pytest.mark.long(on_tikv=True)
 @every_way
-def test_a_child_from_before_the_reference_leaves_the_list_of_its_parent(db, tmp_path, other, how, caplog):
+def test_a_child_from_before_the_reference_leaves_the_list_of_its_parent(db, migrations, tmp_path, other, how, caplog):
     filled(db, *release())
     backup(db, tmp_path, kind="txn")
     users, posts = tables = release("restrict")
-    apply(db, tables)
+    deploy(db, migrations, tables)
     bring_back(how, db, tmp_path, other, posts)
     assert (states(db, posts), catalog(db, users).children) == ({}, set())
     assert "no longer has the reference 'author'" in caplog.text
-    assert LINK[0] in steps(plan(db, tables))
+    deploy(db, migrations, tables)
+    assert states(db, posts) == {"author": True}
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -113,27 +117,28 @@ def test_both_tables_together_keep_the_reference(db, tables, tmp_path, other, op
     db.run(lambda txn: txn.put(b"a neighbour", b"1"))
     for store in (db, other):
         restore(tmp_path, store, replace=True, **options)
-        assert (states(store, tables[1]), plan(store, tables)) == ({"author": True}, [])
+        assert states(store, tables[1]) == {"author": True}
     assert "parents" not in caplog.text
     assert "reference" not in caplog.text
 
 
 @pytest.mark.long(on_tikv=True)
 @either_table
-def test_one_table_after_the_other_needs_a_check(db, tables, tmp_path, other, which):
+def test_one_table_after_the_other_needs_a_check(db, migrations, tables, tmp_path, other, which):
     for table in (tables[which], tables[1 - which]):
         restore(tmp_path, other, tables=[table.name])
     assert states(other, tables[1]) == {"author": False}
-    assert steps(apply(other, tables)) == LINK
+    deploy(other, migrations, tables)
+    assert states(other, tables[1]) == {"author": True}
 
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("names", "is_ready"), [(["user"], False), (["post"], False), (["user", "post"], True)])
-def test_a_moment_of_a_log_counts_like_a_backup(db, tmp_path, names, is_ready):
+def test_a_moment_of_a_log_counts_like_a_backup(db, migrations, tmp_path, names, is_ready):
     filled(db, *release())
     backup(db, tmp_path, follow=at_once())
     tables = release("restrict")
-    apply(db, tables)
+    deploy(db, migrations, tables)
     moment = db.current_timestamp()
     backup(db, tmp_path, follow=at_once())
     restore(tmp_path, db, tables=names, to=moment, replace=True)
@@ -174,20 +179,11 @@ def test_a_copy_takes_no_part_in_the_references_of_the_original(db, tables, tmp_
     assert (states(db, posts), child.select().count(db)) == ({"author": True}, 3)
 
 
-def test_a_copy_that_is_declared_like_the_original_takes_part_only_after_apply(db, tables, tmp_path):
-    def declared(parent):
-        return Table(
-            "post2", Post, key="id", prefix=b"links/", index=["author"], refs={"author": Ref(parent, "cascade")}
-        )
-
-    def children(parent):
-        with db.begin() as txn:
-            return [one.link.child.name for one in referrers_of(txn, parent)]
-
+def test_a_copy_that_is_declared_like_the_original_takes_no_part_in_its_cascades(db, tables, tmp_path):
     restore(tmp_path, db, tables=["user", "post"], rename={"user": "user2", "post": "post2"})
-    users, copied_users = tables[0], Table("user2", User, key="id", prefix=b"links/")
-    beside, within = declared(users), declared(copied_users)
-    beside.put(db, Post(4, 1))
-    assert (children(users), children(copied_users), within.select().count(db)) == (["post"], ["post2"], 4)
-    assert "this copy of table 'post' takes no part in cascades" in apply(db, [beside])[-1].reason
-    assert children(users) == ["post", "post2"]
+    users = tables[0]
+    beside = Table("post2", Post, key="id", prefix=b"links/", index=["author"], refs={"author": Ref(users, "cascade")})
+    with db.begin() as txn:
+        assert [one.link.child.name for one in referrers_of(txn, users)] == ["post"]
+    users.delete(db, 1)
+    assert beside.select().count(db) == 3

@@ -217,7 +217,7 @@ class Coded(pydantic.BaseModel):
         ({"index": ["year"]}, "index an expression"),
         ({"index": ["at"]}, "when_used"),
         ({"index": [Index("id", where=bool)]}, "where=c.deleted"),
-        ({"version": 1, "upgrade": {0: lambda row: row}}, "run its migrate"),
+        ({"version": 1, "upgrade": {0: lambda row: row}}, "pass them to CreateTable"),
     ],
 )
 def test_what_needs_code_is_refused_with_advice(folder, options, advice):

@@ -8,18 +8,17 @@ from typing import Literal
 
 import pytest
 
-from pytikv import model
 from pytikv.model import Index, Ref, SchemaError, Table, columns
 from tests.jobs.counting import stored_jobs
 from tests.model.managed import stores
 from tests.model.migrations.runner.shop import ORDER, USER, User, fill, pairs, users
 from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
 from tests.support.changed_tables import table
+from tests.support.earlier_tables import add_code, description_of, remove_schema
 from tests.support.frozen import opened
 from tests.support.paths import ROOT
 from tests.support.sample_paths import EARLIER_DESCRIPTIONS, FACTS_0_4, JOBS_0_4, REVIEWS_0_3
 from tests.support.table_parts import key_ranges_of
-from tests.support.waivers import waived
 
 
 def store_hex(db, stored):
@@ -31,9 +30,8 @@ def adopt(folder, db, tables):
 
     def contents():
         stored = [dict(db.snapshot().scan(*keys)) for one in tables for keys in key_ranges_of(one)[:2]]
-        return stored, [one.select().allow_scan().all(loose) for one in tables]
+        return stored, [one.select().allow_scan().all(db) for one in tables]
 
-    loose = db.with_options(strict=False)
     before = contents()
     folder.make(tables, "initial")
     for call in (folder.apply, folder.finish):
@@ -102,18 +100,6 @@ def test_the_facts_and_unfinished_jobs_of_0_4(folder, tmp_path, path):
         adopt(folder, db, SAMPLES_0_4[path]())
 
 
-@pytest.mark.long(after=1)
-def test_an_unfinished_migrate_of_0_4_is_finished_first(folder, tmp_path):
-    items = released_items.items(version=1)
-    with opened(JOBS_0_4 / "new_version.json", tmp_path) as db:
-        path = folder.make([items], "initial")
-        with pytest.raises(SchemaError, match="the migrate to version 1 is unfinished"):
-            folder.apply(db)
-        path.unlink()
-        items.migrate(db)
-        adopt(folder, db, [items])
-
-
 def test_text_keys_that_another_program_has_written(folder, db):
     db.run(lambda txn: txn.batch_put({b"user_1": b'{"id": 1, "email": "a"}', b"idx_email_a": b"1"}))
     adopt(folder, db, [users(keys="text", unique=["email"])])
@@ -132,54 +118,61 @@ def test_text_keys_that_another_program_has_written(folder, db):
         ({"revision": "credit"}, USER % "", "leaves out revision='credit'"),
         ({"groups": {"large": ["email"]}}, USER % "", "in the group 'large'"),
         ({"index": ["credit"], "refs": {"credit": Ref("user")}}, USER % ", index=['credit']", "out the reference"),
-        *(
-            ({"index": [Index("email", where=lambda row: row.id > 0)]}, USER % index, "has other entries")
-            for index in (", index=[Index('email', where=c.id > 1)]", ", index=[Index('email', where=c.id < 9)]")
-        ),
     ],
 )
-def test_a_file_that_differs_from_the_stored_table_is_refused(folder, db, stored, file, reason, monkeypatch):
+@pytest.mark.parametrize("has_schema", [True, False])
+def test_a_file_that_differs_from_the_stored_table_is_refused(
+    folder, db, stored, file, reason, has_schema, monkeypatch
+):
     monkeypatch.setattr("pytikv.model.table.register", lambda schema: None)
-    users(**stored).put_many(db, [User(0, "a"), User(1, "b")])
+    old = users(**stored)
+    old.put_many(db, [User(0, "a"), User(1, "b")])
+    if not has_schema:
+        remove_schema(db, old, description_of(old))
+    assert_refused(folder, db, file, reason)
+
+
+@pytest.mark.parametrize("condition", ["c.id > 1", "c.id < 9"])
+def test_an_expression_must_have_the_entries_of_the_function_that_it_replaces(folder, db, condition):
+    old = users(index=[Index("email", where=columns(User).id > 0)])
+    old.put_many(db, [User(0, "a"), User(1, "b")])
+    add_code(db, old, "email")
+    assert_refused(folder, db, USER % f", index=[Index('email', where={condition})]", "has other entries")
+
+
+def assert_refused(folder, db, file, reason):
     before = pairs(db)
     with pytest.raises(SchemaError, match=f"cannot adopt table 'user'.*{reason}"):
         folder.write(1, f"{ORDER % ''}, {file}").apply(db)
     assert pairs(db) == before
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("fields", "options", "file", "reason"),
     [
-        ([("fax", str, "")], {}, USER % "", "stores the field 'fax'.*migrate"),
+        ([("fax", str, "")], {}, USER % "", "stores the field 'fax'.*drop it in a later migration"),
         ([], {}, (USER % "").replace("=0", "=5"), "needs missing=0"),
-        ([], {"version": 1, "upgrade": {0: dict}}, USER % ", version=1", "needs an upgrade"),
+        ([], {"version": 1, "upgrades": [0]}, USER % ", version=1", "needs an upgrade"),
     ],
 )
 def test_a_file_that_would_misread_a_row_is_refused(folder, db, fields, options, file, reason):
     old = Table("user", dataclasses.make_dataclass("User", [("id", int), ("email", str), *fields]), key="id")
     old.put(db, old.cls(71, "a"))
-    if options:
-        fill(db, **options)
-    else:
-        model.apply(db, [users()])
+    remove_schema(db, old, description_of(users(), **options))
     with pytest.raises(SchemaError, match=f"the key 71 .*{reason}"):
         folder.write(1, file).apply(db, dry_run=True)
 
 
-@waived
-@pytest.mark.parametrize(("hint", "is_applied"), [(uuid.UUID | None, False), (uuid.UUID, True)])
-def test_rows_must_store_the_values_of_a_default_factory(folder, db, hint, is_applied):
+@pytest.mark.parametrize("hint", [uuid.UUID | None, uuid.UUID])
+def test_rows_must_store_the_values_of_a_default_factory(folder, db, hint):
     fill(db)
     token = ("token", hint, dataclasses.field(default_factory=uuid.uuid4))
     new = Table("user", dataclasses.make_dataclass("User", [token], bases=(User,)), key="id")
-    new.put(db, new.cls(9, "9"))
-    if is_applied:
-        new.update_many(db, {key: {"credit": 1} for key in range(5)})
-        model.apply(db, [new])
-        new.delete(db, 0)  # a put would keep the token
-        fill(db)
+    described = description_of(new)
+    described["fields"]["properties"]["token"].pop("default", None)
+    described["fields"]["required"] = ["id", "email"]
+    remove_schema(db, new, described)
     folder.make([new], "initial")
     with pytest.raises(SchemaError, match="lacks the field 'token', so a function has given it a value"):
         folder.apply(db)
@@ -197,14 +190,13 @@ def test_a_nested_field_keeps_its_default_too(folder, db):
         folder.apply(db)
 
 
-@waived
 @pytest.mark.long(on_tikv=True)
 def test_apply_notices_a_record_of_a_union_that_lacks_its_tag(folder, db):
     old = stores.users(stores.model, pays=stores.model("Card", number=int))
     old.put(db, old.cls(id=1, pays={"number": 1}))
     card, cash = (stores.model(name, kind=(Literal[name], name), number=int) for name in ("Card", "Cash"))
     new = stores.users(stores.model, pays=card | cash)
-    model.apply(db, [new])
+    remove_schema(db, old)
     path = folder.make([new], "initial")
     with pytest.raises(SchemaError, match=r"the key 1 .*'pays.kind', so that field needs its earlier default"):
         folder.apply(db)

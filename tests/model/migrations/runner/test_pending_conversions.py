@@ -6,41 +6,35 @@ import sys
 
 import pytest
 
-from pytikv import model
-from pytikv.model import SchemaError, columns
+from pytikv.model import SchemaError
 from pytikv.model.catalog import leases
-from pytikv.model.catalog.row import CatalogRow
 from tests.model.migrations.runner.shop import User, column, fill, pairs, users
+from tests.support.direct_writes import write_pairs
+from tests.support.earlier_tables import remove_schema
 from tests.support.releases import RELEASES, environment_of
-from tests.support.waivers import ignores_waivers
+from tests.support.table_parts import row_pairs_of
 
 CENTS = [0, 100, 200, 300, 400]
-
-
-@pytest.fixture
-def db(db):
-    return db
-
-
-def lenient(db):
-    return db.with_options(strict=False, isolation="serializable")
+TO_CENTS = "lambda row: row | {'credit': row['credit'] * 100}"
+ADVICE = "upgrade={0: function}.*--stopped"
 
 
 def to_cents(user):
     return dataclasses.replace(user, credit=user.credit * 100)
 
 
-class Killed(Exception):
-    pass
+def interrupt(db, table, convert, **members):
+    """Leave the table as a `migrate` of an earlier version did that was killed after the rows 0 and 1."""
+    for key in range(2):
+        write_pairs(db, row_pairs_of(table, convert(User(key, f"{key}@shop", key))))
+    remove_schema(db, table, **members)
 
 
-def interrupt(db, table, **options):
-    def kill(progress):
-        if progress.rows >= 2:
-            raise Killed
-
-    with pytest.raises(Killed):
-        table.migrate(lenient(db), batch=2, on_progress=kill, **options)
+def deploy_with(folder, db, function):
+    """Give the file that adopts the table an upgrade function, and run it."""
+    (path,) = folder.folder.glob("*.py")
+    path.write_text(path.read_text().replace("version=1", f"version=1, upgrade={{0: {function}}}"))
+    folder.apply(db, stopped=True)
 
 
 def assert_refused(folder, db, reason):
@@ -52,40 +46,24 @@ def assert_refused(folder, db, reason):
     assert pairs(db) == before
 
 
-@ignores_waivers
-@pytest.mark.parametrize("keys", ["tuple", "text"])
-def test_an_interrupted_conversion_must_be_finished_first(folder, db, keys):
-    fill(db, keys=keys)
-    new = users(version=1, keys=keys)
-    interrupt(db, new, convert=to_cents)
+@pytest.mark.parametrize("state", ["building", "missing"], ids=["killed", "then the old release has written"])
+def test_an_interrupted_conversion_must_be_finished_first(folder, db, state):
+    fill(db)
+    new = users(version=1)
+    interrupt(db, new, to_cents, versions={"1": state})
     folder.make([new], "initial")
-    assert_refused(folder, db, r"keys 2, 3, 4 .*migrate to version 1 is unfinished.*strict=False.*the same convert")
-    new.migrate(lenient(db), convert=to_cents)
-    folder.deploy(db)
+    assert_refused(folder, db, f"keys 2, 3, 4 .*migrate to version 1 is unfinished.*{ADVICE}")
+    deploy_with(folder, db, TO_CENTS)
     assert [new.get(db, key).credit for key in range(5)] == CENTS
 
 
-@ignores_waivers
-def test_a_write_of_the_old_release_does_not_hide_the_interruption(folder, db):
+def test_an_interrupted_migrate_without_convert_needs_the_identity(folder, db):
     fill(db)
     new = users(version=1)
-    interrupt(db, new, convert=to_cents)
-    users().put(db, User(5, "new", 5))
+    interrupt(db, new, lambda user: user, versions={"1": "building"})
     folder.make([new], "initial")
-    assert_refused(folder, db, "keys 2, 3, 4, 5 .*migrate to version 1 is unfinished")
-    new.migrate(lenient(db), convert=to_cents)
-    folder.deploy(db)
-    assert column(db) == [*CENTS, 500]
-
-
-def test_an_interrupted_migrate_without_convert_needs_no_function(folder, db):
-    fill(db)
-    new = users(version=1)
-    interrupt(db, new)
-    folder.make([new], "initial")
-    assert_refused(folder, db, r"call table\.migrate\(db\)")
-    new.migrate(db)
-    folder.deploy(db)
+    assert_refused(folder, db, "lambda row: row")
+    deploy_with(folder, db, "lambda row: row")
     assert column(db) == [0, 1, 2, 3, 4]
 
 
@@ -97,20 +75,14 @@ def test_older_rows_are_adopted_if_no_conversion_has_begun(folder, db):
     assert column(db) == [0, 1, 2, 3, 4, 5]
 
 
-@ignores_waivers
 def test_an_upgrade_that_only_a_reader_has_had_must_be_applied_first(folder, db):
-    # A reader asks for notes only in a table of some size.
-    fill(db, 300, index=["email"])
-    reader = users(index=["email"], version=1, upgrade={0: lambda row: row | {"credit": row["credit"] * 100}})
-    assert reader.select(columns(User).email == "3@shop").all(lenient(db)) == [User(3, "3@shop", 300)]
-    row = CatalogRow.decode(db.snapshot().get(reader.schema.place.catalog_key))
-    assert (list(row.noted), row.stored_memory.get("upgrades")) == (["1"], None)
-
-    folder.make([users(index=["email"], version=1)], "initial")
-    assert_refused(folder, db, "300 rows.*needs an upgrade function.*pytikv table apply")
-    model.apply(lenient(db), [reader])
-    folder.deploy(db)
-    assert column(db) == [100 * key for key in range(300)]
+    fill(db, index=["email"])
+    new = users(index=["email"], version=1)
+    remove_schema(db, new, noted={"1": int(db.current_timestamp())})
+    folder.make([new], "initial")
+    assert_refused(folder, db, f"5 rows.*needs an upgrade function.*{ADVICE}")
+    deploy_with(folder, db, TO_CENTS)
+    assert column(db) == CENTS
 
 
 OLD_PROGRAM = """

@@ -1,20 +1,20 @@
-"""`plan`, `apply`, `check` and `drop` with references."""
+"""Migrations, `check`, `truncate` and `drop` with references."""
 
 import dataclasses
 import datetime
 
 import pytest
 
-from pytikv.model import Desc, Index, Ref, SchemaError, Table, apply, columns, plan
+from pytikv.model import Desc, Index, Ref, ReferenceViolation, SchemaError, Table, columns
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.description.value import RefDescription
-from pytikv.model.inferred.description.changes import Change
-from pytikv.model.inferred.description.differences import differences
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.upkeep.dropping import drop_table
-from tests.model.catalog.links.support import Post, User, catalog, delete_unawares, filled, release, states, steps
+from tests.model.catalog.links.support import Post, User, catalog, delete_unawares, filled, release, states
 from tests.model.managed.stores import managed
 from tests.support.cases import each_pair, each_value, only
+from tests.support.deployments import deploy
+from tests.support.earlier_tables import remove_schema
 from tests.support.table_parts import catalog_key_of, inner_table
 
 
@@ -22,87 +22,61 @@ def drop(db, table):
     return on_whole_table(table.schema, "drop", db, drop_table, inner_table(table))
 
 
-def test_descriptions_show_each_change_of_a_reference():
-    plain, restrict, cascade = (release(on_delete)[1].description for on_delete in (None, "restrict", "cascade"))
-    moved = Table("post", Post, key="id", prefix=b"links/", index=["author"], refs={"author": Ref("post")}).description
-    pairs = [(plain, restrict), (restrict, plain), (restrict, cascade), (restrict, moved), (cascade, cascade)]
-    assert [[one.change for one in differences(*pair)] for pair in pairs] == [
-        *(
-            [Change.REFERENCE_ADDED],
-            [Change.REFERENCE_REMOVED],
-            [Change.ON_DELETE_CHANGED],
-            [Change.PARENT_CHANGED],
-            [],
-        ),
-    ]
+@pytest.mark.long(after=1, on_tikv=True)
+def test_an_adoption_keeps_the_reference_that_the_tables_began_with(db, migrations):
+    tables = filled(db, *release("cascade"))
+    deploy(db, migrations, tables)
+    assert states(db, tables[1]) == {"author": True}
+    assert migrations.make(tables, "nothing") is None
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_nothing_is_due_for_tables_that_began_with_their_reference(db):
-    tables = release("cascade")
-    assert plan(db, tables) == []
-    filled(db, *tables)
-    assert plan(db, tables) == []
-
-
-@pytest.mark.long(after=1, on_tikv=True)
-def test_apply_stores_the_reference_of_an_empty_table(db):
+def test_a_migration_stores_the_reference_of_an_empty_table(db, migrations):
     release()[0].put(db, User(1))
     tables = release("cascade")
-    assert apply(db, tables) == []
+    deploy(db, migrations, tables)
     assert states(db, tables[1]) == {"author": True}
 
 
 @pytest.mark.long(on_tikv=True)
-def test_a_reference_is_added_changed_and_removed(db):
-    plain = filled(db, *release(index=[]))
-    restrict, cascade = release("restrict"), release("cascade")
-    added = [("describe", "post"), ("build", "post.author"), ("link", "post.author")]
-    assert steps(plan(db, restrict)) == added
-    assert states(db, plain[1]) == {}
-    reported = []
-    assert steps(apply(db, restrict, on_progress=lambda *told: reported.append(told))) == added
-    assert (reported[-1][0].action, reported[-1][1].rows, reported[-1][1].position) == ("link", 3, None)
-    assert (states(db, plain[1]), plan(db, restrict)) == ({"author": True}, [])
-
-    since = catalog(db, plain[1]).links[0].since
-    assert steps(plan(db, cascade)) == [("note", "post.author"), ("describe", "post"), ("link", "post.author")]
-    apply(db, cascade)
-    assert [(link.on_delete, link.since) for link in catalog(db, plain[1]).links] == [("cascade", since)]
-
-    assert steps(apply(db, release())) == [("describe", "post"), ("unlink", "post.author")]
-    assert (states(db, plain[1]), catalog(db, plain[0]).children, plan(db, release())) == ({}, set(), [])
-    assert steps(apply(db, cascade)) == [("describe", "post"), ("link", "post.author")]
-
-
-@pytest.mark.long(after=1, on_tikv=True)
-def test_apply_refuses_a_reference_whose_sample_has_orphans(db):
-    users, posts = filled(db, *release())
-    users.delete(db, 2)
-    unsafe = plan(db, release("restrict"))[0]
-    assert (unsafe.action, unsafe.subject) == ("unsafe", "post.author")
-    assert "1 of 3 rows read have no parent, for example: the row 2 has 2 in 'author'" in unsafe.reason
-    with pytest.raises(SchemaError, match="left as it is"):
-        apply(db, release("restrict"))
+def test_a_reference_is_added_changed_and_removed(db, migrations):
+    users, posts = filled(db, *release(index=[]))
+    deploy(db, migrations, [users, posts])
     assert states(db, posts) == {}
+    deploy(db, migrations, release("restrict"))
+    assert states(db, posts) == {"author": True}
+
+    deploy(db, migrations, release("cascade"))
+    assert [link.on_delete for link in catalog(db, posts).links] == ["cascade"]
+    assert states(db, posts) == {"author": True}
+
+    deploy(db, migrations, release())
+    assert (states(db, posts), catalog(db, users).children) == ({}, set())
+    deploy(db, migrations, release("cascade"))
+    assert states(db, posts) == {"author": True}
 
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("jobs", [1, 3])
-def test_an_orphan_outside_the_sample_leaves_the_reference_unchecked(db, jobs):
+def test_an_orphan_keeps_a_reference_from_becoming_ready(db, migrations, jobs):
     users, posts = filled(db, *release())
     posts.put_many(db, [Post(id, 9 if id == 20 else 1) for id in range(4, 40)])
-    new = release("cascade")
-    with pytest.raises(SchemaError, match="lacks the parents of 1 of its references, for example: the row 20 has 9"):
-        apply(db, new, sample=2, batch=7, jobs=jobs)
-    assert (states(db, posts), posts.select().count(db)) == ({"author": False}, 39)
+    migrations.make(release("cascade"), "initial")
+
+    def run():
+        migrations.apply(db, batch=7, jobs=jobs)
+        migrations.finish(db, batch=7, jobs=jobs)
+
+    with pytest.raises(SchemaError, match="the row 20 has 9"):
+        run()
+    assert (any(states(db, posts).values()), posts.select().count(db)) == (False, 39)
     users.put(db, User(9))
-    assert steps(apply(db, new, sample=2)) == [("link", "post.author")]
+    run()
     assert states(db, posts) == {"author": True}
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_check_of_a_reference_does_not_outlast_a_restore(db, monkeypatch):
+def test_a_check_of_a_reference_does_not_outlast_a_restore(db, migrations, monkeypatch):
     posts = filled(db, *release())[1]
     finish = Linking.finish
 
@@ -114,25 +88,27 @@ def test_a_check_of_a_reference_does_not_outlast_a_restore(db, monkeypatch):
         return await finish(self, links, since)
 
     monkeypatch.setattr(Linking, "finish", restored_meanwhile)
-    with pytest.raises(SchemaError, match="apply again"):
-        apply(db, release("restrict"))
-    assert states(db, posts) == {"author": False}
+    with pytest.raises(SchemaError, match="again"):
+        deploy(db, migrations, release("restrict"))
+    assert not any(states(db, posts).values())
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_reference_is_checked_again_with_a_changed_index(db):
-    filled(db, *release("restrict"))
-    new = release("restrict", index=[Index("author", "title", name="author")])
-    assert steps(apply(db, new))[-2:] == [("build", "post.author"), ("link", "post.author")]
-    assert (states(db, new[1]), plan(db, new)) == ({"author": True}, [])
+def test_a_reference_moves_to_another_index(db, migrations):
+    deploy(db, migrations, filled(db, *release("restrict")))
+    users, posts = release("restrict", index=[Index("author", "title", name="titles")])
+    deploy(db, migrations, [users, posts])
+    assert (states(db, posts), list(catalog(db, posts).indexes)) == ({"author": True}, ["titles"])
+    with pytest.raises(ReferenceViolation):
+        users.delete(db, 1)
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_reference_that_its_parent_has_lost_is_announced_again(db):
+def test_a_reference_that_its_parent_has_lost_is_announced_again(db, migrations):
     users, posts = filled(db, *release("restrict"))
     row = dataclasses.replace(catalog(db, users), children=set())
     db.run(lambda txn: txn.put(catalog_key_of(users), row.encode()))
-    assert steps(apply(db, [users, posts])) == [("link", "post.author")]
+    deploy(db, migrations, [users, posts])
     assert (states(db, posts), catalog(db, users).children) == ({"author": True}, {posts.schema.place})
 
 
@@ -146,7 +122,6 @@ def test_check_lists_orphans_and_leaves_them(db, on_delete):
         ("orphan", 2, "the row 2 has 2 in 'author', and table 'user' has no such row")
     ]
     assert (report.is_sound, report.repaired, posts.get(db, 2)) == (False, 0, Post(2, 2))
-    assert steps(plan(db, [posts])) == [("note", "post.author")]
 
 
 def test_an_expired_row_is_no_orphan(db):
@@ -162,24 +137,11 @@ def test_an_expired_row_is_no_orphan(db):
     assert posts.check(db).is_sound
 
 
-@pytest.mark.long(after=1, on_tikv=True)
-def test_plan_reports_a_parent_that_is_unknown_or_expires(db):
-    @dataclasses.dataclass
-    class Expiring(User):
-        until: datetime.datetime | None = None
-
-    filled(db, *release("restrict"))
-    unknown = Table("other", Post, key="id", refs={"id": Ref("nowhere")})
-    found = plan(db, [unknown, Table("user", Expiring, key="id", prefix=b"links/", expires="until")])
-    assert steps(found) == [("unsafe", "other"), ("unsafe", "user")]
-    assert ("has not declared" in found[0].reason, "cannot expire" in found[1].reason) == (True, True)
-
-
 def test_a_reflected_table_has_the_references_of_the_catalog(db):
     posts = filled(db, *release("set_null"))[1]
     expected = (RefDescription(("author",), "user", "set_null"),)
     assert Table.reflect(db, "post", prefix=b"links/").description.refs == posts.description.refs == expected
-    db.run(lambda txn: txn.delete(posts.schema.place.description_key))
+    remove_schema(db, posts)
     assert Table.reflect(db, "post", prefix=b"links/").description.refs == expected
 
 
@@ -294,7 +256,7 @@ def test_a_managed_tree_cascades_if_a_row_may_neither_lack_a_parent_nor_be_its_o
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_reference_to_itself_that_cannot_be_none_must_cascade_for_that(db):
+def test_a_reference_to_itself_that_cannot_be_none_must_cascade_for_that(db, migrations):
     def tree(on_delete):
         return Table("tree", Node, key="id", index=["up"], refs={"up": Ref("tree", on_delete)})
 
@@ -302,5 +264,7 @@ def test_a_reference_to_itself_that_cannot_be_none_must_cascade_for_that(db):
     tree("restrict").put_many(db, [Node(id, id // 2) for id in range(7)])
     with pytest.raises(SchemaError, match="first delete the children"):
         tree("restrict").truncate(db)
+    for on_delete in ("restrict", "cascade"):
+        deploy(db, migrations, [tree(on_delete)])
     tree("cascade").truncate(db, batch=2)
     assert tree("cascade").select().count(db) == 0

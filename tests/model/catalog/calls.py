@@ -1,14 +1,11 @@
-"""Declares and calls a table as another program would, and reads the description that it has stored."""
+"""Declares and calls a table as another program would."""
 
 import dataclasses
 
 from pytikv.model import Table
-from pytikv.model.description.stored_form import decode
 from pytikv.model.export import export
 from pytikv.model.storage import registry
-from pytikv.model.storage.place import Place
 
-KEY = Place("user", b"", is_text=False).description_key
 ID, NAME = ("id", int), ("name", str, "Ada")
 
 
@@ -21,11 +18,6 @@ def release(*fields, **options):
 def write(db, table):
     required = {name: 0 for name, field in table.description.fields.items() if field.is_required}
     table.put(db, table.cls(**required | {"id": 1}))
-
-
-def stored(db):
-    value = db.snapshot().get(KEY)
-    return value and decode(value, Place("user", b"", is_text=False)).description
 
 
 def locked(db, table):
