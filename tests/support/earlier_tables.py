@@ -34,12 +34,12 @@ def add_code(db, table, index):
 
 
 def description_of(table, **members):
-    """Return the stored description of a table whose fields have no nested records, with further `members`."""
+    """Return the stored description of a table, with further `members`. Its nested records have no defaults."""
     one = table.description
     indexes = {
         name: {"fields": part_texts(index.parts), "unique": index.is_unique} for name, index in one.indexes.items()
     }
     options = {name: getattr(one, name) for name in ("shards", "codec", "version", "groups", "expires", "revision")}
-    fields = object_schema(one.fields.values())
+    fields = object_schema(one.fields.values()) | {"$defs": dict(one.definitions)}
     held = {"format": 1, "key": part_texts(one.key), "fields": fields, "indexes": indexes, "meanings": True}
     return held | options | members

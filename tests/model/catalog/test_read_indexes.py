@@ -11,7 +11,7 @@ from tests.model.managed.stores import dataclass
 
 Booking = dataclass("Booking", id=int, room=int, guest=int)
 Note = dataclass("Note", id=int)
-TAKEN = Index("room", name="taken", where=columns(Booking).guest > 0)
+TAKEN = Index("room", name="taken", where=columns(Booking).room > 0)
 
 READS = {
     "exists": lambda query, txn: query.exists(txn),

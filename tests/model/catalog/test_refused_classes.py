@@ -13,7 +13,8 @@ from tests.support.earlier_tables import description_of, remove_schema
 from tests.support.table_parts import catalog_key_of
 
 UNTIL = ("until", datetime.datetime | None, None)
-MISFITS = {"shards": (NAME, {"shards": 2}), "codec": (NAME, {"codec": "msgpack"}), "name": (("name", bytes, b""), {})}
+TAG = ("tag", str, "")
+MISFITS = {"shards": (TAG, {"shards": 2}), "codec": (TAG, {"codec": "msgpack"}), "tag": (("tag", bytes, b""), {})}
 
 
 @pytest.mark.long(after=2, on_tikv=True)
@@ -24,11 +25,11 @@ MISFITS = {"shards": (NAME, {"shards": 2}), "codec": (NAME, {"codec": "msgpack"}
 )
 def test_every_call_of_a_class_that_would_misread_is_refused(db, has_schema, expires, cause):
     options = {"index": ["name"], "expires": expires}
-    write(db, stored := release(NAME, UNTIL, **options))
+    write(db, stored := release(NAME, TAG, UNTIL, **options))
     if not has_schema:
         remove_schema(db, stored, description_of(stored))
     field, more = MISFITS[cause]
-    other, before = release(field, UNTIL, **options, **more), list(db.snapshot().scan())
+    other, before = release(NAME, field, UNTIL, **options, **more), list(db.snapshot().scan())
     for call in CALLS.values():
         with pytest.raises(SchemaError, match=cause):
             call(db, other)

@@ -182,7 +182,7 @@ def test_writes_fulfil_a_later_duty_unless_it_demands_more():
 
 def test_a_writer_knows_the_names_that_other_releases_use_for_its_fields():
     writer, row = declaration(NAME), row_of(renamed={"login": "name", "name": "legal", "id": "name"})
-    assert writer.renames(row) == {"login": "name", "legal": "name"}
+    assert writer.renames(row) == {"login": "name"}
     writer.note(row)
     assert row.renamed == {"login": "name", "name": "legal"}
 

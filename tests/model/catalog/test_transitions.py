@@ -7,7 +7,7 @@ import json
 import pytest
 
 from pytikv import deadline
-from pytikv.client.txn.for_tables.access import backend_of, conditions_of, core_of, has_writes, now_ts
+from pytikv.client.txn.for_tables.access import backend_of, conditions_of, core_of, now_ts
 from pytikv.client.txn.reads.restores import RESERVED_PREFIX
 from pytikv.errors import CommitUndetermined, DeadlineExceeded, TransactionAborted, WriteConflict
 from pytikv.model import SchemaError
@@ -15,7 +15,7 @@ from pytikv.model.catalog.followed import is_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.transitions import Transitions
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.upkeep.table_job import require, revise
+from pytikv.model.upkeep.table_job import require
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.dropped_tables import drop_stored_table
 from tests.support.expiry import Clock
@@ -67,7 +67,7 @@ def test_an_index_becomes_ready_only_in_the_period_that_its_build_began(db):
         first = await steps.begin(["name"])
         assert await steps.begin(["name"]) == first
         assert not await steps.finish(first, if_empty=True)
-        await steps.retire(lambda row: {"name": ""})
+        await steps.retire(lambda row: ["name"])
         second = await steps.begin(["name"])
         assert (await steps.finish(first), await steps.finish(second)) == (False, True)
         assert await steps.begin(["name"]) == {}
@@ -178,7 +178,7 @@ def test_a_change_revokes_the_view_only_if_the_row_may_differ(db):
         def choose_nothing(row):
             if left:
                 raise left.pop()
-            return {}
+            return []
 
         await leases.read(backend_of(core))
         with contextlib.suppress(KeyError):
@@ -193,7 +193,7 @@ def test_a_change_revokes_the_view_only_if_the_row_may_differ(db):
 def test_an_index_that_is_built_again_while_it_leaves_stays_ready(db, monkeypatch):
     table = filled(db, release(NAME, index=["name"]), 1)
     during_the_next_wait(monkeypatch, lambda: table.build_index(core_of(db), "name"))
-    in_client(db, lambda _: steps_of(db, table).retire(lambda row: {"name": ""}))
+    in_client(db, lambda _: steps_of(db, table).retire(lambda row: ["name"]))
     assert table.index_states(db) == {"name": "ready"}
 
 
@@ -219,7 +219,7 @@ def test_a_drop_gives_the_catalog_back_to_a_row_that_was_written_under_a_lease(d
 def test_a_drop_takes_the_indexes_out_of_use_first_and_leaves_no_key(db, other):
     table, seen = filled(db, release(NAME, index=["name"]), 2), []
     assert drop_stored_table(db, table, lambda _: seen.append(catalog(other, table))) == 2
-    assert (seen[0]["indexes"], seen[0]["versions"]) == ({"name": "missing"}, {"1": "ready"})
+    assert seen[0]["indexes"] == {"name": "missing"}
     assert (list(db.snapshot().scan()), drop_stored_table(db, table)) == ([], None)
     write_row_only(db, table, 1)
     assert drop_stored_table(db, table) == 1
@@ -276,30 +276,6 @@ def test_a_shared_read_is_repeated_if_its_view_has_ended_or_was_revoked(db, monk
         assert await leases.view(backend, 0) is not early
 
     in_client(db, check)
-
-
-def test_a_step_writes_the_catalog_row_only_if_it_changes(db):
-    table = filled(db, release(), 1)
-
-    async def reach(txn, position):
-        is_written = await revise(catalog_of(table), txn, lambda row: row.work.update(position))
-        assert is_written == has_writes(txn)
-        return is_written
-
-    for position, wanted in [({}, False), ({"a": b"b"}, True), ({"a": b"b"}, False), ({"a": b"c"}, True)]:
-        assert in_client(db, lambda core, at: core.run(reach, at), position) == wanted
-
-
-def test_a_step_that_writes_the_catalog_row_must_fulfil_the_duty_of_that_row(db):
-    table = filled(db, release(), 1)
-    child = table.schema.place._replace(name="child")
-
-    async def step(txn):
-        await table.put(txn, table.cls(1))
-        await revise(await writing_catalog_of(table, txn), txn, lambda row: row.children.add(child))
-
-    with pytest.raises(TransactionAborted, match="changed while the transaction ran"):
-        in_client(db, lambda core: core.run(step, attempts=1))
 
 
 @pytest.mark.parametrize(("keys", "state"), [("text", "ready"), ("tuple", "unbuilt")])

@@ -47,7 +47,7 @@ FIELDS = {
     "seen": (datetime.datetime | None, "datetime | None", NOON, NOON),
     "alarm": (datetime.time, "time", NOON.time(), NOON.time()),
     "pause": (datetime.timedelta, "timedelta", datetime.timedelta(seconds=90), datetime.timedelta(seconds=90)),
-    "color": (Color, "Literal['red', 'blue']", Color.RED, "red"),
+    "color": (Color, "Literal['blue', 'red']", Color.RED, "red"),
     "size": (Literal[1, 2, None], "Literal[1, 2] | None", 2, 2),
     "path": (pathlib.PurePosixPath, "str", pathlib.PurePosixPath("/a"), "/a"),
     "days": (list[datetime.date], "list[date]", [NOON.date()], [NOON.date()]),

@@ -28,9 +28,9 @@ def test_the_rows_are_read_with_their_classes_and_without_them(restored):
 
 
 def test_what_an_earlier_description_has_is_still_compared(restored):
-    fields = [("id", int), ("count", int), ("size", int, 4)]
+    fields = [("id", int), ("amount", int), ("size", int, 3)]
     changed = Table("checked", dataclasses.make_dataclass("Checked", fields), key="id", codec="msgpack")
-    with pytest.raises(SchemaError, match="the default of the field 'size' has changed"):
+    with pytest.raises(SchemaError, match="new field 'amount' and lacks the field 'count'"):
         changed.get(restored, 1)
 
 

@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.model import Has, Index, Migrations, Ref, ReferenceViolation, SchemaError, Table, apply, columns
+from pytikv.model import Has, Index, Migrations, Ref, ReferenceViolation, SchemaError, Table, columns
 from tests.support.deployments import deploy
 
 
@@ -62,7 +62,7 @@ def test_an_index_that_may_lack_a_child_is_refused(where):
 def test_it_can_replace_a_full_index(db):
     fill(db, *declare("team"))
     teams, members = declare(IN_TEAMS)
-    apply(db, [teams, members])
+    members.build_index(db, IN_TEAMS.name)
     members.drop_index(db, "team")
     assert members.check(db).is_sound
     with pytest.raises(ReferenceViolation):

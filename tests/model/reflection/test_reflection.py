@@ -89,7 +89,7 @@ def test_values_have_their_types(db, kind, codec, tmp_path):
     assert row == REFLECTED
     assert list(map(type, row.values())) == list(map(type, REFLECTED.values()))
     assert type(row["tree"]["children"][0]["price"]) is decimal.Decimal
-    assert (type(row), reflected.missing, reflected.description.fields) == (dict, "", table.description.fields)
+    assert (type(row), reflected.missing, reflected.description) == (dict, "", table.description)
     for name in ("rows.jsonl", "rows.csv", "rows.parquet"):
         export(db, reflected, tmp_path / name)
         copy = Table(name, KINDS[kind], key="id")
@@ -281,7 +281,7 @@ def test_a_table_that_began_after_its_upgrades_exports_no_column_for_waiting_row
     cls = dataclasses.make_dataclass("Item", [("id", int), ("size", int)])
     table = Table("item", cls, key="id", version=2)
     table.put(db, cls(1, 5))
-    remove_schema(db, table, description_of(table, upgrades=[1]))
+    remove_schema(db, table, description_of(table, upgrades=[1]), versions={"2": "ready"})
     export(db, Table.reflect(db, "item"), tmp_path / "items.csv")
     assert (tmp_path / "items.csv").read_text().splitlines() == ["id,size", "1,5"]
 

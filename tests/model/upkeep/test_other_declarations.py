@@ -56,7 +56,7 @@ def test_a_release_without_a_group_is_refused_after_the_first_write_to_it(db):
         lambda: old.update(db, 1, photo="second"),
         lambda: old.delete(db, 1),
     ):
-        with pytest.raises(SchemaError, match="the field 'photo' .*group"):
+        with pytest.raises(SchemaError, match=r"the field 'photo' .*group"):
             call()
     assert rows(db, new) == [(1, "anna", "first")]
 

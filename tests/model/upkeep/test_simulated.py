@@ -166,7 +166,7 @@ class Building(Work):
 
 
 class Rebuilding(Building):
-    """The indexes were declared otherwise before, and then dropped. Two clients build them again, each with several jobs."""
+    """The indexes were declared otherwise, and dropped. Two clients build them again, each with several jobs."""
 
     jobs = 3
 
@@ -237,7 +237,7 @@ class Repairing(Work):
 
 
 class Sweeping(Work):
-    """Sweeps run beside writers, some of which omit the expiry, that make rows permanent and take the tokens of expired ones."""
+    """Sweeps run beside writers, some without `expires`, that make rows permanent and take expired rows' tokens."""
 
     def __init__(self) -> None:
         prefix, self.borders = new_place()

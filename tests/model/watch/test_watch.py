@@ -288,7 +288,18 @@ def test_a_watch_stops_at_the_changes_that_it_would_misread(db):
         # No schema lets a field move into a group, but a table of an earlier version may have done that.
         remove_schema(db, users)
         commit(db, (grouped.put, User(1, photo="photo")))
-        with pytest.raises(SchemaError, match="group"):
+        remove_schema(db, grouped)
+        with pytest.raises(SchemaError, match="other groups"):
             take(changes, 1)
-    with pytest.raises(SchemaError, match="group"):
+    with pytest.raises(SchemaError, match="other groups"):
         users.watch(db)
+
+
+@embedded
+def test_a_watch_follows_a_schema_that_has_moved_a_field_into_a_group(db):
+    users, grouped = release(), release(groups=PHOTO)
+    commit(db, (users.put, User(1)))
+    remove_schema(db, users)
+    with users.watch(db) as changes:
+        commit(db, (grouped.put, User(1, photo="photo")))
+        assert told(take(changes, 1)) == [(1, User(1, photo="photo"), User(1))]

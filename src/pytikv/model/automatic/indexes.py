@@ -11,6 +11,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.stored_schema import read_schema, write_schema
 from pytikv.model.catalog.transitions import SchemaChanged, Transitions, refuse_owned
+from pytikv.model.errors import SchemaError
 from pytikv.model.managed.binding import rows_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schemas.evolution import check_schema
@@ -18,6 +19,7 @@ from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.maintenance import Maintenance
+from pytikv.observe.redaction import free_of_values
 
 
 async def build_index(
@@ -64,7 +66,14 @@ async def _drop_stored(
     db: AsyncTransactionClient, stored: StoredSchema, name: str, pace: Pace, on_progress: OnProgress | None
 ) -> Progress:
     schema = stored.replace(indexes={other: index for other, index in stored.indexes.items() if other != name})
-    check_schema(schema)
+    try:
+        check_schema(schema)
+    except SchemaError as error:
+        text = (
+            f"index {name!r} was not dropped, because a constraint needs it ({error}): first build another index for "
+            "that constraint, or remove it with a migration"
+        )
+        raise free_of_values(SchemaError(text)) from None
     rows = rows_of(stored)
     progress = await Maintenance(db, rows, pace, on_progress).remove_index(name)
 

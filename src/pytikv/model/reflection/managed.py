@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -53,14 +54,13 @@ def declared_description(table: DeclaredTable, records: Records[Any], options: M
         RefDescription(fields, getattr(ref.parent, "name", ref.parent), ref.on_delete)
         for fields, ref in options["refs"].items()
     ]
-    return Description(
-        name=table.name,
+    of_fields = Description(name=table.name, key=table.key, fields={}) if schema is None else description_of(schema)
+    return dataclasses.replace(
+        of_fields,
         prefix=table.prefix,
         keys=table.place.keys,
-        key=table.key,
         shards=table.shards,
         codec=options["codec"] or records.default_codec,
-        fields={} if schema is None else description_of(schema).fields,
         indexes=_indexes_of(table.indexes),
         groups=table.groups,
         expires=table.expires,

@@ -40,7 +40,7 @@ def test_a_write_stores_no_reference_for_a_table_with_rows(db, has_schema):
     if not has_schema:
         remove_schema(db, earlier)
     posts = release("restrict")[1]
-    with pytest.raises(SchemaError, match="reference of .*author.*run pytikv schema make initial"):
+    with pytest.raises(SchemaError, match=r"reference of .*author.*run pytikv schema make initial"):
         posts.put(db, Post(2))
     assert (states(db, posts), earlier.select().all(db)) == ({}, [Post(1, 7)])
 
@@ -135,7 +135,7 @@ def test_the_only_index_of_a_reference_cannot_be_dropped(db):
     posts = release("restrict")[1]
     posts.put(db, Post(1))
     other = release(index=[("author", "title")])[1]
-    with pytest.raises(SchemaError, match="index 'author' was not dropped, because the reference 'author'"):
+    with pytest.raises(SchemaError, match=r"index 'author' was not dropped, because .*the reference to 'user'"):
         other.drop_index(db, "author")
     assert posts.index_states(db) == {"author": "ready"}
     other.build_index(db, *other.schema.indexes)

@@ -47,17 +47,18 @@ def test_a_release_follows_the_stored_on_delete_or_is_refused(db, on_delete):
     filled(db, *release("cascade"))
     gc.collect()
     users, _posts = release(on_delete)
-    with pytest.raises(SchemaError, match="on_delete") if on_delete else contextlib.nullcontext():
+    with pytest.raises(ReferenceViolation) if on_delete else contextlib.nullcontext():
         users.delete(db, 1)
     assert release()[1].get(db, 1) == (Post(1, 1) if on_delete else None)
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-def test_a_parent_is_not_deleted_before_a_migration_has_added_the_reference(db, migrations):
-    deploy(db, migrations, filled(db, *release(index=[])))
+def test_a_migration_finds_the_child_of_a_parent_that_was_deleted_before_it(db, migrations):
+    filled(db, *release(index=[]))[0].delete(db, 2)
     users, posts = release("cascade")
-    with pytest.raises(SchemaError):
-        users.delete(db, 1)
+    with pytest.raises(SchemaError, match="the row 2 has 2"):
+        deploy(db, migrations, [users, posts])
+    users.put(db, User(2))
     deploy(db, migrations, [users, posts])
     assert (users.delete(db, 1), posts.get(db, 1)) == (True, None)
 

@@ -8,7 +8,7 @@ import pytest
 from pytikv import TransactionClient
 from pytikv.backup import PartsLost, backup, copy, restore
 from pytikv.backup.store.writer import Writer
-from pytikv.model import Ref, Table
+from pytikv.model import Ref, SchemaError, Table
 from tests.backup.conftest import make_parts_small
 from tests.backup.following import at_once
 from tests.model.catalog.links.support import Post, User, catalog, duty, filled, referrers_of, release, states

@@ -196,7 +196,7 @@ def test_apply_notices_a_record_of_a_union_that_lacks_its_tag(folder, db):
     old.put(db, old.cls(id=1, pays={"number": 1}))
     card, cash = (stores.model(name, kind=(Literal[name], name), number=int) for name in ("Card", "Cash"))
     new = stores.users(stores.model, pays=card | cash)
-    remove_schema(db, old)
+    remove_schema(db, old, description_of(new))
     path = folder.make([new], "initial")
     with pytest.raises(SchemaError, match=r"the key 1 .*'pays.kind', so that field needs its earlier default"):
         folder.apply(db)

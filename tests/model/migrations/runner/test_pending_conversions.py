@@ -80,7 +80,7 @@ def test_an_upgrade_that_only_a_reader_has_had_must_be_applied_first(folder, db)
     new = users(index=["email"], version=1)
     remove_schema(db, new, noted={"1": int(db.current_timestamp())})
     folder.make([new], "initial")
-    assert_refused(folder, db, f"5 rows.*needs an upgrade function.*{ADVICE}")
+    assert_refused(folder, db, f"keys 0, 1, 2, 3, 4 .*needs an upgrade function.*{ADVICE}")
     deploy_with(folder, db, TO_CENTS)
     assert column(db) == CENTS
 
