@@ -98,7 +98,7 @@ def test_types_that_contain_themselves_and_defaults_that_json_lacks():
 
     description = Table("described-odd", Odd, key="id", codec="msgpack").description
     assert description.type_text(description.fields["tree"].schema) == "dict[str, Any] | int | list[Any]"
-    assert [field.default for field in description.fields.values()] == [(), (), (None,), (), ()]
+    assert [repr(field.default) for field in description.fields.values()] == ["()", "()", "(None,)", "(nan,)", "()"]
 
 
 def test_a_message_is_described_with_its_descriptor():

@@ -100,7 +100,7 @@ def test_work_continues_with_any_number_of_jobs(db, declare, first, second, erro
     with pytest.raises(error):
         table.build_index(db, "age", jobs=first, batch=5, on_progress=stop_after(50, error))
     assert 0 < table.build_index(db, "age", jobs=second, batch=5).rows < 100
-    name = f"older {table.schema.prefix.decode()}"
+    name = f"older-{table.schema.prefix.decode()}"
     with pytest.raises(error):
         backfill(table, db, name=name, once=True, jobs=first, batch=5, on_progress=stop_after(50, error))
     assert 0 < backfill(table, db, name=name, once=True, jobs=second, batch=5).rows < 100

@@ -97,12 +97,15 @@ def test_a_prewrite_that_arrives_after_the_lease_does_not_commit(protocol, monke
     simulated(test)
 
 
-def test_a_long_transaction_that_declares_the_index_commits():
+def test_a_long_transaction_that_declares_the_index_is_repeated_after_the_build():
     async def test(rt, one, other):
         await one.run(PLAIN.put, User(1, "Oslo"))
-        async with one.begin() as txn:
-            await BY_CITY.put(txn, User(2, "Oslo"))
-            await BY_CITY.build_index(other, "city")
+        txn = await one.begin()
+        await BY_CITY.put(txn, User(2, "Oslo"))
+        await BY_CITY.build_index(other, "city")
+        with pytest.raises(TransactionAborted, match="the indexes of table 'leased' changed"):
+            await txn.commit()
+        await one.run(BY_CITY.put, User(2, "Oslo"), attempts=1)
         assert await ids(BY_CITY, one, city="Oslo") == [1, 2]
 
     simulated(test)
@@ -169,7 +172,10 @@ def test_a_table_is_used_again_after_all_keys_were_deleted():
                 await txn.delete(key)
         await db.run(BY_CITY.put, User(2, "Oslo"))
         await rt.sleep(LEASE_S)
-        assert await ids(BY_CITY, db, city="Oslo") == await ids(BY_CITY, other, city="Oslo") == [2]
+        assert await ids(BY_CITY, db, city="Oslo") == [2]
+        # Reads never write, so only this write stores the catalog row again.
+        await db.run(BY_CITY.put, User(3, "Rome"))
+        assert await ids(BY_CITY, other, city="Oslo") == [2]
 
     simulated(test)
 

@@ -43,13 +43,16 @@ ID, NAME, PHOTO = ("id", int), ("name", str), ("photo", str, "")
 GROUP = {"groups": {"large": ["photo"]}}
 
 
-def test_a_release_without_a_group_is_refused_after_the_first_write_to_it(db):
+def test_a_release_without_a_group_follows_the_schema_or_is_refused(db):
     old, new = release(ID, NAME, PHOTO), release(ID, NAME, PHOTO, **GROUP)
     old.put(db, old.cls(1, "ann", "first"))
     remove_schema(db, old, description_of(old))
     assert rows(db, new) == rows(db, old) == [(1, "ann", "first")]
 
     new.update(db, 1, name="anna")
+    # The stored schema tells the old class where the field is.
+    assert rows(db, old) == [(1, "anna", "first")]
+    remove_schema(db, new)
     for call in (
         lambda: old.get(db, 1),
         lambda: rows(db, old),

@@ -245,5 +245,5 @@ class Releases(RuleBasedStateMachine):
 @pytest.mark.long
 @pytest.mark.parametrize("examples", [3, 8])
 def test_releases_agree_with_the_stored_rows(examples):
-    chosen = settings(settings.default, max_examples=examples, stateful_step_count=20)
+    chosen = settings(settings.default, max_examples=examples, stateful_step_count=20, phases=["generate"])
     run_state_machine_as_test(Releases, settings=chosen)

@@ -65,6 +65,8 @@ class FirstUse:
         own = declared_schema(dataclasses.replace(table, indexes=indexes), records, options)
         schema = self._extended(stored, own, row)
         if schema == stored and not self._inexpressible():
+            if stored.indexes.keys() & row.missing():
+                return bound(self._relations, options, stored, has_unbuilt_index=True)
             return self._rows.bindings.to(digest_of(stored), stored)
         rows = bound(self._relations, options, schema, unstored_indexes=coded)
         rows.await_schema(stored)

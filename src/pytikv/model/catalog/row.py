@@ -181,6 +181,10 @@ class CatalogRow:
         """Return the indexes and marks that every writer must maintain."""
         return [name for name, state in self.indexes.items() if state != MISSING]
 
+    def missing(self) -> list[str]:
+        """Return the listed indexes and marks that no writer maintains."""
+        return [name for name, state in self.indexes.items() if state == MISSING]
+
     def oldest_version(self, moment: int) -> int:
         """Return a version that all rows had reached at a timestamp, or 0."""
         ready = [name for name, state in self.indexes.items() if state == READY and self.since.get(name, 0) <= moment]

@@ -47,7 +47,12 @@ logger: Final = logging.getLogger("pytikv")
 
 
 def bound(
-    relations: Relations, options: Mapping[str, Any], schema: StoredSchema, unstored_indexes: Collection[str] = ()
+    relations: Relations,
+    options: Mapping[str, Any],
+    schema: StoredSchema,
+    unstored_indexes: Collection[str] = (),
+    *,
+    has_unbuilt_index: bool = False,
 ) -> BoundRows[Any]:
     """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit.
 
@@ -57,7 +62,9 @@ def bound(
     own, view = _compared(declared, options, schema, unstored_indexes)
     for rule in waiting_rules(own, schema):
         logger.warning("table %r: %s has no effect until pytikv schema finish", schema.name, rule)
-    rows = BoundRows(declared.records, own, schema, view, declared.bindings, options["ids"])
+    rows = BoundRows(
+        declared.records, own, schema, view, declared.bindings, options["ids"], has_unbuilt_index=has_unbuilt_index
+    )
     rows.catalog.ignored = declared.catalog.ignored
     rows.catalog.declaration.children = declared.catalog.declaration.children
     rows.origin = lambda: (_bound_again, (declared, schema))

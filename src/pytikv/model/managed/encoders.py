@@ -60,9 +60,12 @@ def layout_of(
     return (TextLayout if table.is_text else Layout)(table, records, codec)
 
 
-def encoder_of(records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit) -> Encoder[R]:
+def encoder_of(
+    records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit, *, has_unbuilt_index: bool = False
+) -> Encoder[R]:
     """Return the encoder of a class under a schema."""
-    if not has_stored_values(records, view, indexed_fields(schema)):
+    # The ordinary encoder computes the entries of all indexes, so an unbuilt one would refuse rows that it cannot hold.
+    if has_unbuilt_index or not has_stored_values(records, view, indexed_fields(schema)):
         return IndirectEncoder(records, codec, schema, view)
     own = {name: declared for declared, name in view.names.items()}
     layout = layout_of(records, codec, schema, view, {name: one.renamed(own) for name, one in schema.indexes.items()})

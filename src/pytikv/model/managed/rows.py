@@ -69,6 +69,7 @@ class BoundRows(Rows[R]):
         bindings: Those of the declaration, which choose other rows when the schema has changed.
         ids: The sequence that the class declares.
         keeps_updated: Whether updates leave the time of the last write as it is.
+        has_unbuilt_index: Whether the schema has an index that writers do not maintain yet.
     """
 
     _has_program_class = True
@@ -83,12 +84,13 @@ class BoundRows(Rows[R]):
         ids: object = None,
         *,
         keeps_updated: bool = False,
+        has_unbuilt_index: bool = False,
     ) -> None:
         self.stored_schema = schema
         self.schema_in_store = schema
         """Differs from `stored_schema` if that is provisional: it has additions that no write has stored yet."""
         self.managed_codec = codec = codec_of(records, schema, fit)
-        encoder = encoder_of(records, codec, schema, fit)
+        encoder = encoder_of(records, codec, schema, fit, has_unbuilt_index=has_unbuilt_index)
         encoder.declared_indexes = {name: own for own, name in fit.indexes.items()}
         layout = encoder.layout
         if declared.indexes != layout.schema.indexes:

@@ -58,7 +58,8 @@ class AutomaticSchemas(Protocol[T_co]):
 
 def _cache_key(row: CatalogRow) -> str:
     # A migration may take a schema over without changing it, after which classes can no longer extend it.
-    return f"{row.schema} automatic" if row.is_automatic else row.schema
+    # An automatic schema may also have unbuilt indexes, which its rows must leave out.
+    return f"{row.schema} automatic {row.missing()}" if row.is_automatic else row.schema
 
 
 class Bindings(Generic[T]):

@@ -77,13 +77,16 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
                 change = RecordChange(self._rows, row_key, commit_ts, resume_ts, start_ts, source, self._backend)
                 joined[commit_ts, start_ts, row_key] = change
                 if self._group_ends:
-                    group_key = self._groups_head + row_key[len(self._rows_head) :]
-                    change._places = [row_key, *(group_key + end for end in self._group_ends)]
+                    change._places = self._places_of(row_key)
                 change._is_whole = not self._group_ends and self._empty_row is None
             change._new[place] = value
             if old is not None or place != self._empty_row:
                 change._old[place] = old
         return self._delivered(map(joined.__getitem__, sorted(joined) if self._plan.ordered else joined))
+
+    def _places_of(self, row_key: bytes) -> list[bytes]:
+        group_key = self._groups_head + row_key[len(self._rows_head) :]
+        return [row_key, *(group_key + end for end in self._group_ends)]
 
     def _row_of(self, place: bytes) -> bytes | None:
         """Return the stored key of a value's row. None: the value is a group that only another release declares."""
@@ -116,7 +119,13 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
     async def _require_table(self) -> None:
         """Raise SchemaError if the declaration would misread the changes that have arrived."""
         present = snapshot_at(self._backend, None)
+        known_groups = self._group_ends
         self._use(await self._rows.on(present))
+        if self._group_ends != known_groups:
+            # The first schema of a table may store a field of the class in a group that the class does not declare.
+            for change in self._ready:
+                change._rows = self._rows  # noqa: SLF001 (the watch completes its changes)
+                change._places, change._is_whole = self._places_of(change._row_key), False
         await self._rows.catalog.require_table(present)
         self._checked_ts = await read_ts(present)
 

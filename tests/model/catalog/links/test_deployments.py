@@ -42,12 +42,14 @@ def test_a_reference_holds_for_all_releases_until_a_migration_removes_it(db, mig
 
 
 @pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize("on_delete", [None, "restrict", "set_null"])
-def test_a_release_follows_the_stored_on_delete_or_is_refused(db, on_delete):
+@pytest.mark.parametrize(
+    ("on_delete", "error"), [(None, None), ("restrict", ReferenceViolation), ("set_null", SchemaError)]
+)
+def test_a_release_follows_the_stored_on_delete_or_is_refused(db, on_delete, error):
     filled(db, *release("cascade"))
     gc.collect()
     users, _posts = release(on_delete)
-    with pytest.raises(ReferenceViolation) if on_delete else contextlib.nullcontext():
+    with pytest.raises(error) if error else contextlib.nullcontext():
         users.delete(db, 1)
     assert release()[1].get(db, 1) == (Post(1, 1) if on_delete else None)
 

@@ -196,7 +196,11 @@ def test_apply_notices_a_record_of_a_union_that_lacks_its_tag(folder, db):
     old.put(db, old.cls(id=1, pays={"number": 1}))
     card, cash = (stores.model(name, kind=(Literal[name], name), number=int) for name in ("Card", "Cash"))
     new = stores.users(stores.model, pays=card | cash)
-    remove_schema(db, old, description_of(new))
+    described = description_of(new)
+    for name, definition in described["fields"]["$defs"].items():
+        definition["properties"]["kind"]["default"] = name
+        definition["required"] = ["number"]
+    remove_schema(db, old, described)
     path = folder.make([new], "initial")
     with pytest.raises(SchemaError, match=r"the key 1 .*'pays.kind', so that field needs its earlier default"):
         folder.apply(db)
