@@ -21,6 +21,7 @@ from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.description.stored_form import decode
 from pytikv.model.errors import SchemaError
+from pytikv.model.records.sql_rules import sql_rules
 from pytikv.observe.redaction import free_of_values
 
 if TYPE_CHECKING:
@@ -34,7 +35,8 @@ class DeclaredCatalog(Catalog):
 
     def __init__(self, declaration: Declaration, options: Mapping[str, Any]) -> None:
         super().__init__(declaration, lambda catalog: _UnstoredRules(catalog, options))
-        self.ignored = IgnoredRules(declaration, declaration.records, options)
+        if rules := sql_rules(declaration.records.cls):
+            self.ignored = IgnoredRules(declaration, rules, options)
 
 
 class _UnstoredRules(Rules):

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from pytikv._support.dates import datetime
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import SchemaError
-from pytikv.model.records.classes import Records
-from pytikv.model.records.sql_rules import Rule, sql_names, sql_rules
+from pytikv.model.records.sql_rules import Rule, sql_names
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.settings.strictness import Hazard, report
 
@@ -19,12 +18,12 @@ _ON_DELETE: Final = {"CASCADE": "cascade", "SET NULL": "set_null", "RESTRICT": "
 class IgnoredRules:
     """The rules of one table's class that have no effect. `options` are the arguments of the table."""
 
-    def __init__(self, declaration: Declaration, records: Records[Any], options: Mapping[str, Any]) -> None:
+    def __init__(self, declaration: Declaration, rules: Sequence[Rule], options: Mapping[str, Any]) -> None:
         self._declaration = declaration
         self._schema = declaration.schema
-        self._records = records
+        self._records = declaration.records
         self._options = options
-        self._rules = sql_rules(records.cls)
+        self._rules = rules
         self._has_warned = False
         self._judged: tuple[object, list[str]] = (None, [])
 
@@ -98,8 +97,8 @@ class IgnoredRules:
         if rule.is_computed:
             if any(index.is_unique and index.name == rule.detail for index in self._schema.indexes.values()):
                 return ""
-            index = f"Index('a_property', name={rule.detail!r})"
-            return f"the unique index {rule.detail!r}: compute its value in a property, and add unique=[{index}]"
+            index = f"Index(expression, name={rule.detail!r})"
+            return f"the unique index {rule.detail!r}: add unique=[{index}], with an expression such as c.email.lower()"
         if self._is_unique(rule):
             return ""
         line = f"Index({', '.join(map(repr, rule.fields))}, where=...)" if rule.is_partial else spec

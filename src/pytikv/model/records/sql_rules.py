@@ -340,7 +340,7 @@ def _of_choices(column_type: Any, field: Declared) -> str:
 def _of_conversions(column_type: Any, kinds: set[str], field: Declared) -> str:
     collation = str(getattr(column_type, "collation", None) or "binary")
     if collation.lower().rpartition("_")[2] not in _EXACT_COLLATIONS:
-        return f"the collation {collation!r} of {field.name!r}: remove it, and index a property that folds the text"
+        return f"the collation {collation!r} of {field.name!r}: remove it, and index c.{field.name}.casefold()"
     # The column would round, cut or check the values of these classes.
     narrowed: list[tuple[str, tuple[type, ...], str]] = [
         ("Integer", (float, decimal.Decimal), "int"),

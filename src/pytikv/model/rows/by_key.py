@@ -3,6 +3,7 @@
 Threads and tasks can share a table. `dispatch` runs the calls in one transaction in order.
 """
 
+# ruff: noqa: SLF001 (a read continues with the rows that serve its store)
 from __future__ import annotations
 
 import functools
@@ -183,31 +184,28 @@ class Rows(Generic[R]):
         rows = bindings.known(txn)
         if rows is None and (last := await bindings.outdated(txn)) is not None:
             await bindings.renew_beside(txn, read_ahead(txn, last.places(last.encoded_if_valid([key]))))
-        if (bound := rows or await bindings.on(txn)) is not self:
-            return await bound.get(txn, key)
-        encoded = self.layout.encoded(key) if self._former_keys is None else (await self._encoded(txn, [key]))[0]
-        if self.schema.groups or self._is_reflected:
-            return (await self.load(txn, [encoded]))[0]
-        row_key = self.layout.row_key(encoded)
+        # Calling `get` of the bound rows would cost a twentieth of the whole read.
+        rows = rows or await bindings.on(txn)
+        encoded = rows.layout.encoded(key) if rows._former_keys is None else (await rows._encoded(txn, [key]))[0]
+        if rows.schema.groups or rows._is_reflected:
+            return (await rows.load(txn, [encoded]))[0]
+        row_key = rows.layout.row_key(encoded)
         value = await txn.get(row_key)
-        if not self.catalog.may_read(txn):
-            # Asking this only now costs the reads of a table without a schema nothing.
-            rows = await self._readable(txn)
-            if rows is not self:
-                return await rows.get(txn, key)
+        if not rows.catalog.may_read(txn) and (bound := await rows._readable(txn)) is not rows:
+            return await bound.get(txn, key)
         if value is None:
             return None
-        if self._expiry is not None:
-            record = self._if_alive(txn, row_key, (value,), self._expiry, await time_of(txn))
+        if rows._expiry is not None:
+            record = rows._if_alive(txn, row_key, (value,), rows._expiry, await time_of(txn))
             if is_serializable(txn):
-                await self._rely_on(txn, (encoded,), (record,), self._expiry)
+                await rows._rely_on(txn, (encoded,), (record,), rows._expiry)
             return record
-        if value.startswith(self._head) and self.catalog.record_checks is None:
+        if value.startswith(rows._head) and rows.catalog.record_checks is None:
             try:
-                return self.codec.decode_one(value)
+                return rows.codec.decode_one(value)
             except RowError:
                 pass  # the call below names the row
-        return self.record(txn, row_key, (value,))
+        return rows.record(txn, row_key, (value,))
 
     def record(self, txn: Reader, row_key: bytes, values: Sequence[bytes]) -> R:
         """Return the record of a row that the program reads. Raises RowError."""

@@ -233,7 +233,7 @@ class Encoder(Generic[R]):
         """
         held: Sequence[bytes] = [value for value in values if value is not None]
         try:
-            return self.codec.decode(held), values
+            return self.codec.decode_one(held[0]) if len(held) == 1 else self.codec.decode(held), values
         except RowError:
             if not changes or self.records.kind == "protobuf":
                 raise

@@ -4,7 +4,6 @@ All changes of a call are decided before the first one is made. If a record is r
 except for locks of a pessimistic one.
 """
 
-# ruff: noqa: SLF001 (a write continues on the way that serves its store)
 from __future__ import annotations
 
 import copy
@@ -80,12 +79,21 @@ class Way:
             return []
         pending = within or Pending(txn)
         write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
-        if self._bindings.known(txn) is None:
-            await self.renew(write, pending)
 
-        way = await self._way_for(txn, write)
-        replaces = write.kind in (PUT, INSERT)
+        # The write continues on the way that serves the transaction's store; see `bindings`.
+        rows = self._bindings.known(txn)
+        if rows is None:
+            await self.renew(write, pending)
+        if rows is None or rows.awaits_schema:
+            rows = await self._bindings.for_writing(txn)
+        if rows.writer.encoder is not write.encoder:
+            rows.writer.take_over(write)
+        way: Way = rows.writer.way
         catalog, steps = way._catalog, way.steps
+
+        replaces = write.kind in (PUT, INSERT)
+        if not replaces and not catalog.may_read(txn):
+            await catalog.require_table(txn)
 
         if write.records:
             for record in write.records:
@@ -125,18 +133,6 @@ class Way:
         if within is None:
             await pending.apply()
         return new_rows
-
-    async def _way_for(self, txn: AsyncTransaction, write: Write[R]) -> Way:
-        """Return the way that serves the store of a transaction, and adapt a write to it; see `bindings`."""
-        rows = self._bindings.known(txn)
-        if rows is None or rows.awaits_schema:
-            rows = await self._bindings.for_writing(txn)
-        if rows.writer.encoder is not write.encoder:
-            rows.writer.take_over(write)
-        if write.kind not in (PUT, INSERT):
-            await rows.catalog.require_table(txn)
-        way: Way = rows.writer.way
-        return way
 
     async def renew(self, write: Write[R], pending: Pending) -> None:
         """If the lease is due, renew it beside the first read that the write would make under the last view."""

@@ -83,14 +83,12 @@ class Index:
 
     Args:
         parts: The fields, in order, as names or as columns such as `c.email.lower()` and `c.address.city`; see
-            `columns`. Properties of the class count as fields too. They must depend on the record alone. If the result
-            for an old record changes, give the index another name.
+            `columns`. A table with an index over a property can only be read.
         unique: Whether two rows may not have the same values. Rows with None in one of them are not checked.
         covering: Further fields to store in the index, so that queries for them read no rows. A field with
             nested records is still read from the row.
         where: A condition such as `c.deleted == None`. Only the rows that meet it get an entry (a partial index), and
-            a query that states it can use the index. It may also be a function of a record, but a query must then name
-            the index. The function must always return the same result for a record, and sees no fields of groups.
+            a query that states it can use the index. A table with a function here can only be read.
         each: A field that contains a list: each of its distinct elements gets an entry.
         name: Name of the index. Default: the names of the fields and functions, joined by `_`.
     """

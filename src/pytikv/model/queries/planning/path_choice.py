@@ -188,7 +188,7 @@ class PathChoice(Generic[R]):
             )
         advice = f"add an index, or {scan}"
         if any(Term.parse(name).field not in self._records.fields for name in usable):
-            advice += ". An indexed property must depend on the record alone, and not on the clock"
+            advice += ". A property cannot be indexed: store its value in a field, or use a column expression"
         return error(f"has no key or index that begins with {' or '.join(usable)}: {advice}")
 
     def _lacking_rows(self) -> list[IndexSchema]:
