@@ -110,7 +110,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         _COUNT,
     )
     | {"MANY": (9,)},
-    "model.rows": {"_MAX_KEYS": _COUNT, "_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
+    "model.rows": {"_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
     "model.queries.running.index_scan": {"_CACHED_BYTES": _BYTES},
     "model.schemas": {"WIDTH": (20, 40)},
     "model.storage": {"_FEW_ROWS": _COUNT, "_MANY_ROWS": (2, 3)},

@@ -268,7 +268,6 @@ WRITES: dict[str, list[Write]] = {
     "Table.build_index": [Write(lambda db: ROWS.build_index(db, "age", batch=1), rows_of(UNINDEXED_ROWS))],
     "Table.drop_index": [Write(lambda db: UNINDEXED_ROWS.drop_index(db, "age", batch=1), rows_of(ROWS))],
     "Table.check": [Write(lambda db: ROWS.check(db, repair=True, batch=1), damaged_index)],
-    "Table.migrate": [Write(lambda db: table(version=2).migrate(db, batch=1), rows_of(UNINDEXED_ROWS))],
     "Table.truncate": [Write(lambda db: ROWS.truncate(db, batch=1), rows_of(ROWS))],
     "Table.sweep": [Write(lambda db: LOGINS.sweep(db, batch=1), lambda db: db.run(LOGINS.put, Login(1, "a", PAST)))],
     "Select.update": [Write(lambda db: ROWS.select(ROWS.c.age < 99).update(db, age=ROWS.c.age + 1), rows_of(ROWS))],
@@ -288,8 +287,6 @@ WRITES: dict[str, list[Write]] = {
     "Lease.renew": [leased("renew")],
     "Lease.release": [leased("release")],
     "GroupCommit.run": [Write(lambda db: GroupCommit(db).run(put_all, [b"a"]))],
-    "model.apply": [Write(lambda db: model.apply(db, [ROWS], sample=1), rows_of(UNINDEXED_ROWS))],
-    "model.accept": [Write(lambda db: model.accept(db, [UNINDEXED_ROWS], ["row"]), rows_of(table(version=1)))],
     "bulk.load": [Write(load, rows_of(UNINDEXED_ROWS))],
 }
 
@@ -342,7 +339,7 @@ WRITES_NOTHING = {
     "delete exists_for_update get get_for_update insert is_open is_pessimistic is_pipelined lock_keys outcome put "
     "rollback savepoint scan scan_prefix start_ts",
     "Table": "by by_for_update c delete delete_many description exists get get_for_update get_many get_many_for_update "
-    "index_report index_states insert insert_many name needs_migration put put_many reflect select update watch",
+    "index_report index_states insert insert_many name put put_many reflect select update watch",
     "Select": "aggregate all allow_scan allow_sort arrow count count_by distinct exists explain first group_by iter "
     "limit offset one only order_by page returning reverse using values where with_children with_related",
     "Counter": "add value",

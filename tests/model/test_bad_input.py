@@ -24,8 +24,8 @@ from pytikv.errors import redact_keys
 from pytikv.model import Desc, Index, RowError, RowExists, SchemaError, Table, UniqueViolation
 from pytikv.model.storage import registry
 from tests.support.model_tables import DataUser, MessageUser, StructUser, make_table
-from tests.support.table_parts import codec_of, field_names_of, layout_of, row_key_of
-from tests.support.waivers import waived
+from tests.support.table_parts import codec_of, field_names_of, layout_of, row_key_of, row_value_of
+from tests.support.unstored_tables import put_unstored
 
 
 class Color(enum.Enum):
@@ -427,8 +427,11 @@ def test_the_schema_of_messages_needs_msgspec_too(monkeypatch: pytest.MonkeyPatc
 
 def test_bytes_of_another_codec(txn: Any) -> None:
     declare().put(txn, DataUser(1))
-    with pytest.raises(RowError, match="table 'declared' has a stored row of the codec 'json', but declares"):
+    with pytest.raises(SchemaError, match="has codec='json', but is declared with codec='msgpack'"):
         declare(codec="msgpack").get(txn, 1)
+    txn.put(row_key_of(declare(), 4), row_value_of(declare(codec="msgpack"), DataUser(4)))
+    with pytest.raises(RowError, match="table 'declared' has a stored row of the codec 'msgpack', but declares"):
+        declare().get(txn, 4)
     txn.put(row_key_of(declare(), 2), b"\x7f\0x")
     with pytest.raises(RowError, match="of the codec 'number 127'"):
         declare().get(txn, 2)
@@ -450,25 +453,23 @@ class Demanding:
     height: int
 
 
-@waived
 @pytest.mark.parametrize("codec", ["json", "msgpack"])
-def test_fields_are_added_removed_and_renamed(txn: Any, codec: str) -> None:
-    old = declare(codec=codec)
-    old.put(txn, DataUser(1, "a@b", 30))
-    new = Table("declared", Later, key="id", codec=codec, version=1, renamed={"email": "mail"})
-    assert new.get(txn, 1) == Later(1, "a@b")
-    assert new.get(txn, 1, fields=["height", "mail"]) == {"height": 180, "mail": "a@b"}
-    assert new.update(txn, 1, height=170) == Later(1, "a@b", 170)
-    old.put(txn, DataUser(2))
+def test_fields_of_an_unstored_table_were_added_removed_and_renamed(db: Any, codec: str) -> None:
+    put_unstored(db, declare(codec=codec), DataUser(1, "a@b", 30), DataUser(2))
     with pytest.raises(RowError, match="has a stored row that cannot be read as Demanding") as caught:
-        Table("declared", Demanding, key="id", codec=codec, version=2).get(txn, 2)
+        Table("declared", Demanding, key="id", codec=codec, version=2).get(db, 2)
     assert (caught.value.table, caught.value.field) == ("declared", "height")
     with pytest.raises(RowError, match=r"field 'height'.*has no default"):
-        Table("declared", Demanding, key="id", codec=codec, version=2).get(txn, 2, fields=["height"])
+        Table("declared", Demanding, key="id", codec=codec, version=2).get(db, 2, fields=["height"])
     wrong = dataclasses.make_dataclass("Wrong", [("id", int), ("email", int)])
     with pytest.raises(RowError) as caught:
-        Table("declared", wrong, key="id", codec=codec).get(txn, 1, fields=["email"])
+        Table("declared", wrong, key="id", codec=codec).get(db, 1, fields=["email"])
     assert caught.value.field == "email"
+
+    new = Table("declared", Later, key="id", codec=codec, version=1, renamed={"email": "mail"})
+    assert new.get(db, 1) == Later(1, "a@b")
+    assert new.get(db, 1, fields=["height", "mail"]) == {"height": 180, "mail": "a@b"}
+    assert new.update(db, 1, height=170) == new.get(db, 1) == Later(1, "a@b", 170)
 
 
 @pytest.mark.long(after=2, on_tikv=True)
@@ -499,21 +500,21 @@ def test_an_update_keeps_the_fields_of_a_newer_class(txn: Any, options: dict[str
         ({"g": ["note", "city"]}, {"h": ["note"]} | {"g": ["city"]}),
     ],
 )
-def test_a_field_that_was_moved_to_a_group(txn: Any, monkeypatch: pytest.MonkeyPatch, before: Any, after: Any) -> None:
+def test_a_field_that_was_moved_to_a_group(db: Any, monkeypatch: pytest.MonkeyPatch, before: Any, after: Any) -> None:
     """Rows that were stored before have it elsewhere."""
     user = DataUser(1, "a", city="Oslo", note="kept")
-    declare(groups=before, index=["email"]).put(txn, user)
+    put_unstored(db, declare(groups=before, index=["email"]), user)
     monkeypatch.setattr(registry, "_registered", weakref.WeakValueDictionary())
     grouped = declare(groups=after, index=["email"])
-    assert grouped.get(txn, 1) == user
+    assert grouped.get(db, 1) == user
     for fields in (["note"], ["note", "id"], ["city", "note"]):
         expected = {name: getattr(user, name) for name in fields}
-        assert grouped.get(txn, 1, fields=fields) == expected
-        assert grouped.select().only(*fields).all(txn) == [expected]
-        assert grouped.select(email="a").only(*fields).all(txn) == [expected]
-        assert grouped.get(txn, 2, fields=fields) is None
-    grouped.update(txn, 1, note="new")
-    assert grouped.get(txn, 1, fields=["note"]) == {"note": "new"}
+        assert grouped.get(db, 1, fields=fields) == expected
+        assert grouped.select().only(*fields).all(db) == [expected]
+        assert grouped.select(email="a").only(*fields).all(db) == [expected]
+        assert grouped.get(db, 2, fields=fields) is None
+    grouped.update(db, 1, note="new")
+    assert grouped.get(db, 1, fields=["note"]) == {"note": "new"}
 
 
 def test_a_compressed_value_with_a_false_size(txn: Any) -> None:

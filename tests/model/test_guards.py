@@ -24,6 +24,7 @@ from pytikv.model import (
     Sequence,
     Table,
     UniqueViolation,
+    columns,
 )
 from pytikv.model.batch import multi_get
 from pytikv.model.queries.language.conditions import MAX_DEPTH
@@ -31,6 +32,7 @@ from tests.model.rows.batch_writes import failing_batch
 from tests.support.cases import each_pair, each_value
 from tests.support.rivals import as_rival
 from tests.support.table_parts import layout_of, row_key_of
+from tests.support.unstored_tables import put_unstored
 
 
 @dataclasses.dataclass
@@ -98,7 +100,8 @@ def test_ids_fill_any_constant_default(db, default):
 
 def test_a_record_with_a_revision_keeps_its_default_id(db):
     note = dataclasses.make_dataclass("Note", [("text", str), ("id", int, 0), ("rev", int, 0)])
-    row = Table("note", note, key="id", revision="rev").put(db, note("a"))
+    row = note("a", 0, 1)
+    put_unstored(db, Table("note", note, key="id", revision="rev"), row)
     notes = Table("note", note, key="id", revision="rev", ids=Sequence("note"))
     assert notes.put(db, row) == note("a", 0, 2)
 
@@ -332,7 +335,7 @@ def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):
     table = Table(
         "flag", dataclasses.make_dataclass("Flag", [("id", int)], namespace={"colours": colours}), key="id", index=index
     )
-    table.put(db, table.cls(1))
+    put_unstored(db, table, table.cls(1))
     assert table.select(table.c.colours.contains(wanted)).allow_scan().count(db) == 1
 
 
@@ -343,7 +346,7 @@ def test_contains_finds_an_enum_in_an_untyped_property(db, index, wanted):
     pytest.mark.parametrize("index", [None, "email", "tags", "live"]),
 )
 def test_a_loop_gets_the_rows_of_its_beginning(db, index, is_pessimistic, fields):
-    indexes = ["email", Index("tags", each="tags"), Index("id", where=lambda user: not user.deleted, name="live")]
+    indexes = ["email", Index("tags", each="tags"), Index("id", where=columns(User).deleted != True, name="live")]  # noqa: E712 (it builds a condition)
     table = Table("user", User, key="id", index=indexes, groups={"more": ["token"]})
     rows = table.put_many(db, [User(id, f"{id:03}", tags=["a", "b"]) for id in range(40)])
     query = table.select().using(index) if index else table.select()
@@ -360,7 +363,7 @@ def test_a_loop_gets_the_rows_of_its_beginning(db, index, is_pessimistic, fields
 
 
 def test_a_partial_index_has_no_row_that_another_transaction_took_out(db):
-    live = Index("email", where=lambda user: not user.deleted, name="live")
+    live = Index("email", where=columns(User).deleted != True, name="live")  # noqa: E712 (it builds a condition)
     table = Table("user", User, key="id", unique=[live])
     table.put(db, User(1, "ada"))
     with db.begin(pessimistic=True, isolation="SI") as txn:

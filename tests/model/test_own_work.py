@@ -5,9 +5,10 @@ from dataclasses import dataclass
 import pytest
 
 from pytikv import IncompleteWrite
-from pytikv.model import RowError, SchemaError, Sequence, Table, UniqueViolation, apply
+from pytikv.model import RowError, SchemaError, Sequence, Table, UniqueViolation
 from pytikv.model.patterns import Counter, Lease
 from tests.support.places import place
+from tests.support.unstored_tables import put_unstored
 
 __all__ = ["place"]
 
@@ -23,29 +24,28 @@ class Part:
         return self.limit
 
 
-parts = Table("own_part", Part, key="id", index=["size"], unique=["code"])
+parts = Table("own_part", Part, key="id", index=["limit"], unique=["code"])
 
 
 @pytest.mark.parametrize("strict", [True, False])
 def test_a_range_over_a_property_needs_its_return_type(db, strict):
-    parts.put(db, Part(1))
+    sized = Table("own_sized", Part, key="id", index=["size"])
+    put_unstored(db, sized, Part(1))
     with pytest.raises(RowError, match="without a return type"):
-        parts.select(parts.c.size > 1).all(db.with_options(strict=strict))
+        sized.select(sized.c.size > 1).all(db.with_options(strict=strict))
 
 
-def test_only_a_write_that_an_unbuilt_unique_index_would_check_is_refused(db):
+def test_a_class_with_an_unbuilt_unique_index_cannot_write(db):
     Table("own_late", Part, key="id").put_many(db, [Part(1, "a"), Part(2, "b")])
     late = Table("own_late", Part, key="id", unique=["code"])
-    late.update(db, 2, limit=1)
     for write in (lambda: late.put(db, Part(3, "a")), lambda: late.update(db, 2, code="a")):
-        with pytest.raises(SchemaError, match=r"nothing was written: .* run pytikv table apply"):
+        with pytest.raises(SchemaError, match=r"first run table.build_index\(db, 'code'\)"):
             write()
-    with pytest.raises(IncompleteWrite, match="is not built"), db.batch() as writer:
+    with pytest.raises(IncompleteWrite, match="build_index"), db.batch() as writer:
         writer.put(late, Part(3, "a"))
-    assert late.update(db, 1, limit=2).limit == 2
-    assert late.delete(db, 2)
+    assert late.select().all(db) == [Part(1, "a"), Part(2, "b")]
 
-    apply(db, [late])
+    late.build_index(db, "code")
     with pytest.raises(UniqueViolation):
         late.put(db, Part(3, "a"))
 
@@ -76,8 +76,7 @@ def test_patterns_and_jobs_work(place):
         assert parts.select().backfill(db, lambda part: {"limit": 7}).changed == 5
         assert parts.select(code="0").update(db, limit=8) == 1
         assert parts.select(code="1").delete_in_steps(db).changed == 1
-        parts.migrate(db)
-        parts.build_index(db, "size")
+        parts.build_index(db, "limit")
         assert not parts.check(db, repair=True).problems
         parts.truncate(db)
         assert parts.select().count(db) == 0

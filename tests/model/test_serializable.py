@@ -12,6 +12,7 @@ import pytest
 from pytikv.model import Desc, Index, Ref, ReferenceViolation, Sequence, Table
 from tests.model.read_conflicts import conflict_of
 from tests.support.rivals import as_rival
+from tests.support.user_releases import edit_catalog
 
 
 @dataclasses.dataclass
@@ -269,7 +270,7 @@ def test_the_catalog_and_the_ids_add_no_conflict(db):
         assert jobs.select(due=1).count(txn) == 1
         with as_rival():
             wider.insert(db, Job(None, 0, due=2))
-            jobs.drop_index(db, "size")
+            edit_catalog(db, jobs, lambda row: row.update(of_a_later_release=1))
     assert jobs.select().count(db) == 3
 
 

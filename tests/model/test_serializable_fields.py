@@ -17,9 +17,10 @@ from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.batch import multi_get
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.model.read_conflicts import conflict_of
+from tests.support.direct_writes import write_pairs
 from tests.support.rivals import as_rival
-from tests.support.table_parts import row_key_of, row_value_of
-from tests.support.waivers import waived
+from tests.support.table_parts import row_key_of, row_pairs_of, row_value_of
+from tests.support.unstored_tables import put_unstored
 
 LATER = datetime.datetime(2200, 1, 1, tzinfo=datetime.UTC)
 IDS = range(4)
@@ -55,7 +56,7 @@ KINDS = {
     "shards": {"shards": 2},
     "text keys": {"keys": "text"},
     "renamed": {"renamed": {"duty": "tax"}},
-    "upgraded": {"version": 1, "upgrade": {0: lambda row: row}},
+    "versioned": {"version": 1},
     "pydantic": {"cls": ShopModel},
 }
 
@@ -118,7 +119,6 @@ def race(db, kind, *, may_scan):
     assert outcomes == {False, True}
 
 
-@waived
 @pytest.mark.long(after=2)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_commit_fails_exactly_if_a_read_would_differ(db, kind):
@@ -248,22 +248,22 @@ def test_a_property_and_a_function_read_the_whole_row(db, by_function):
     assert conflicts(db, query.allow_scan().values("tax").all, lambda: shops.update(db, 1, sales=9))
 
 
-@waived
 @pytest.mark.parametrize("groups", [None, {"money": ["tax", "sales"]}])
 def test_an_upgrade_reads_the_whole_row(db, groups):
     old = Table("shop", Bare, key="id", groups=groups)
-    old.put(db, Bare(1))
+    put_unstored(db, old, Bare(1))
     upgrade = {0: lambda row: row | {"tax": row["sales"]}}
     shops = Table("shop", Bare, key="id", groups=groups, version=1, upgrade=upgrade)
-    assert conflicts(db, lambda txn: shops.get(txn, 1, fields=["tax"]), lambda: old.update(db, 1, sales=9))
+    assert conflicts(
+        db, lambda txn: shops.get(txn, 1, fields=["tax"]), lambda: write_pairs(db, row_pairs_of(old, Bare(1, sales=9)))
+    )
     assert shops.get(db, 1, fields=["tax"]) == {"tax": 9}
 
 
-@waived
 def test_a_row_that_needs_an_upgrade_again_has_changed(db):
     old = Table("shop", Bare, key="id")
     shops = Table("shop", Bare, key="id", version=1, upgrade={0: lambda row: row | {"tax": 9}})
-    shops.put(db, Bare(1))
+    put_unstored(db, shops, Bare(1))
     value, key = row_value_of(old, Bare(1)), row_key_of(shops, 1)
     assert conflicts(db, lambda txn: shops.get(txn, 1, fields=["tax"]), lambda: db.run(lambda txn: txn.put(key, value)))
 

@@ -16,11 +16,12 @@ import msgspec
 import pytest
 
 import pytikv
-from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation
+from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
 from tests.support.cases import each_value, only
 from tests.support.model_tables import CLASSES, DataUser, MessageUser, make_table
 from tests.support.table_fixtures import every_driver
 from tests.support.table_parts import catalog_key_of
+from tests.support.unstored_tables import put_unstored
 
 
 class Kind(enum.IntEnum):
@@ -47,7 +48,7 @@ def loose(codec: str) -> Table[Loose]:
         "loose", Loose, key="id", codec=codec, unique=["price"],
         index=["any", "kind", "when", Index("ratios", each="ratios"),
                Index("kind", covering=["numbers", "ratios", "any", "price"], name="covering"),
-               Index("numbers", each="numbers", where=lambda row: isinstance(row.ratios, list))],
+               Index("numbers", each="numbers", where=columns(Loose).ratios.length() >= 0)],
     )  # fmt: skip
 
 
@@ -166,38 +167,30 @@ def decade(user: Any) -> float:
 @each_value(
     pytest.mark.parametrize("groups", [False, True]),
     pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"]),
-    every_driver,
 )
-def test_indexes_over_properties(driver: Any, kind: str, groups: bool) -> None:
-    """They can contain computed values, such as a name in lower case."""
+def test_the_indexes_over_properties_of_an_earlier_release_serve_reads(db: Any, kind: str, groups: bool) -> None:
     members = {"login": property(login), "decade": property(decade)}
     cls: Any = types.new_class("Person", (CLASSES[kind],), {}, lambda body: body.update(members))
     options: dict[str, Any] = {"groups": {"large": ["photo"]}} if groups else {}
     table: Table[Any] = Table(
         "person", cls, key="id", unique=["login"], index=[("decade", "city")], prefix=b"properties", **options
     )
-    txn = driver.begin()
     rows = [cls(id=1, email="Ada@x", age=36, city="Rome"), cls(id=2, age=31, city="Oslo"), cls(id=3, email="b", age=9)]
-    driver.do(table.put_many(txn, rows))
-    with pytest.raises(UniqueViolation, match="'ada@x' in unique index 'login'"):
-        driver.do(table.insert(txn, cls(id=4, email="ADA@X")))
-    assert driver.do(table.by(txn, login="ada@x")) == rows[0]
-    assert driver.rows(table.select(decade=3).iter(txn)) == [rows[1], rows[0]]
-    assert driver.rows(table.select(table.c.decade >= 0, table.c.decade < 3.5, login="b").iter(txn)) == [rows[2]]
-    assert driver.rows(table.select(city="Rome", decade=3).only("id").iter(txn)) == [{"id": 1}]
-    assert driver.rows(table.select(table.c.id >= 1, table.c.id < 3, login=None).only("id").iter(txn)) == [{"id": 2}]
-    assert driver.do(table.select(decade=3, login="ada@x").count(txn)) == 1
-    driver.do(table.update(txn, 1, email="New"))
-    assert driver.do(table.by(txn, login="ada@x")) is None
-    assert driver.do(table.by(txn, login="new")).id == 1
-    driver.do(txn.commit())
-    assert driver.do(table.check(driver.db)).problems == []
+    put_unstored(db, table, *rows)
+    with pytest.raises(SchemaError, match="needs the property 'login'"):
+        table.insert(db, cls(id=4, email="ADA@X"))
+    assert table.by(db, login="ada@x") == rows[0]
+    assert table.select(decade=3).all(db) == [rows[1], rows[0]]
+    assert table.select(table.c.decade >= 0, table.c.decade < 3.5, login="b").all(db) == [rows[2]]
+    assert table.select(city="Rome", decade=3).only("id").all(db) == [{"id": 1}]
+    assert table.select(table.c.id >= 1, table.c.id < 3, login=None).only("id").all(db) == [{"id": 2}]
+    assert table.select(decade=3, login="ada@x").count(db) == 1
+    assert table.check(db).problems == []
     with pytest.raises(RowError, match="field 'login' of table 'person' contains str or None, so it cannot be 5"):
-        driver.do(table.by(driver.db.snapshot(), login=5))
+        table.by(db, login=5)
 
 
-@only("driver", "asyncio")
-def test_a_property_that_fails(driver: Any) -> None:
+def test_a_property_that_fails(db: Any) -> None:
     class Item(msgspec.Struct):
         id: int
         name: str | None = None
@@ -206,12 +199,10 @@ def test_a_property_that_fails(driver: Any) -> None:
         def upper(self) -> str:
             return self.name.upper()  # type: ignore[union-attr]
 
-    table = Table("item", Item, key="id", index=["upper"])
-    txn = driver.begin()
+    table = Table("item", Item, key="id")
+    table.put(db, Item(1))
     with pytest.raises(RowError, match=r"field 'upper' of table 'item' cannot be computed for Item.*AttributeError"):
-        driver.do(table.put(txn, Item(1)))
-    assert driver.do(table.get(txn, 1)) is None
-    driver.do(txn.rollback())
+        table.select(id=1, upper="A").all(db)
     for options in ({"key": "upper"}, {"key": "id", "index": [Index("name", covering=["upper"])]}):
         with pytest.raises(SchemaError, match="contains 'upper', but Item has only the fields id, name"):
             Table("other", Item, **options)  # type: ignore[arg-type]

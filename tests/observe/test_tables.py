@@ -73,8 +73,6 @@ JOBS_OF_SELECT = {
 WITH_CLIENT = {
     "build_index": (["shop"], {}),
     "check": ([], {}),
-    "migrate": ([], {}),
-    "needs_migration": ([], {}),
     "index_states": ([], {}),
     "index_report": ([], {}),
     "truncate": ([], {}),

@@ -88,3 +88,8 @@ def writer_of(table):
 def inner_table(table):
     """Return the object that internal functions, such as `drop_table`, take instead of a `Table`."""
     return table.rows
+
+
+def bound_table(table):
+    """Return the object that has served the table's last call under a stored schema, in place of `inner_table`."""
+    return table.rows.bindings.latest[0]

@@ -24,3 +24,7 @@ def waived(test):
     for mark in WAIVED:
         test = mark(test)
     return test
+
+
+without_strict = pytest.mark.usefixtures("waiving_clients")
+"""Marks a test whose clients have `strict=False`. A warning still fails it, unless another mark ignores it."""

@@ -53,7 +53,6 @@ WRITES = [
     lambda db: seats.select(id=1).delete_in_steps(db),
     lambda db: seats.select(id=1).backfill(db, lambda seat: {"guest": "a"}),
     lambda db: seats.truncate(db),
-    lambda db: seats.migrate(db),
     lambda db: seats.check(db, repair=True),
 ]
 
@@ -96,7 +95,6 @@ def test_patterns_and_reports_may_use_the_client(db):
         assert Sequence("beside").next(db) == 1
         assert lease.acquire(db)
         lease.release(db)
-        assert not seats.needs_migration(db)
         assert seats.index_states(db) == {}
         assert not seats.check(db).problems
 

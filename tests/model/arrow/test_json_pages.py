@@ -23,7 +23,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.support.generated_classes import INTEGERS, MOMENTS, TEXTS, Colour, Level, Rights
 from tests.support.table_parts import codec_of, field_names_of, inner_table
-from tests.support.waivers import accept_all, waived
+from tests.support.unstored_tables import put_unstored
 
 numbers = itertools.count()
 AWARE = MOMENTS.filter(lambda moment: moment.tzinfo)
@@ -212,7 +212,6 @@ def values_of(table, snapshot):
     return [{name: getattr(row, name) for name in field_names_of(table)} for row in table.select().iter(snapshot)]
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     ("cls", "both", "options"),
@@ -231,11 +230,14 @@ def values_of(table, snapshot):
     ],
 )
 def test_old_rows_have_the_values_of_a_query(db, cls, both, options):
-    db.run(Table("row", Old, key="id", **both).put_many, [Old(at, "old" * at) for at in range(0, 60, 5)])
+    put_unstored(db, Table("row", Old, key="id", **both), *[Old(at, "old" * at) for at in range(0, 60, 5)])
     table = Table("row", cls, key="id", **both, **options)
-    accept_all(db, table)
     names = list(field_names_of(table))
-    db.run(table.put_many, [cls(id=at, **{names[1]: "NEW"}) for at in range(60, 68)])
+    rows = [cls(id=at, **{names[1]: "NEW"}) for at in range(60, 68)]
+    if "upgrade" in options:
+        put_unstored(db, table, *rows)
+    else:
+        table.put_many(db, rows)
     snapshot = db.snapshot()
     assert table.select().arrow(snapshot).read_all().to_pylist() == values_of(table, snapshot)
     for fields in ([names[1]], names[::-1]):
@@ -250,9 +252,8 @@ def test_with_groups_a_missing_member_is_left_to_the_codec():
     assert not is_decoded_alike(table, ["until"], [b'{"id":1}'])
 
 
-@waived
 def test_a_stored_row_that_does_not_fit_is_the_error_of_a_query(db):
-    db.run(Table("row", Old, key="id").put, Old(7, "a"))
+    put_unstored(db, Table("row", Old, key="id"), Old(7, "a"))
     with pytest.raises(RowError, match="the row with the key 7"):
         Table("row", Renamed, key="id").select().arrow(db.snapshot()).read_all()
 

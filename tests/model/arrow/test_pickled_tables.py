@@ -12,7 +12,6 @@ import cloudpickle
 
 from pytikv.model import Desc, Index, Sequence, Table, columns
 from tests.support.table_parts import row_value_of
-from tests.support.waivers import waived
 
 
 @dataclasses.dataclass
@@ -41,15 +40,16 @@ class Labelled(Table):
         self.label = label
 
 
-@waived
 def test_an_unpickled_table_has_every_option(db):
     layout = {"key": Desc("id"), "codec": "msgpack", "groups": {"apart": ["photo"]}, "shards": 2, "prefix": b"p"}
-    options = layout | {"unique": iter(["title"]), "index": Index("title", "id"), "keys": "tuple", "version": 1}
+    options = layout | {"unique": ["title"], "index": Index("title", "id"), "keys": "tuple", "version": 1}
     options |= {"renamed": {"name": "title"}, "upgrade": {0: shout}, "expires": "until", "compress": True}
     options |= {"secret": b"s", "ids": Sequence("row", first=7), "revision": "rev", "refs": {}}
     options |= {"updated": "changed", "checks": {"titled": columns(New).title != ""}}
     assert {"name", "cls", *options} == set(inspect.signature(Table).parameters)
-    table = Table("row", New, **options)
+    assert pickle.loads(pickle.dumps(Table("row", New, **options))).upgrades.version == 1
+    # A table with upgrades cannot be written.
+    table = Table("row", New, **options | {"upgrade": None, "unique": iter(["title"])})
     stored = db.run(table.put_many, [New(1, "a"), New(2, "b")])
     first = table.select().limit(1).page(db.snapshot())
 
@@ -63,7 +63,6 @@ def test_an_unpickled_table_has_every_option(db):
     assert (third.id, third.rev, third.changed >= stored[0].changed) == (7, 1, True)
     long = New(3, "c" * 500)
     assert row_value_of(copy, long) == row_value_of(table, long)
-    assert copy.upgrades.version == 1
     assert copy.schema.checks == table.schema.checks != {}
 
 

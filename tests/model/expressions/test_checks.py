@@ -10,6 +10,7 @@ from pytikv import WrongType
 from pytikv.model import CheckViolation, Ref, RowError, SchemaError, Table, bulk, columns
 from tests.model.expressions.users import ANN, BOB, IS_LIVE, User, c
 from tests.model.rows.batch_writes import failing_batch
+from tests.support.unstored_tables import put_unstored
 
 CHECKS = {"credit": c.credit >= c.spent, "tags": c.tags.length() <= 2}
 IN_DEBT = User(9, "new", credit=-1)
@@ -78,10 +79,9 @@ def test_a_check_stops_a_delete_that_would_set_none(db):
     assert users.select().count(db) == 2
 
 
-def test_a_row_that_is_older_than_a_check_can_be_migrated_corrected_and_deleted(db):
-    Table("user", User, key="id").put_many(db, [IN_DEBT, dataclasses.replace(IN_DEBT, id=10)])
-    users = Table("user", User, key="id", checks=CHECKS, version=1)
-    users.migrate(db)
+def test_a_row_that_is_older_than_a_check_can_be_corrected_and_deleted(db):
+    put_unstored(db, Table("user", User, key="id"), IN_DEBT, dataclasses.replace(IN_DEBT, id=10))
+    users = Table("user", User, key="id", checks=CHECKS)
     with pytest.raises(CheckViolation):
         users.update(db, 9, email="other")
     assert users.update(db, 9, credit=0).credit == 0

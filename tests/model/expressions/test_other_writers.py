@@ -7,12 +7,12 @@ import sys
 
 import pytest
 
-from pytikv.model import Index, SchemaError, Table, UniqueViolation, apply, columns, plan
+from pytikv.model import Index, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.catalog import leases
 from pytikv.model.catalog.row import CatalogRow
 from tests.support.releases import environment_of
 from tests.support.table_parts import catalog_key_of, catalog_of
-from tests.support.waivers import waived
+from tests.support.unstored_tables import put_unstored
 
 
 def class_of(**fields):
@@ -67,57 +67,52 @@ def test_a_writer_does_not_need_all_fields(db):
     assert not users.check(db).problems
 
 
-@waived
 @pytest.mark.parametrize("fields", [{"email": str, "deleted": str}, {"email": int, "deleted": int}])
 def test_a_writer_that_cannot_compute_the_entries_is_refused(db, fields):
     users, script = filled(db), Table("user", class_of(**fields), key="id")
-    with pytest.raises(SchemaError, match="cannot maintain the index 'login'"):
+    with pytest.raises(SchemaError, match="their values are stored differently"):
         script.put(db, script.cls(3))
     assert ids_of(db, users, "ann") == [1]
 
 
-@waived
 @pytest.mark.parametrize(
     "changed",
     [
         Index(c.email.casefold(), where=IS_LIVE, name="login"),
         Index("email", where=IS_LIVE, name="login"),
         Index(c.email.lower(), where=~IS_LIVE, name="login"),
-        Index(c.email.lower(), where=lambda row: True, name="login"),
-        Index("email", where=lambda row: True, name="login"),
     ],
 )
 def test_a_changed_expression_needs_a_build(db, changed):
     users, later = filled(db), Table("user", Row, key="id", unique=[changed])
-    with pytest.raises(SchemaError, match="its declaration changed"):
+    with pytest.raises(SchemaError, match="declared otherwise than it is stored"):
         later.select().using("login").all(db)
-    assert any("expressions: email.lower() where c.deleted == None, now" in str(step) for step in plan(db, [later]))
-    with pytest.raises(SchemaError, match="nothing was written"):
+    with pytest.raises(SchemaError, match="declared otherwise than it is stored"):
         later.put(db, Row(3, "Cy"))
     users.put(db, Row(3, "Cy"))
     assert ids_of(db, users, "cy") == [3]
 
+    Table("user", Row, key="id").drop_index(db, "login")
     later.build_index(db, "login")
     assert not later.check(db).problems
 
 
 def test_renamed_fields_keep_the_index(db):
-    filled(db)
+    put_unstored(db, Table("user", Row, key="id", unique=[LOGIN]), Row(1, "Ann"), Row(2, "Bob", 5))
     cls = class_of(mail=str, gone=int)
     new = columns(cls)
     login = Index(new.mail.lower(), where=new.gone.in_([None]), name="login")
     later = Table("user", cls, key="id", unique=[login], renamed={"email": "mail", "deleted": "gone"})
     later.update(db, 2, gone=None)
     assert later.select(new.mail.lower() >= "a", gone=None).values("id").all(db) == [1, 2]
-    assert not [step for step in plan(db, [later]) if "login" in str(step)]
+    assert not later.check(db).problems
 
 
-def test_apply_builds_a_new_index(db):
+def test_a_new_index_is_built(db):
     Table("user", Row, key="id").put(db, Row(1, "Ann"))
     users = Table("user", Row, key="id", unique=[LOGIN])
-    apply(db, [users])
+    users.build_index(db, "login")
     assert ids_of(db, users, "ann") == [1]
-    assert not plan(db, [users])
 
 
 @pytest.mark.parametrize("edit", [dict.clear, lambda forms: forms["login"]["expressions"].update(format=2)])
@@ -165,19 +160,18 @@ def test_an_earlier_version_neither_reads_nor_maintains_such_an_index(new_place,
 
         for table in tables:
             for index, condition, found in [("part", c.email.lower() == "ann", 2), ("where", IS_LIVE, 1)]:
-                with pytest.raises(SchemaError, match="could not maintain"):
+                with pytest.raises(SchemaError, match="is missing"):
                     table.select(condition).count(db)
                 table.build_index(db, index)
                 assert table.select(condition).count(db) == found
             assert not table.check(db).problems
 
 
-@pytest.mark.filterwarnings("ignore::UserWarning")
 def test_another_writer_cannot_maintain_an_expression_whose_condition_is_a_function(db):
     login = Index(c.email.lower(), where=lambda row: row.deleted is None, name="login")
     users, script = Table("user", Row, key="id", index=[login]), Table("user", Row, key="id")
     query = users.select(c.email.lower() == "ann").using("login").values("id")
-    users.put(db, Row(1, "Ann"))
-    with pytest.raises(SchemaError, match="cannot maintain the index 'login'"):
+    put_unstored(db, users, Row(1, "Ann"))
+    with pytest.raises(SchemaError, match="its index 'login' was computed by code"):
         script.put_many(db, [Row(2, "ANN"), Row(3, "ann", 5)])
     assert query.all(db) == [1]

@@ -5,7 +5,9 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import itertools
+import json
 import re
+from pathlib import Path
 
 import msgspec
 import pydantic
@@ -14,7 +16,7 @@ from hypothesis import HealthCheck, Phase, assume, event, given, settings
 from hypothesis import strategies as st
 
 import pytikv
-from pytikv.model import RowError, Table, apply
+from pytikv.model import RowError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files.row_source import Reading, row_source
@@ -22,7 +24,9 @@ from pytikv.model.loading.load_options import release_of
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import reachable
 from pytikv.transfer.readers import BadRow
+from tests.model.automatic import sample_0_6
 from tests.support.cases import each_value
+from tests.support.direct_writes import write_pairs
 from tests.support.generated_classes import exposed, records
 from tests.support.load_reports import stopped_load
 
@@ -124,24 +128,28 @@ def test_an_unset_field_is_not_exported_as_none(db, name, tmp_path, suffix):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @each_value(each_format, each_kind)
-@pytest.mark.filterwarnings("ignore:.*upgrade=")
-def test_new_fields_load_back_and_a_row_without_its_upgrade_is_refused(db, name, tmp_path, suffix, kind):
+def test_new_fields_load_back(db, name, tmp_path, suffix, kind):
     older = class_of(kind, kg=(float, 0.0))
     newer = class_of(kind, kg=(float, 0.0), in_grams=(int, 0), day=(datetime.date | None, None), code=(bytes, b""))
     old = Table(name, older, key="id", version=1)
-    new = Table(name, newer, key="id", version=2, upgrade={1: lambda row: row | {"kg": row["kg"] * 2}})
+    new = Table(name, newer, key="id", version=1)
     old.put(db, older(id=1, kg=1.5))
-    apply(db, [old])
-    # A table with upgrade= is refused unless the check is waived.
-    db = db.with_options(strict=False)
     new.put(db, row := newer(id=2, kg=2.5, in_grams=2500, day=datetime.date(2026, 3, 1), code=b"\xff"))
-    file = exported(db, name, tmp_path, suffix)
+    assert read(new, exported(db, name, tmp_path, suffix)) == ([newer(id=1, kg=1.5), row], [])
 
-    (waiting, current), notes = read(new, file)
-    assert "version 1" in waiting.reason
-    assert (current, notes) == (row, [])
-    assert "version 1" in stopped_load(db, new, file).errors[0].reason
-    assert new.get(db, 1).kg == 3
+
+@pytest.mark.long(after=1)
+@each_format
+def test_a_row_without_its_upgrade_is_refused(tmp_path, suffix):
+    with pytikv.TransactionClient.connect("embedded://:memory:") as db:
+        stored = json.loads(Path(sample_0_6.__file__).with_suffix(".json").read_text())
+        write_pairs(db, {bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()})
+        table = sample_0_6.upgraded(upgrade={0: sample_0_6.to_cents})
+        rows, _ = read(table, exported(db, table.name, tmp_path, suffix))
+        waiting = [row for row in rows if isinstance(row, BadRow)]
+        assert waiting
+        assert all("version 0" in row.reason for row in waiting)
+        assert all(row == table.get(db, row.id) for row in rows if row not in waiting)
 
     assert read(old, file) == ([older(id=1, kg=1.5), older(id=2, kg=2.5)], [])
     refused = stopped_load(db, Table(name + "_copy", older, key="id", version=1), file)

@@ -9,7 +9,7 @@ from decimal import Decimal
 import pytest
 
 from pytikv.errors import IncompleteWrite, InvalidArgument
-from pytikv.model import Table, apply
+from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files import file_sets
@@ -242,7 +242,7 @@ def test_rows_are_loaded_again_if_a_dropped_column_becomes_a_field(db, tmp_path,
     with options_for(way, tmp_path) as options:
         with pytest.raises(Stop):
             load(db, table_with(), source, drop_columns=dropped, on_progress=stop_at(5), **options)
-        apply(db, [users := table_with(added)])
+        users = table_with(added)
         report = load(db, users, source, drop_columns=dropped, **options)
     assert [getattr(row, "phone", "555") for row in users.select().all(db)] == ["555"] * 60
     assert bool(report.skipped) == (added == "other")

@@ -98,6 +98,8 @@ class Drawn:
     defaults: set
     indexable: list
     lists: list
+    hooked: list = dataclasses.field(default_factory=list)
+    """The fields whose values a hook changes."""
 
 
 def _class(library, name, bases, body):
@@ -161,6 +163,7 @@ def draw_class(rng, monkeypatch):
         (drawn.lists if expression.startswith("[") else drawn.indexable).append(f"p{at}")
         if kind.hint == "str" and rng.random() < 0.5:
             methods += _hook(library, name)
+            drawn.hooked.append(name)
 
     source += _class(library, "Earlier", bases, required)
     source += _class(library, "Row", bases, required + optional + methods)

@@ -7,7 +7,7 @@ import pytest
 from pytikv.client.txn.for_tables.access import core_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model import Desc, Index, RowError, Table, UniqueViolation
+from pytikv.model import Desc, Index, RowError, Table, UniqueViolation, columns
 from tests.support.cases import each_pair, each_value
 from tests.support.rivals import as_rival
 from tests.support.table_fixtures import every_driver
@@ -24,7 +24,7 @@ class Job:
 
 @pytest.fixture
 def jobs(db, new_prefix):
-    index = ["rank", Index("id", where=lambda job: job.state == "old", name="old")]
+    index = ["rank", Index("id", where=columns(Job).state == "old", name="old")]
     table = Table("job", Job, key="id", index=index, unique=["name"], revision="rev", prefix=new_prefix())
     table.put_many(db, [Job(at, rank=at) for at in range(10)])
     return table
@@ -45,7 +45,7 @@ def test_a_row_that_moves_ahead_in_the_index_is_updated_once(db, jobs, rank):
     pytest.mark.parametrize("call", ["backfill", "delete_in_steps"]),
 )
 def test_a_row_that_stops_matching_meanwhile_is_spared(new_place, call, by, batch):
-    index = [Index("id", where=lambda job: job.state == "old", name="old")]
+    index = [Index("id", where=columns(Job).state == "old", name="old")] if by == "partial index" else []
     table, place, pending = Table("spared", Job, key="id", index=index), new_place(), [2]
     with place.connect() as db, place.connect() as other:
         table.put_many(db, [Job(at) for at in range(4)])

@@ -143,6 +143,7 @@ def test_a_cursor_survives_a_release_with_another_index(
         del older
         newer = Table("book", Book, key="id", index=["year", "title"], prefix=prefix)
         assert [one.id for one in newer.select(year=1990).limit(3).page(txn, cursor).rows] == [15]
+    Table("book", Book, key="id", prefix=prefix).drop_index(db, "year")
     other = Table("book", Book, key="id", index=[Index(Desc("year"), name="year")], prefix=prefix)
     other.build_index(db, "year")
     with pytest.raises(CursorError, match="another query"):

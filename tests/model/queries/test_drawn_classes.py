@@ -4,23 +4,23 @@ Each class has a table without indexes and one with drawn indexes. Both get the 
 """
 
 import contextlib
+import itertools
 import operator
 import random
 
 import pytest
 
-from pytikv.model import Desc, Index, Table
+from pytikv.model import Desc, Index, Table, columns
 from tests.model.queries.class_grammar import draw_class
 from tests.model.select.chains import change_in_steps, change_some, compare_chain, plain, value_of
 from tests.support.rivals import as_rival
-from tests.support.waivers import accept_all
 
 IDS = range(8)
 COMPARISONS = [operator.eq, operator.ne, operator.lt, operator.le, operator.gt, operator.ge]
 
 
 def is_even(record):
-    return record.id % 2 == 0 or value_of(record, "f1") is None
+    return record.id % 2 == 0
 
 
 class Undo(Exception):
@@ -30,10 +30,13 @@ class Undo(Exception):
 class Scene:
     def __init__(self, db, rng, drawn, new_prefix):
         self.db, self.rng, self.drawn = db, rng, drawn
-        indexes = [Index(rng.choice([name, Desc(name)])) for name in drawn.indexable if rng.random() < 0.8]
-        indexes += [Index(name, each=name) for name in drawn.lists]
-        indexes.append(Index(*rng.sample(drawn.indexable, 2), covering=[rng.choice(list(drawn.values))], name="pair"))
-        indexes.append(Index("id", where=is_even, name="partial"))
+        # Properties serve only in conditions and orders.
+        fields = [name for name in drawn.indexable if name in drawn.values]
+        indexes = [Index(rng.choice([name, Desc(name)])) for name in fields if rng.random() < 0.8]
+        indexes += [Index(name, each=name) for name in drawn.lists if name in drawn.values]
+        pair = rng.sample(fields, min(2, len(fields)))
+        indexes.append(Index(*pair, covering=[rng.choice(list(drawn.values))], name="pair"))
+        indexes.append(Index("id", where=columns(drawn.cls).id.in_(IDS[::2]), name="partial"))
         options = {"key": "id", "shards": rng.choice([0, 0, 3])}
         if not hasattr(drawn.cls, "DESCRIPTOR"):
             options["codec"] = rng.choice(["json", "msgpack"])
@@ -52,8 +55,9 @@ class Scene:
         rows = [self.drawn.earlier(id=id, **self.values(names)) for id in IDS[:4]]
         for table in self.earlier:
             table.put_many(self.db, rows)
-        for table in self.tables:
-            accept_all(self.db, table)
+        # A read is refused while a hook changes an indexed value.
+        for row, name in itertools.product(rows, set(self.drawn.hooked).intersection(names)):
+            self.indexed.update(self.db, row.id, **{name: getattr(row, name)})
         for name in self.indexed.schema.indexes:
             self.indexed.build_index(self.db, name)
 

@@ -13,7 +13,7 @@ from pytikv.model import Index, RowError, Table
 from pytikv.model.records import bodies, codecs
 from pytikv.model.storage import layout
 from tests.support.table_parts import record_access_of
-from tests.support.waivers import waived
+from tests.support.unstored_tables import put_unstored
 
 FIELDS = ("name", "city", "age")
 
@@ -102,11 +102,9 @@ def test_fields_of_a_model_are_decoded_by_the_page(monkeypatch, db, new_prefix, 
     assert repr(table.select().only(*list(Stay.model_fields)).all(db.snapshot())) == repr(list(map(dict, stays)))
 
 
-@waived
 def test_a_page_of_models_has_defaults_and_names_a_bad_row(db, new_prefix):
-    db = db.with_options(strict=False)
     prefix = new_prefix()
-    db.run(Table("stay", Narrow, key="number", prefix=prefix).put, Narrow(1, "Ada", "London"))
+    put_unstored(db, Table("stay", Narrow, key="number", prefix=prefix), Narrow(1, "Ada", "London"))
     model = pydantic.create_model("Later", number=int, name=int, city=str, note=(str, "none"))
     table = Table("stay", model, key="number", prefix=prefix)
     assert table.select().only("city", "note").all(db.snapshot()) == [{"city": "London", "note": "none"}]

@@ -7,6 +7,7 @@ import enum
 import pytest
 
 from pytikv.model import CursorError, Desc, Index, Table
+from tests.support.unstored_tables import put_unstored
 
 
 class Plan(enum.Enum):
@@ -76,7 +77,7 @@ def test_a_cursor_of_table_page_gives_the_following_rows_or_a_clear_error(db, ke
         table = Table("textaccount", Account, key="id", index=[("plan", "note")], keys="text")
     else:
         table = Table("account", Account, key="id", index=["score", "level", Index("tags", each="tags")], shards=2)
-    table.put_many(db, [Account(n, Plan.PRO, n // 2, ["a", "b"][: n % 2 + 1], "x", NOON) for n in range(6)])
+    put_unstored(db, table, *[Account(n, Plan.PRO, n // 2, ["a", "b"][: n % 2 + 1], "x", NOON) for n in range(6)])
     try:
         page = query(table).allow_scan().allow_sort().limit(9).page(db, cursor)
     except CursorError as error:

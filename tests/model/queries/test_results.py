@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from pytikv.model import Desc, Index, Table
-from tests.support.table_parts import encoded_row, inner_table, row_pairs_of
-from tests.support.waivers import ignores_wrong_entries, waived
+from pytikv.model import Desc, Index, Table, columns
+from tests.support.table_parts import bound_table, encoded_row, row_pairs_of
+from tests.support.waivers import ignores_wrong_entries
 
 COMPARISONS = [operator.lt, operator.le, operator.gt, operator.ge, operator.eq, operator.ne]
 Cell = dataclasses.make_dataclass("Cell", [("id", int), ("a", int), ("b", int), ("tags", list[int])])
@@ -25,6 +25,7 @@ def holding(db, new_prefix):
 
     def make(hint, values, index="value", **options):
         cls = dataclasses.make_dataclass("Row", [("id", int), ("value", hint)])
+        index = index(columns(cls)) if callable(index) else index
         table = Table("row", cls, key="id", index=[index], prefix=new_prefix(), **options)
         table.put_many(db, itertools.starmap(cls, enumerate(values)))
         return table
@@ -188,7 +189,6 @@ def from_zero(table, index, high):
     return table.select(value.contains_range(0, high) if index.each else (value >= 0) & (value < high))
 
 
-@waived
 @ignores_wrong_entries
 def test_a_stale_entry_counts_only_for_a_row_in_the_ranges_that_has_no_other(db, holding):
     db = db.with_options(strict=False)
@@ -206,11 +206,10 @@ def test_a_stale_entry_counts_only_for_a_row_in_the_ranges_that_has_no_other(db,
             assert ids(below(8).iter(db)) == [2, 3, 1]
 
 
-@waived
 @ignores_wrong_entries
 def test_a_stale_unique_entry_finds_no_row(db, holding):
     db = db.with_options(strict=False)
-    table = holding(int, [1, 2], Index("value", unique=True, where=lambda row: row.value > 0))
+    table = holding(int, [1, 2], lambda c: Index("value", unique=True, where=c.value > 0))
     with db.begin() as txn:
         for record in (table.cls(0, 5), table.cls(1, -2)):
             txn.batch_put(row_pairs_of(table, record))
@@ -221,7 +220,7 @@ def test_a_stale_unique_entry_finds_no_row(db, holding):
 
 def test_a_transaction_without_locked_writes_takes_fields_from_entries(db, cells, monkeypatch):
     table = cells(index=["a"])
-    monkeypatch.setattr(inner_table(table), "load_fields", None)
+    monkeypatch.setattr(bound_table(table), "load_fields", None)
     for pessimistic in (False, True):
         with db.begin(pessimistic=pessimistic) as txn:
             if not pessimistic:

@@ -18,7 +18,6 @@ from hypothesis import strategies as st
 from pytikv.model import Desc, Index, Table, UniqueViolation
 from tests.model.select.chains import all_pages
 from tests.support.rivals import as_rival
-from tests.support.waivers import accept_all
 
 # --- classes ---
 
@@ -31,7 +30,7 @@ class Colour(enum.Enum):
 
 class Computed:
     @property
-    def total(self) -> int | float:  # an int for some rows and a float for others
+    def cost(self) -> int | float:  # an int for some rows and a float for others
         return self.id % 3 * (self.price if self.id % 2 else 1)
 
 
@@ -40,6 +39,7 @@ FIELDS = {
     "age": int | None,
     "name": str | None,
     "price": float,
+    "total": int | float,
     "colour": Colour,
     "sizes": list[float],
     "note": str,
@@ -58,7 +58,7 @@ def make_class(kind, has_hook):
         return dataclasses.make_dataclass("Row", FIELDS.items(), bases=(Computed,), namespace=hooks)
     if kind == "struct":
         hooks = {"__post_init__": fill_note} if has_hook else {}
-        return msgspec.defstruct("Row", FIELDS.items(), namespace={"total": Computed.total, **hooks})
+        return msgspec.defstruct("Row", FIELDS.items(), namespace={"cost": Computed.cost, **hooks})
     config = pydantic.ConfigDict(use_enum_values=kind == "model with enum values")
     base = type("Base", (Computed, pydantic.BaseModel), {"model_config": config})
     if has_hook and kind == "model":
@@ -110,6 +110,7 @@ VALUES = {
     "age": st.none() | st.integers(0, 3),
     "name": st.none() | NAMES,
     "price": NUMBERS.map(float),
+    "total": NUMBERS,
     "colour": st.sampled_from(Colour),
     "sizes": st.lists(NUMBERS.map(float), max_size=2),
     "note": st.sampled_from(["", "", "x"]),
@@ -126,6 +127,7 @@ OPERANDS = {
     "name": NAMES,
     "price": NUMBERS,
     "total": NUMBERS,
+    "cost": NUMBERS,
     "colour": st.sampled_from([*Colour, "r", "b"]),
     "note": st.sampled_from(["", "n0", "n1", "x"]),
 }
@@ -263,8 +265,11 @@ def same_rows(db, prefix, kind, has_hook, declared, stored, others, own, is_pess
         for values in stored:
             old.write(txn, values["id"], values)
     new = Listed(Table("row", CLASSES[kind, has_hook], prefix=prefix, **declared))
-    accept_all(db, new.table)
     new.rows = {key: new.table.cls(**{name: getattr(row, name) for name in FIELDS}) for key, row in old.rows.items()}
+    if any("note" in index.covering for index in declared["index"]):
+        # A read is refused while the hook changes a value that an index covers.
+        for key, row in new.rows.items():
+            new.table.update(db, key, note=row.note)
     new.check(db.snapshot(), queries[0], is_snapshot=True)
     new.check(db.snapshot(), [], is_snapshot=True)
 

@@ -16,6 +16,7 @@ from typing_extensions import TypedDict
 from pytikv.model import RowError, Table
 from pytikv.model.bulk import load
 from tests.support.table_parts import codec_of
+from tests.support.unstored_tables import put_unstored
 
 ALIASES = {
     "alias": ({"alias": "price"}, {}),
@@ -111,7 +112,7 @@ def test_a_field_keeps_its_value_when_it_takes_the_name_of_a_removed_one(db):
         cents: int | None = sqlmodel.Field(None, alias="price")
         size: int = sqlmodel.Field(0, schema_extra={"validation_alias": AliasPath("box", "size")})
 
-    Table("aliased_item", Before, key="id").put(db, Before(id=1, price=12.0, cents=1200))
+    put_unstored(db, Table("aliased_item", Before, key="id"), Before(id=1, price=12.0, cents=1200))
     items = Table("aliased_item", After, key="id")
     assert items.get(db, 1).cents == 1200
     items.update(db, 1, cents=500, size=3)

@@ -20,7 +20,6 @@ from pytikv.model import RowError, Sequence, Table
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.kinds import records_of
 from tests.support.cases import each_pair, each_value
-from tests.support.waivers import waived
 
 # Both are valid base64, so JSON can take each for the other.
 TEXT, BYTES = "abcd", b"abcd"
@@ -131,13 +130,12 @@ class State(enum.Enum):
     NEW = "new"
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("library", [dataclasses.make_dataclass, msgspec.defstruct])
 @pytest.mark.parametrize(("hint", "default"), [(decimal.Decimal, 0), (State, "new")])
 def test_a_default_of_another_class_does_not_lock_old_rows(db, library, hint, default):
     fields = [("id", int), ("count", int), ("rev", int, 0)]
-    old = Table("row", library("Old", fields), key="id")
+    old = Table("row", library("Old", fields), key="id", revision="rev")
     old.put_many(db, [old.cls(1, 0), old.cls(2, 0)])
     new = Table("row", library("New", [*fields, ("added", hint, default)]), key="id", revision="rev")
     new.update(db, 1, count=1)

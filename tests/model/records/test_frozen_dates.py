@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 import pytikv
-from pytikv.model import Table, plan
+from pytikv.model import Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from tests.support.cases import each_value
@@ -54,7 +54,6 @@ def use(db, trips, folder):
         export(db, trips, folder / name)
         assert load(db, trips, folder / name).rows == 1
         assert trips.get(db, trip.day) == trip
-    assert plan(db, [trips]) == []
     assert trips.check(db).found == 0
 
 

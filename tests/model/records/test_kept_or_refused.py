@@ -20,9 +20,10 @@ from google.protobuf import descriptor_pb2, descriptor_pool, duration_pb2, messa
 from pydantic import BaseModel, ConfigDict, Field
 from typing_extensions import TypedDict
 
-from pytikv.model import Index, RowError, Table
+from pytikv.model import Index, RowError, SchemaError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
+from tests.support.unstored_tables import put_unstored
 
 PARIS = zoneinfo.ZoneInfo("Europe/Paris")
 NINE_IN_PARIS = datetime.time(9, tzinfo=PARIS)
@@ -380,7 +381,9 @@ def test_an_index_covers_fields_in_their_stored_form(db):
     )
     table = Table("covered", cls, key="id", index=[Index("city", covering=["a", "b"])])
     record = cls(id=1, city="Oslo", a="[1]", b={2: b"\xff", 1: b""})
-    db.run(table.put, record)
+    put_unstored(db, table, record)
+    with pytest.raises(SchemaError, match="reads 'a', whose stored form only a serializer knows"):
+        table.put(db, record)
     assert table.select(city="Oslo").only("a", "b").all(db.snapshot()) == [{"a": record.a, "b": record.b}]
     assert table.check(db).is_sound
 
@@ -396,6 +399,16 @@ def test_a_model_is_stored_in_the_shape_that_its_validator_expects(db, tmp_path,
     assert table.get(db.snapshot(), 1) == record
     with pytest.raises(RowError, match="cannot be exported as csv"):
         export(db, table, tmp_path / "rows.csv")
+
+
+def test_the_fields_of_a_reshaped_model_serve_indexes_and_readers_without_the_class(db):
+    Table("envelope", Envelope, key="id").put(db, Envelope(id=1, data={"value": 2}))
+    table = Table("envelope", Envelope, key="id", index=["value"])
+    table.build_index(db, "value")
+    updated = table.put(db, Envelope(id=2, data={"value": 3}))
+    assert table.select(table.c.value >= 2).all(db) == [Envelope(id=1, data={"value": 2}), updated]
+    assert Table.reflect(db, "envelope").select().values("value").all(db) == [2, 3]
+    assert table.check(db).problems == []
 
 
 def test_an_update_changes_a_row_that_a_model_serializer_shaped(db):

@@ -16,8 +16,7 @@ import pytest
 from pytikv.model import RowError, Table
 from pytikv.model.records.fields import view_of
 from pytikv.model.records.kinds import records_of
-from tests.support.table_parts import codec_of
-from tests.support.waivers import accept_all
+from tests.support.table_parts import bound_table
 
 T = TypeVar("T")
 
@@ -123,7 +122,7 @@ def test_a_call_that_changes_rows_does_not_decode_single_fields(db, monkeypatch,
     table = Table("row", Owned, key="id", index=["value"])
     table.put_many(db, [Owned(uuid.UUID(int=id), id) for id in (1, 2)])
     for name in ("decode_fields", "decode_page_fields", "stored_fields"):
-        monkeypatch.setattr(codec_of(table), name, None)
+        monkeypatch.setattr(bound_table(table).codec, name, None)
     function = [lambda _: {"value": uuid.UUID(int=9)}] if method == "backfill" else []
     other = table.c.value != uuid.UUID(int=1)
     assert getattr(table.select(other, table.c.id > 0), method)(db, *function).changed == 1
@@ -135,7 +134,6 @@ def test_old_rows_of_a_pydantic_dataclass_get_its_defaults_and_validators(db, co
     before = dataclasses.make_dataclass("Before", [("id", int), ("name", str)])
     Table("row", before, key="id", codec=codec).put(db, before(1, " Ada "))
     table = Table("row", Checked, key="id", codec=codec)
-    accept_all(db, table)
     assert table.get(db, 1) == Checked(1, Name="ada")
     assert table.get(db, 1, fields=["name", "tags"]) == {"name": "ada", "tags": []}
     assert table.update(db, 1, name="BOB") == table.get(db, 1) == Checked(1, Name="bob")
@@ -154,7 +152,6 @@ def test_a_nested_pydantic_dataclass_gets_them_too(db, outer):
     before = dataclass(list[inner])
     Table("row", before, key="id").put(db, before(1, [inner("Ada")]))
     table = Table("row", outer(list[Inner]), key="id")
-    accept_all(db, table)
     assert table.get(db, 1).value == [Inner("ada", 3)]
 
 

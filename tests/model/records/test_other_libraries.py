@@ -12,7 +12,7 @@ from sqlmodel import Field, Relationship, Session, SQLModel, create_engine
 from pytikv.introspection.frames import is_interrupt
 from pytikv.model import RowError, Sequence, Table, bulk
 from tests.support.cases import each_value
-from tests.support.waivers import ignores_class_rules, waived
+from tests.support.waivers import ignores_class_rules, without_strict
 
 BORN = datetime(1990, 5, 17, tzinfo=UTC)
 
@@ -44,14 +44,13 @@ class Item(SQLModel, table=True):
     hero_id: int | None = Field(default=None, foreign_key="hero.id")
 
 
-@waived
+@without_strict
 @ignores_class_rules
 @pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("cls", [PlainHero, Hero]),
     pytest.mark.parametrize("options", [{}, {"codec": "msgpack"}, {"groups": {"private": ["real_name"]}}], ids=str),
 )
-@pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_sqlmodel_classes(db, cls, options, tmp_path):
     heroes = Table("hero", cls, key="id", unique=["name"], ids=Sequence("hero"), revision="rev", **options)
     given = cls(name="Ann", realName="Ann Lee", side=Side.BAD, born=BORN)
@@ -70,17 +69,16 @@ def test_sqlmodel_classes(db, cls, options, tmp_path):
     assert heroes.check(db).is_sound
 
 
-@waived
+@without_strict
 @ignores_class_rules
 def test_a_table_model_is_validated_although_its_constructor_does_not(db):
     with pytest.raises(RowError, match="'name'"):
         Table("hero", Hero, key="id").put(db, Hero(id=1, name="A"))
 
 
-@waived
+@without_strict
 @ignores_class_rules
 @pytest.mark.parametrize("options", [{}, {"revision": "rev"}], ids=str)
-@pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_records_move_between_a_session_and_a_table(db, options):
     heroes, engine = Table("hero", Hero, key="id", **options), create_engine("sqlite://")
     SQLModel.metadata.create_all(engine)

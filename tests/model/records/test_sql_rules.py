@@ -18,7 +18,6 @@ from sqlmodel import Field, Relationship, SQLModel
 from pytikv.errors import WrongType
 from pytikv.model import Index, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation, columns
 from pytikv.model.bulk import load
-from pytikv.model.inferred.rules import rules_of
 from tests.support.table_parts import catalog_of
 
 
@@ -47,10 +46,6 @@ class Login(Base, table=True):
     __table_args__ = (sa.Index("folded", sa.text("lower(name)"), unique=True),)
     id: int = Field(primary_key=True)
     name: str = ""
-
-    @property
-    def lower_name(self) -> str:
-        return self.name.lower()
 
 
 class Seat(Base, table=True):
@@ -104,8 +99,8 @@ TO_SITE = {"index": ["site_id"], "refs": {"site_id": Ref(sites, on_delete="casca
 CASES = {
     "unique field": (Account, "add unique=['email']", {"unique": ["email"]}),
     "table args": (Plug, "add unique=[('site', 'number')]", {"unique": [("number", "site")]}),
-    "expression": (Login, "name='folded'", {"unique": [Index("lower_name", name="folded")]}),
-    "partial": (Seat, "Index('code', where=...)", {"unique": [Index("code", where=lambda seat: seat.code > 0)]}),
+    "expression": (Login, "name='folded'", {"unique": [Index(columns(Login).name.lower(), name="folded")]}),
+    "partial": (Seat, "Index('code', where=...)", {"unique": [Index("code", where=columns(Seat).code > 0)]}),
     "foreign key": (Meter, "index=['site_id'], refs={'site_id': Ref('site', on_delete='cascade')}", TO_SITE),
     "onupdate": (Note, "add updated='changed'", {"updated": "changed"}),
     "no table=True": (Plain, "add unique=['email']", {"unique": ["email"], **TO_SITE}),
@@ -168,7 +163,7 @@ def test_a_relationship_does_not_read_as_empty(db):
 def test_a_weaker_declaration_does_not_match(db):
     weaker = [
         Table("weak_a", Account, key="id", unique=[("email", "id")]),
-        Table("weak_b", Account, key="id", unique=[Index("email", where=lambda one: one.id > 0)]),
+        Table("weak_b", Account, key="id", unique=[Index("email", where=columns(Account).id > 0)]),
         Table("weak_c", Meter, key="id", index=["site_id"], refs={"site_id": Ref(sites)}),
         Table("weak_d", Site, key="name"),
     ]
@@ -221,7 +216,12 @@ def with_field(hint, field, *table_args, is_table=True):
 
 
 def objection(cls, **options):
-    return rules_of(catalog_of(Table("sql_rules", cls, key="id", **options))).admission.objection()
+    return objection_to(Table("sql_rules", cls, key="id", **options))
+
+
+def objection_to(table):
+    ignored = catalog_of(table).ignored
+    return "\n".join(ignored.remedies) if ignored else ""
 
 
 IGNORED = {
@@ -300,9 +300,9 @@ def test_a_foreign_key_must_name_the_key_of_its_parent(is_table):
     child = with_field(int, Field(foreign_key="plug.number"), is_table=is_table)
     name = f"later_plug_{is_table}".lower()
     children = Table("sql_child", child, key="id", index=["m"], refs={"m": Ref(name)})
-    assert not rules_of(catalog_of(children)).admission.objection()
+    assert not objection_to(children)
     plugs = Table(name, Plug, key="id")
-    assert "key='number'" in rules_of(catalog_of(children)).admission.objection()
+    assert "key='number'" in objection_to(children)
 
     child = with_field(int, Field(foreign_key="site.id"), is_table=is_table)
     assert "which stores 'plug'" in objection(child, index=["m"], refs={"m": Ref(plugs)})

@@ -73,7 +73,7 @@ def reshaping(serialize):
 
 
 def test_the_shape_of_a_models_serializer_is_stored_only_if_it_is_its_own_and_comes_back():
-    assert stored(reshaping(lambda value: {"v": value})(value=1)) == {"v": 1}
+    assert stored(reshaping(lambda value: {"v": value})(value=1)) == {"v": 1, "value": 1, "other": 0}
     for serialize in (
         lambda value: {"v": value + 1},
         lambda value: {"w": value},

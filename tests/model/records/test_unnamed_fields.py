@@ -9,9 +9,9 @@ import pydantic
 import pytest
 from pydantic.alias_generators import to_camel
 
-from pytikv.model import RowError, Table, apply
+from pytikv.model import RowError, Table
 from tests.support.cases import each_value
-from tests.support.waivers import waived
+from tests.support.unstored_tables import put_unstored
 
 OLD, NEW = datetime(2020, 1, 1, tzinfo=UTC), datetime(2030, 1, 1, tzinfo=UTC)
 
@@ -58,7 +58,6 @@ def drawn_model(rng):
     )
 
 
-@waived
 @pytest.mark.long(on_tikv=True)
 @each_value(pytest.mark.parametrize("codec", ["json", "msgpack"]), pytest.mark.parametrize("seed", range(4)))
 def test_validators_change_no_other_field(db, codec, seed):
@@ -70,8 +69,9 @@ def test_validators_change_no_other_field(db, codec, seed):
     for changes in ({}, {"price": 3}, {"home": {"unitCount": 5}}, {"created_at": OLD.replace(year=2021)}):
         given |= {to_camel(name): value for name, value in changes.items()}
         assert table.update(db, 1, **changes) == table.get(db, 1) == cls(**given), changes
-    apply(db, [Table("row", cls, key="id", codec=codec, version=1, upgrade={0: lambda row: row})])
-    assert table.get(db, 1) == cls(**given)
+    put_unstored(db, Table("earlier", cls, key="id", codec=codec), cls(**given))
+    upgraded = Table("earlier", cls, key="id", codec=codec, version=1, upgrade={0: lambda row: row})
+    assert upgraded.get(db, 1) == cls(**given)
 
 
 @dataclasses.dataclass
@@ -121,7 +121,6 @@ def test_a_field_follows_one_that_the_class_changes_in_place(db):
     assert table.update(db, 1, owner="bob") == table.get(db, 1) == Readers(1, "bob", ["ada"])
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("changes", [{}, {"price": 2}], ids=str)
 @pytest.mark.parametrize("is_model", [False, True])

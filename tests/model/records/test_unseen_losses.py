@@ -19,7 +19,7 @@ from pytikv.errors import WrongType
 from pytikv.model import Index, RowError, Sequence, Table
 from pytikv.proto import metapb_pb2 as metapb
 from tests.support.cases import each_value
-from tests.support.waivers import ignores_class_rules, waived
+from tests.support.waivers import ignores_class_rules, without_strict
 
 every_codec = pytest.mark.parametrize("codec", ["json", "msgpack"])
 MIDNIGHT = datetime(2026, 3, 1, tzinfo=ZoneInfo("Europe/Berlin"))
@@ -112,7 +112,7 @@ UnixTime = Annotated[datetime, PlainSerializer(lambda at: int(at.timestamp()))]
 def test_a_serializer_changes_neither_digits_nor_offsets(db, is_checked):
     validators = {"check": model_validator(mode="after")(lambda self: self)} if is_checked else {}
     cls = create_model("Bill", id=int, total=Money, parts=dict[int, Money], due=UnixTime, __validators__=validators)
-    table = Table("bill", cls, key="id", index=[Index("due", covering=["total"])])
+    table = Table("bill", cls, key="id", index=["id"])
     for text in ("19.90", "500", "0.5"):
         table.put(db, cls(id=1, total=text, parts={1: text}, due=MIDNIGHT))
         for bill in (table.get(db, 1), table.update(db, 1, total=Decimal(text))):
@@ -157,9 +157,8 @@ class Charge(SQLModel, table=True):
     bill_id: int | None = Field(default=None, foreign_key="bill.id")
 
 
-@waived
+@without_strict
 @ignores_class_rules
-@pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_a_relationship_without_its_foreign_key_warns(db):
     bills = Table("bill", Bill, key="id", ids=Sequence("bill"))
     with pytest.warns(UserWarning, match="'payer'.* Relationship"):
@@ -170,10 +169,9 @@ def test_a_relationship_without_its_foreign_key_warns(db):
     bills.put(db, Bill(id=8, payer=None, charges=[]))
 
 
-@waived
+@without_strict
 @ignores_class_rules
 @pytest.mark.parametrize("where", [lambda bill: Bill.payer_id != 1, lambda bill: Bill.payer_id])
-@pytest.mark.filterwarnings("ignore:table .* ignores rules of class")
 def test_where_must_not_return_an_sql_expression(db, where):
     bills = Table("bill", Bill, key="id")
     bills.put(db, Bill(id=1, payer_id=1))
@@ -253,9 +251,9 @@ def test_a_type_that_stops_fitting_with_time_warns(hint):
     Table("trial", class_with("model", pydantic.PastDate | date), key="id")
 
 
-def test_the_advice_to_index_a_property_names_the_limit(db):
+def test_the_advice_for_a_property_is_to_store_it(db):
     cls = dataclasses.make_dataclass("Due", [("id", int)], namespace={"overdue": property(lambda self: True)})
-    with pytest.raises(RowError, match="not on the clock"):
+    with pytest.raises(RowError, match="store its value in a field"):
         Table("due", cls, key="id").select(overdue=True).all(db)
 
 

@@ -10,9 +10,11 @@ import msgspec
 import pydantic
 import pytest
 
-from pytikv.model import Index, Table
+from pytikv.model import Index, RowError, SchemaError, Table
+from pytikv.model.migrations import Migrations
 from tests.support.cases import each_pair, each_value
-from tests.support.waivers import waived
+from tests.support.table_parts import codec_of, row_key_of
+from tests.support.unstored_tables import put_unstored
 
 KINDS = ("dataclass", "struct", "pydantic")
 every_class_and_codec = pytest.mark.parametrize(
@@ -50,18 +52,18 @@ def release(kind, codec, *, has_floor, **options):
 @pytest.mark.long(after=1, on_tikv=True)
 @each_value(every_class_and_codec, pytest.mark.parametrize("groups", [None, {"places": ["home", "past"]}]))
 def test_an_update_keeps_unknown_members_of_nested_records(db, kind, codec, groups):
-    address, user, new = release(kind, codec, has_floor=True)
+    address, user, new = release(kind, codec, has_floor=True, groups=groups)
     home, rome, bern = (address(city=city, floor=floor) for city, floor in (("Oslo", 3), ("Rome", 4), ("Bern", 5)))
     db.run(new.put, user(id=1, home=home, past=[rome, bern], named={"work": rome, "club": bern}))
     del new
     short, _, old = release(kind, codec, has_floor=False, groups=groups)
     update(db, old, visits=1)
-    update(db, old, home=short(city="Bergen"), past=[short(city="Kyiv"), short(city="Bern")])
+    update(db, old, home=short(city="Bergen"), past=[short(city="Bern")])
     update(db, old, named={"work": short(city="Rome")})
     del old
     new = Table("user", user, key="id", codec=codec, groups=groups)
     assert new.get(db.snapshot(), 1) == user(
-        id=1, visits=1, home=address(city="Bergen", floor=3), past=[address(city="Kyiv"), bern], named={"work": rome}
+        id=1, visits=1, home=address(city="Bergen", floor=3), past=[bern], named={"work": rome}
     )
 
 
@@ -73,17 +75,13 @@ def cart(kind, codec, **more):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @every_class_and_codec
-def test_a_changed_element_is_recognized_by_its_first_field(db, kind, codec):
+def test_a_write_that_could_lose_a_member_of_a_changed_element_is_refused(db, kind, codec):
     (item, new), (short, old) = cart(kind, codec, discount=(int, 0)), cart(kind, codec)
-    items = [item(sku=sku, discount=discount) for sku, discount in (("a", 10), ("b", 20), ("c", 30), ("c", 40))]
+    items = [item(sku="a", discount=10), item(sku="b", discount=20)]
     db.run(Table("cart", new, key="id", codec=codec).put, new(id=1, items=items))
-    changed = [short(sku="d"), short(sku="b", count=2), short(sku="c", count=2)]
-    update(db, Table("cart", old, key="id", codec=codec), items=changed)
-    assert Table("cart", new, key="id", codec=codec).get(db.snapshot(), 1).items == [
-        item(sku="d"),  # it takes the place of "a", but not its discount
-        item(sku="b", count=2, discount=20),
-        item(sku="c", count=2),  # either of two elements may have been changed
-    ]
+    with pytest.raises(RowError, match="has an element with a value in 'discount'"):
+        update(db, Table("cart", old, key="id", codec=codec), items=[short(sku="a"), short(sku="b", count=2)])
+    assert Table("cart", new, key="id", codec=codec).get(db.snapshot(), 1).items == items
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -137,29 +135,19 @@ def test_other_fields_keep_their_very_bytes(db):
 
 @pytest.mark.long(after=1, on_tikv=True)
 @every_class_and_codec
-def test_releases_before_and_after_a_rename_see_each_others_writes(db, kind, codec):
+@pytest.mark.parametrize("first", ["phone", "mobile"])
+def test_a_row_from_before_a_rename_is_read_and_written_under_all_names(db, kind, codec, first):
     def declared(name, **options):
         cls = make_class(kind, id=(int, 0), visits=(int, 0), **{name: (str | None, None)})
-        return name, Table("user", cls, key="id", codec=codec, **options)
+        return Table("user", cls, key="id", codec=codec, **options)
 
-    releases = [
-        declared("phone"),
-        declared("mobile", renamed={"phone": "mobile"}),
-        declared("cell", renamed={"phone": "cell", "mobile": "cell"}),
-    ]
-
-    def seen():
-        return {getattr(table.get(db.snapshot(), 1), name) for name, table in releases}
-
-    for first, putter in releases:
-        for second, updater in releases:
-            db.run(putter.put, putter.cls(id=1, **{first: "put"}))
-            assert seen() == {"put"}
-            update(db, updater, visits=1)
-            assert seen() == {"put"}
-            for name, table, value in ((second, updater, "updated"), (first, putter, None)):
-                update(db, table, **{name: value})
-                assert seen() == {value}
+    old, new = declared(first), declared("cell", renamed={"phone": "cell", "mobile": "cell"})
+    put_unstored(db, old, old.cls(id=1, **{first: "put"}))
+    assert new.get(db, 1).cell == update(db, new, visits=1).cell == "put"
+    for value in ("updated", None):
+        update(db, new, cell=value)
+        # A process of the earlier release decodes the row without the schema.
+        assert getattr(codec_of(old).decode_one(db.snapshot().get(row_key_of(old, 1))), first) == value
 
 
 def test_an_index_covers_a_renamed_field_under_both_names(db):
@@ -168,12 +156,12 @@ def test_an_index_covers_a_renamed_field_under_both_names(db):
         return Table("user", cls, key="id", index=[Index("city", covering=[name])], **options)
 
     new = declared("mobile", renamed={"phone": "mobile"})
-    db.run(new.put, new.cls(1, "Oslo", "111"))
-    del new
-    assert declared("phone").select(city="Oslo").only("phone").all(db.snapshot()) == [{"phone": "111"}]
+    old = declared("phone")
+    put_unstored(db, old, old.cls(1, "Oslo", "111"))
+    new.put(db, new.cls(2, "Oslo", "222"))
+    assert new.select(city="Oslo").values("mobile").all(db) == ["111", "222"]
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @each_value(
     every_class_and_codec,
@@ -190,38 +178,27 @@ def test_a_release_that_has_dropped_the_rename_keeps_the_old_name_current(db, ki
     assert update(db, table(renamed={"mail": "email"}), visits=1) == user(id=1, email="b", visits=1)
 
 
-def test_a_release_from_before_a_rename_unsets_the_new_name_too(db):
-    unset = (str | msgspec.UnsetType, msgspec.UNSET)
-    old = Table("user", make_class("struct", id=(int, 0), coupon=unset), key="id")
-    new = Table("user", make_class("struct", id=(int, 0), promo=unset), key="id", renamed={"coupon": "promo"})
-    new.put(db, new.cls(1, "FREE"))
-    old.update(db, 1, coupon=msgspec.UNSET)
-    assert new.get(db, 1).promo is msgspec.UNSET
-
-
-@waived
-def test_a_second_rename_keeps_the_first_name_current(db):
-    second, third = (make_class("dataclass", id=(int, 0), **{name: (str, "")}) for name in "bc")
-    db.run(Table("user", second, key="id", renamed={"a": "b"}).put, second(1, "x"))
-    update(db, Table("user", third, key="id", renamed={"b": "c"}), c="y")
-    assert Table("user", second, key="id", renamed={"a": "b"}).get(db.snapshot(), 1).b == "y"
-
-
-@waived
-def test_an_old_name_can_become_another_field(db):
+def test_an_old_name_becomes_another_field_only_by_a_migration(db, tmp_path):
     user = make_class("dataclass", id=(int, 0), email=(str, ""))
     later = make_class("dataclass", id=(int, 0), email=(str, ""), mail=(str, ""))
     db.run(Table("user", user, key="id", renamed={"mail": "email"}).put, user(1, "a"))
-    db.run(Table("user", later, key="id").put, later(1, "a", "by post"))
+    table = Table("user", later, key="id")
+    with pytest.raises(SchemaError, match=r"'mail' has a name under which rows store a renamed field.*--from-store"):
+        table.put(db, later(1, "a", "by post"))
+    migrations = Migrations(tmp_path)
+    for name, source in {"initial": db, "mail": None}.items():
+        migrations.make([table], name, from_store=source)
+        migrations.apply(db, stopped=True)
+    assert table.get(db, 1) == later(1, "a", "")
+    table.put(db, later(1, "a", "by post"))
     update(db, Table("user", user, key="id"), email="b")
-    assert Table("user", later, key="id").get(db.snapshot(), 1) == later(1, "b", "by post")
+    assert table.get(db, 1) == later(1, "b", "by post")
 
 
-@waived
 def test_a_default_does_not_replace_the_value_under_an_old_name(db):
     first = make_class("dataclass", id=(int, 0), mail=(str, ""))
     user = make_class("dataclass", id=(int, 0), email=(str, ""), visits=(int, 0))
-    db.run(Table("user", first, key="id").put, first(1, "a"))
+    put_unstored(db, Table("user", first, key="id"), first(1, "a"))
     db.run(Table("user", user, key="id", renamed={"mail": "email"}).put, user(2))
     update(db, Table("user", user, key="id"), visits=1)
     assert Table("user", user, key="id", renamed={"mail": "email"}).get(db.snapshot(), 1).email == "a"
@@ -292,6 +269,6 @@ def test_a_validator_sees_the_members_that_the_class_lacks(db, codec, extra, ren
 
     before = make_class("pydantic", id=(int, 0), email=(str, ""), yearly=(bool, False))
     options = {"key": "id", "codec": codec, "renamed": renamed, "groups": groups}
-    Table("plan", before, **options).put(db, before(id=1, yearly=True))
+    put_unstored(db, Table("plan", before, **options), before(id=1, yearly=True))
     table = Table("plan", After, **options)
     assert table.get(db, 1).months == table.update(db, 1, email="a").months == table.get(db, 1).months == 12

@@ -6,6 +6,7 @@ import pydantic
 import pytest
 
 from pytikv.model import Table
+from tests.support.unstored_tables import put_unstored
 
 
 class Before(pydantic.BaseModel):
@@ -25,7 +26,7 @@ class ByConfig(pydantic.BaseModel):
 
 @pytest.mark.parametrize("after", [ByField, ByConfig])
 def test_a_row_from_before_the_field_gets_the_validated_default(db, after):
-    Table("car", Before, key="id").put(db, Before(id=1))
+    put_unstored(db, Table("car", Before, key="id"), Before(id=1))
     cars = Table("car", after, key="id")
     assert cars.get(db, 1).seats == 4
     assert cars.get(db, 1, fields=["seats"]) == {"seats": 4}

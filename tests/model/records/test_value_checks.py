@@ -14,7 +14,6 @@ from typing_extensions import TypedDict
 
 from pytikv.model import Index, RowError, Table
 from tests.support.record_kinds import KINDS, PYDANTIC_KINDS, record_class
-from tests.support.waivers import accept_all
 
 T = TypeVar("T")
 State = Literal["Open", "Shut"]
@@ -224,7 +223,6 @@ def test_the_class_that_still_has_a_retired_value_deletes_its_rows(db):
     with pytest.raises(RowError, match="the values are 'Open', 'Shut'"):
         new.select(id="Ajar")
     assert old.select(id="Ajar").delete_in_steps(db).changed == 1
-    accept_all(db, new)
     assert new.select().all(db) == [new.cls()]
 
 

@@ -220,7 +220,7 @@ class Player:
         found = dict(self.driver.rows(txn.scan(low, low + b"\xff")))
         self.driver.do(txn.rollback())
         found.pop(low + encode(("user", 2)), None)  # the catalog's row
-        found.pop(low + encode(("user", 5)), None)  # the description
+        found.pop(low + encode(("user", 8)), None)  # the schema
         found.pop(low + encode(("user", 4, "until")), None)  # the position of sweeps
         assert sorted(found) == sorted([*expected, *entries])
         assert {key: found[key] for key in entries} == entries

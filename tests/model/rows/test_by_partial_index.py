@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.model import Index, Table
+from pytikv.model import Index, Table, columns
 
 
 @dataclasses.dataclass
@@ -14,7 +14,7 @@ class Seat:
     is_sold: bool
 
 
-SOLD = Index("code", where=lambda seat: seat.is_sold, name="sold")
+SOLD = Index("code", where=columns(Seat).is_sold == True, name="sold")  # noqa: E712 (it builds a condition)
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -10,7 +10,6 @@ from pytikv.model import Index, RowError, Table
 from pytikv.model.rows.new_rows import MAX_KEY
 from pytikv.model.storage.tuples import encode
 from tests.support.table_parts import encoded_row, index_range_of, inner_table, layout_of
-from tests.support.waivers import waived
 
 
 @dataclasses.dataclass
@@ -27,12 +26,11 @@ def overwrite(db, key, value):
         txn.put(key, value)
 
 
-@waived
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize(
     "options",
-    [{"expires": "until", "groups": {"body": ["body"]}}, {"version": 1, "upgrade": {0: dict}, "index": ["title"]}],
-    ids=["expiry", "upgrade"],
+    [{"expires": "until", "groups": {"body": ["body"]}}, {"version": 1, "index": ["title"]}],
+    ids=["expiry", "index"],
 )
 @pytest.mark.parametrize("kept_bytes", [0, 5])
 def test_a_damaged_row_exists_is_named_and_can_be_deleted(db, options, kept_bytes):

@@ -1,4 +1,4 @@
-"""A new release changes indexed values when it reads them. Whatever writes a row leaves the right entries."""
+"""A new release changes indexed values when it reads them. Every write leaves the entries of the stored values."""
 
 from __future__ import annotations
 
@@ -10,12 +10,10 @@ from typing import Annotated
 import pydantic
 import pytest
 
-from pytikv.model import Index, Table, UniqueViolation
-from pytikv.model.rows.new_rows import drift_of
+from pytikv.model import Index, Table, UniqueViolation, columns
 from tests.support.cases import each_value
-from tests.support.table_parts import inner_table, writer_of
+from tests.support.table_parts import writer_of
 from tests.support.user_releases import release
-from tests.support.waivers import accept_all
 
 SEEN = datetime.datetime(2024, 5, 1, 12, 30, tzinfo=datetime.UTC)
 
@@ -72,7 +70,6 @@ def releases(request, db):
     old = Table("user", before, key="id", index=indexes, version=1, **options)
     old.put(db, before(id=1, email="Ann"))
     new = Table("user", after, key="id", index=indexes, version=2, **options)
-    accept_all(db, new)
     return old, new
 
 
@@ -84,11 +81,9 @@ def in_a_locking_transaction(db, new):
 
 WRITES = {
     "put": lambda db, new: new.put(db, new.cls(id=1, email="ann")),
-    "put of what was read": lambda db, new: db.run(lambda txn: new.put(txn, new.get(txn, 1))),
+    "update of the value": lambda db, new: new.update(db, 1, email="ann"),
     "update": lambda db, new: new.update(db, 1, note="new"),
     "pessimistic": in_a_locking_transaction,
-    "migrate": lambda db, new: new.migrate(db),
-    "repair": lambda db, new: new.check(db, repair=True),
 }
 
 
@@ -102,15 +97,16 @@ WRITES = {
     ],
     indirect=["releases"],
 )
-def test_a_written_row_suits_both_releases(db, releases, write):
+def test_a_written_row_has_the_entries_of_its_stored_values(db, releases, write):
     old, new = releases
     WRITES[write](db, new)
-    for table in (old, new):
-        report = table.check(db)
-        assert (report.entries, report.problems) == (3, [])
-        assert table.by(db, email="ann").id == 1
-        with pytest.raises(UniqueViolation):
-            table.insert(db, table.cls(id=2, email="ann"))
+    report = old.check(db)
+    assert (report.entries, report.problems) == (3, [])
+    email = "ann" if write in ("put", "update of the value") else "Ann"
+    assert old.by(db, email=email).id == 1
+    with pytest.raises(UniqueViolation):
+        old.insert(db, old.cls(id=2, email=email))
+    assert new.check(db).is_sound == (write == "put")
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -127,11 +123,12 @@ def test_a_duplicate_is_reported_and_takes_no_entry_from_the_other_row(db, relea
     old.put(db, old.cls(id=2, email="ann"))
     report = new.check(db, repair=True)
     assert not report.is_sound
-    assert "duplicate" in {problem.kind for problem in report.problems}
     assert old.check(db).problems == []
+    with pytest.raises(UniqueViolation):
+        new.put(db, new.cls(id=1, email="Ann"))
     new.delete(db, 1) if correct == "delete" else new.update(db, 1, email="bob")
-    assert new.by(db, email="ann").id == 2
-    assert old.check(db).problems == new.check(db).problems == []
+    assert old.by(db, email="ann").id == 2
+    assert old.check(db).problems == []
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -140,9 +137,9 @@ def test_a_new_index_suits_both_releases(db, kind):
     before, after, options = RELEASES[kind]
     old, new = Table("user", before, key="id", **options), Table("user", after, key="id", unique=["email"], **options)
     old.put_many(db, [before(id=1, email="Ann"), before(id=2, email="Bob")])
-    accept_all(db, new)
     new.build_index(db, "email")
     old.delete(db, 1)
+    new.put(db, after(id=2, email="Bob"))
     report = new.check(db)
     assert (report.entries, report.problems) == (1, [])
 
@@ -158,17 +155,12 @@ def test_a_validator_of_a_nested_value(db):
         id: int
         home: Address
 
-        @property
-        def city(self) -> str:
-            return self.home.city
-
     class After(Before):
         home: LowerAddress
 
-    old, new = (Table("user", cls, key="id", index=["city"]) for cls in (Before, After))
+    old, new = (Table("user", cls, key="id", index=[Index(columns(cls).home.city)]) for cls in (Before, After))
     old.put_many(db, [Before(id=at, home=Address(city="Oslo")) for at in (1, 2)])
-    accept_all(db, new)
-    new.put(db, new.get(db, 1))
+    new.put(db, After(id=1, home=LowerAddress(city="Oslo")))
     new.delete(db, 2)
     report = new.check(db)
     assert (report.entries, report.problems) == (1, [])
@@ -186,36 +178,13 @@ def test_only_code_of_the_class_or_an_index_that_looks_inside_can_make_rows_drif
     assert can_drift(int, "id", __post_init__=lambda _: None)
 
 
-def test_a_drift_has_the_fields_that_change_an_entry_alone_or_else_all_that_differ():
-    def drift(index, *values):
-        old, new = (inner_table(Table("user", cls, key="id", index=[index])) for cls in (Plain, Initialized))
-        row = old.new_row(Plain(1, *values))
-        found = drift_of(new, new.layout, new.stored.at(row.row_key, row.puts[row.row_key]))
-        assert (list(found.entries), found.is_unsure) == (row.entries if found.fields else [], False)
-        return list(found.fields)
-
-    assert (drift("email", "Ann"), drift("seen", "Ann")) == (["email"], ["seen"])
-    assert drift("email", "ann") == drift("email", "ann", [], SEEN.replace(minute=0)) == []
-    both = Index("id", where=lambda row: row.email == "Ann" and row.tags == ["Tag"])
-    assert drift(both, "Ann") == ["email", "tags", "seen"]
-
-
-def test_an_update_of_a_drifted_row_keeps_its_version(db):
-    Table("user", Plain, key="id", index=["email"]).put(db, Plain(1, "Ann"))
-    new = Table("user", Initialized, key="id", index=["email"], version=1)
-    accept_all(db, new)
-    new.update(db, 1, note="new")
-    assert new.migrate(db).changed == 1
-
-
 def test_a_drifted_row_without_entries_enters_a_partial_index(db):
     def release(nested):
         cls = dataclasses.make_dataclass("Team", [("id", int), ("size", int), ("leader", nested)])
-        return Table("team", cls, key="id", index=[Index("size", where=lambda team: team.size > 0)])
+        return Table("team", cls, key="id", index=[Index("size", where=columns(cls).size > 0)])
 
     old, new = release(Plain), release(Initialized)
     old.put(db, old.cls(1, 0, Plain(1, "Ann")))
-    accept_all(db, new)
     new.update(db, 1, size=2)
     report = new.check(db)
     assert (report.entries, report.problems) == (1, [])

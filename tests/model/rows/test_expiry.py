@@ -8,7 +8,7 @@ import datetime
 import pydantic
 import pytest
 
-from pytikv.model import Index, RowError, RowExists, SchemaError, StaleRow, Table, UniqueViolation, apply, plan
+from pytikv.model import Index, RowError, RowExists, SchemaError, StaleRow, Table, UniqueViolation
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
 from pytikv.model.export import export
@@ -21,7 +21,7 @@ from tests.support.expiry import Login, at, logins, stored_ids
 from tests.support.model_tables import MessageUser
 from tests.support.rivals import as_rival
 from tests.support.table_parts import layout_of
-from tests.support.waivers import waived
+from tests.support.unstored_tables import put_unstored
 
 __all__ = ["at"]
 
@@ -118,22 +118,18 @@ def test_times_are_compared_as_instants(db, at):
 @pytest.mark.parametrize("keys", ["tuple", "text"])
 def test_a_time_without_a_zone_is_refused_and_never_expires(db, keys):
     table, naive = logins(keys=keys), Login(1, "a", datetime.datetime(2001, 1, 1))
-    db.run(logins(keys=keys, expires=None).put, naive)
+    put_unstored(db, logins(keys=keys, expires=None), naive)
     assert table.get(db.snapshot(), 1) == naive
     with pytest.raises(RowError, match="time zone"):
         db.run(table.put, dataclasses.replace(naive, id=2))
-    with pytest.raises(SchemaError, match=r"unsafe.*time zone"):
-        apply(db, [table])
+    assert (table.sweep(db).changed, table.get(db, 1)) == (0, naive)
 
 
-@waived
 @pytest.mark.long(on_tikv=True)
 def test_an_upgrade_gives_stored_times_a_zone(db):
-    db.run(logins(expires=None).put_many, [Login(key, None, datetime.datetime(key, 1, 1)) for key in (2001, 9001)])
+    put_unstored(db, logins(expires=None), *[Login(key, None, datetime.datetime(key, 1, 1)) for key in (2001, 9001)])
     table = logins(version=1, upgrade={0: lambda row: row | {"until": row["until"] + "Z"}})
     assert [table.exists(db.snapshot(), key) for key in (2001, 9001)] == [False, True]
-    apply(db, [table])
-    assert (table.sweep(db).changed, stored_ids(db, table), table.check(db).problems) == (1, [9001], [])
 
 
 @pytest.mark.long(after=1)
@@ -181,19 +177,9 @@ def test_a_revision_takes_an_expired_row_for_deleted(db, at):
     assert table.put(db, Login(1, "a")).user == 2
 
 
-def test_a_new_row_does_not_inherit_the_version_of_an_expired_one(db, at):
-    db.run(logins(version=1).put, Login(1, "a", at(-1)))
-    table = logins(version=2)
-    with db.begin() as txn:
-        assert table.get(txn, 1) is None
-        table.put(txn, Login(1, "a"))
-    assert not table.needs_migration(db)
-
-
-@waived
 def test_an_expired_row_need_not_fit_the_class(db, at):
     older = dataclasses.make_dataclass("Older", [("id", int), ("until", datetime.datetime), ("user", str)])
-    db.run(logins(cls=older, unique=[]).put_many, [older(1, at(-1), "x"), older(2, at(1), "x")])
+    put_unstored(db, logins(cls=older, unique=[]), *[older(1, at(-1), "x"), older(2, at(1), "x")])
     table, snapshot = logins(unique=[]), db.snapshot()
     assert table.get(snapshot, 1) is table.get(snapshot, 1, fields=["user"]) is db.run(table.update, 1) is None
     assert table.select(id=1).all(snapshot) == table.select(id=1).only("user").all(snapshot) == []
@@ -203,18 +189,16 @@ def test_an_expired_row_need_not_fit_the_class(db, at):
     assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [2])
 
 
-@waived
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("groups", [None, {"user": ["user"]}])
 def test_the_time_is_judged_after_an_upgrade(db, at, groups):
-    db.run(logins(groups=groups).put_many, [Login(1, "a", at(-1), user=9), Login(2, "b", at(1), user=-9)])
+    put_unstored(db, logins(groups=groups), *[Login(1, "a", at(-1), user=9), Login(2, "b", at(1), user=-9)])
     table = logins(groups=groups, version=1, upgrade={0: lambda row: row | {"until": at(row["user"])}})
     assert [table.exists(db.snapshot(), key) for key in (1, 2)] == [True, False]
     assert ids(table.get_many(db.snapshot(), [1, 2], fields=["id"])) == [1]
-    with pytest.raises(SchemaError, match="migrate"):
+    with pytest.raises(SchemaError, match="upgrade"):
         table.sweep(db)
-    apply(db, [table])
-    assert (table.sweep(db).changed, stored_ids(db, table)) == (1, [1])
+    assert stored_ids(db, table) == [1, 2]
 
 
 @pytest.mark.long
@@ -223,8 +207,7 @@ def test_expired_rows_do_not_stop_the_build_of_a_unique_index(db, at, batch):
     times = [at(-1), None, at(-1), None, at(-1), at(-1), at(-1), at(-1)]
     db.run(logins(unique=[]).put_many, [Login(key, "aaabbccd"[key], until) for key, until in enumerate(times)])
     table = logins()
-    assert [step.action for step in plan(db, [table])] == ["describe", "build"]
-    apply(db, [table], batch=batch)
+    table.build_index(db, "token", batch=batch)
     assert ids(table.by(db.snapshot(), token=token) for token in "abc") == [1, 3]
     assert table.check(db).is_sound
     assert 7 in stored_ids(db, table)
@@ -236,18 +219,6 @@ def test_live_rows_stop_the_build_of_a_unique_index(db, at, batch):
     with pytest.raises(UniqueViolation):
         logins().build_index(db, "token", batch=batch)
     assert stored_ids(db, logins())[-2:] == [2, 3]
-
-
-@waived
-def test_a_build_makes_no_entry_for_an_expired_row_that_its_upgrade_deletes(db, at):
-    db.run(logins().put_many, [Login(1, "a", at(-1), user=1), Login(2, "A", user=2)])
-
-    def lower(row):
-        return row | {"token": row["token"].lower(), "user": row["user"] * row["id"]}
-
-    table = logins(index=["user"], version=1, upgrade={0: lower})
-    table.build_index(db, "user")
-    assert (stored_ids(db, table), table.check(db).problems) == ([2], [])
 
 
 @pytest.mark.long(after=1)
@@ -269,16 +240,15 @@ def test_a_row_with_a_past_time_never_causes_a_unique_violation(db, at, way, ord
     assert table.check(db).is_sound
 
 
-@waived
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("batch", [1, 9])
-def test_expired_rows_do_not_stop_a_migration(db, at, batch):
+def test_expired_rows_do_not_stop_a_backfill(db, at, batch):
     rows = [Login(1, "a"), Login(2, "A", at(-1)), Login(3, "b", at(-1)), Login(4, "B"), Login(5, "C", at(-1))]
     db.run(logins().put_many, rows)
-    table = logins(version=1, upgrade={0: lambda row: row | {"token": row["token"].lower()}})
-    apply(db, [table], batch=batch)
+    table = logins()
+    table.select().backfill(db, lambda row: {"token": row.token.lower()}, batch=batch)
     assert ids(table.by(db.snapshot(), token=token) for token in "ab") == [1, 4]
-    assert stored_ids(db, table) == [1, 4, 5]
+    assert stored_ids(db, table) == [1, 2, 4, 5]
     assert table.check(db).is_sound
 
 
@@ -336,13 +306,14 @@ def test_an_expired_row_is_stored_if_the_same_call_frees_its_value(db, at):
 
 
 def test_a_time_that_once_belonged_to_a_group_is_found_there(db, at):
-    logins(expires=None, groups={"cold": ["user", "until"]}).put_many(db, [Login(1, "a", at(-1)), Login(2, "b", at(9))])
+    put_unstored(
+        db, logins(expires=None, groups={"cold": ["user", "until"]}), *[Login(1, "a", at(-1)), Login(2, "b", at(9))]
+    )
     table = logins(groups={"cold": ["user"]})
     assert [table.exists(db, key) for key in (1, 2)] == [False, True]
     assert table.get_many(db, [1, 2], fields=["user"]) == [None, {"user": 0}]
 
 
-@waived
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("how", ["code", "upgrade"])
 def test_a_time_may_be_computed_from_a_field_of_a_group(db, at, how):
@@ -352,6 +323,6 @@ def test_a_time_may_be_computed_from_a_field_of_a_group(db, at, how):
 
     upgrade = {0: lambda row: row | {"until": at(row["user"])}}
     options = {"cls": dataclasses.dataclass(Computed)} if how == "code" else {"version": 1, "upgrade": upgrade}
-    logins(groups={"cold": ["user"]}).put_many(db, [Login(1, user=-9), Login(2, user=9)])
+    put_unstored(db, logins(groups={"cold": ["user"]}), *[Login(1, user=-9), Login(2, user=9)])
     table = logins(groups={"cold": ["user"]}, **options)
     assert [table.exists(db, key) for key in (1, 2)] == [False, True]

@@ -23,8 +23,8 @@ from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
 from tests.support.item_tables import message
 from tests.support.table_parts import inner_table
+from tests.support.unstored_tables import put_unstored
 from tests.support.user_releases import release
-from tests.support.waivers import waived
 
 
 @dataclasses.dataclass
@@ -156,7 +156,8 @@ def numbered(default, key):
 def test_rows_under_the_default_id_are_loaded_back(db, tmp_path, source, default, key, keys):
     plain, with_ids = numbered(default, key)
     table = plain if default is None else with_ids
-    rows = plain.put_many(db, [plain.cls(order, "a", id) for order, id in keys])
+    rows = [plain.cls(order, "a", id) for order, id in keys]
+    put_unstored(db, plain, *rows)
     if source != "query":
         export(db, table, tmp_path / source)
     # The first load replaces the rows, and the second fills an empty table.
@@ -219,12 +220,11 @@ def test_a_key_that_nobody_has_set_is_refused(db, without_ids):
         bulk.load(db, without_ids, [Order()])
 
 
-@waived
 def test_none_stays_a_valid_key(db, without_ids):
     chosen = Table("order", dataclasses.make_dataclass("Chosen", [("id", int | None)]), key="id")
     chosen.put(db, chosen.cls(None))
     assert without_ids.update(db, None, source="kept") == Order(None, "kept")
-    assert Table("order", Order, key="id", version=1).migrate(db, convert=lambda row: row).changed == 1
+    assert without_ids.select().backfill(db, lambda _: {"source": "filled"}).changed == 1
     assert Table("pair", Order, key=("source", "id")).put(db, Order()) == Order()
 
 
@@ -289,7 +289,7 @@ def test_a_sequence_refuses_numbers_beyond_its_limits(db):
 
 
 def test_the_strides_past_taken_ids_double(db, orders, without_ids):
-    without_ids.put_many(db, [Order(id) for id in (1, 2, 4, 8)])
+    put_unstored(db, without_ids, *map(Order, (1, 2, 4, 8)))
     assert orders.put(db, Order()).id == 16
 
 

@@ -11,7 +11,6 @@ from pytikv.model import Index, Ref, Table
 from pytikv.model.rows.plain_updates import PlainUpdates
 from tests.support.stored_data import stored_data
 from tests.support.table_parts import codec_of, layout_of
-from tests.support.waivers import waived
 
 PAST, FUTURE = datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC)
 
@@ -76,15 +75,9 @@ def relabel(item):
     return changes[item.id % 5]
 
 
-def upgrade(row):
-    return row | [{}, {"label": "upgraded"}, {"shelf": 2}, {"size": 9}, {"colour": "blue"}][row["id"] % 5]
-
-
 JOBS = {
     "backfill": lambda db, declare: declare().select().allow_scan().backfill(db, relabel, batch=4),
     "misfit": lambda db, declare: declare().select().allow_scan().backfill(db, misfit_at_12, batch=4),
-    "migrate": lambda db, declare: declare(version=1).migrate(db, batch=4),
-    "upgrade": lambda db, declare: declare(version=1, upgrade={0: upgrade}).migrate(db, batch=4),
 }
 
 
@@ -127,7 +120,6 @@ def outcome(place, name, job):
         return result, stored_data(db, table)
 
 
-@waived
 @pytest.mark.own_server("it compares two ways of the client")
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("name", DECLARATIONS)

@@ -4,7 +4,6 @@ from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import write_pairs
 from tests.support.table_parts import encoded_row, inner_table, layout_of
 from tests.support.user_releases import CENTS, NAME, filled, release
-from tests.support.waivers import waived
 
 GROUPS = {"large": ["name"], "money": ["cents"]}
 
@@ -25,7 +24,6 @@ def read(db, table, *fields):
     return *in_client(db, run), asked
 
 
-@waived
 def test_the_main_value_is_read_only_for_its_fields_or_its_version(db):
     table = filled(db, release(NAME, CENTS, groups=GROUPS), 1, name="Ann", cents=7)
     assert read(db, table, "id") == ({"id": 0}, [[0]])

@@ -84,9 +84,9 @@ def test_reads_are_one_request(table: Table[Any]) -> None:
     assert len(requests(table, lambda txn: table.by(txn, email="one"))) == 2
 
 
-def test_a_table_without_indexes_is_written_after_one_read() -> None:
+def test_a_table_without_indexes_is_written_without_a_read() -> None:
     plain = Table("plain", make_table("dataclass", prefix=b"other").cls, key="id", prefix=PREFIX)
-    assert requests(plain, lambda txn: plain.put(txn, plain.cls(1))) == ["KvGet", "KvPrewrite"]
+    assert requests(plain, lambda txn: plain.put(txn, plain.cls(1))) == ["KvPrewrite"]
 
 
 async def _edit(table: Table[Any], txn: Any) -> None:

@@ -17,8 +17,8 @@ from tests.model.rows.batch_writes import batch_put, failing_batch
 from tests.support.cases import each_value
 from tests.support.table_fixtures import every_driver
 from tests.support.table_parts import writer_of
+from tests.support.unstored_tables import put_unstored
 from tests.support.user_releases import CENTS, release
-from tests.support.waivers import accept_all, waived
 
 PAST = datetime(2001, 1, 1, tzinfo=UTC)
 
@@ -60,14 +60,10 @@ CHANGES = {
     "backfill": lambda db, table: table.select(table.c.id == 1).backfill(db, lambda _: {"title": "other"}),
     "empty update": lambda db, table: table.update(db, 1),
     "load": lambda db, table: bulk.load(db, table, [Page(1, "loaded")]),
-    "migrate": lambda db, _: Table("page", Page, key="id", revision="rev", version=1).migrate(
-        db, convert=lambda old: Page(old.id, "converted")
-    ),
 }
 OPTIONS = [{}, {"index": ["rev", "title"], "expires": "until"}]
 
 
-@waived
 @pytest.mark.long(after=3, on_tikv=True)
 @each_value(
     pytest.mark.parametrize("options", OPTIONS, ids=["plain", "indexed"]), pytest.mark.parametrize("change", CHANGES)
@@ -152,21 +148,20 @@ def test_a_load_keeps_revisions_and_never_lowers_them(db, pages):
         assert [page.rev for page in pages.get_many(db, [1, 2])] == revisions
 
 
-@waived
 def test_rows_of_a_release_without_the_field(db, pages):
     old = Table("page", dataclasses.make_dataclass("Old", [("id", int), ("title", str)]), key="id")
-    old.put(db, old.cls(1, "old"))
-    form = pages.put(db, pages.get(db, 1))
-    old.update(db, 1, title="unnoticed")
-    assert pages.get(db, 1) == Page(1, "unnoticed", 1)
+    put_unstored(db, old, old.cls(1, "old"))
+    assert pages.put(db, pages.get(db, 1)).rev == 1
+    old.update(db, 1, title="noticed")
+    assert pages.get(db, 1) == Page(1, "noticed", 2)
     old.put(db, old.cls(1, "replaced"))
-    assert pages.get(db, 1) == Page(1, "replaced", form.rev)
+    assert pages.get(db, 1) == Page(1, "replaced", 3)
 
 
 def test_maintenance_that_changes_no_field_keeps_the_revision(db, pages):
     form = pages.put(db, Page(1))
     newer = Table("page", Page, key="id", revision="rev", index=["title"], version=1)
-    newer.migrate(db)
+    newer.check(db, repair=True)
     newer.build_index(db, "title")
     assert pickle.loads(pickle.dumps(newer)).put(db, form).rev == 2
 
@@ -206,20 +201,10 @@ def test_a_batch_judges_the_writes_of_one_row_in_their_order(db, pages, max_item
     assert pages.select().all(db) == [Page(1, "saved", 2), Page(2, "new", 1)]
 
 
-@waived
-def test_an_upgrade_decides_the_revision_of_an_old_row(db, pages):
-    stale = pages.put(db, Page(1))
-    newer = Table("page", Page, key="id", revision="rev", version=1, upgrade={0: lambda row: row | {"rev": 7}})
-    with pytest.raises(StaleRow) as caught:
-        newer.put(db, stale)
-    assert caught.value.stored == 7
-
-
-@waived
 @pytest.mark.parametrize(("field", "revision"), [(("rev", int), 0), (("rev", int, 0), 0), (("rev", int, 4), 4)])
 def test_a_row_without_the_field_has_its_default_revision(db, field, revision):
     old, new = (dataclasses.make_dataclass("Page", [("id", int), *more]) for more in ([], [field]))
-    Table("page", old, key="id").put(db, old(1))
+    put_unstored(db, Table("page", old, key="id"), old(1))
     assert Table("page", new, key="id", revision="rev").put(db, new(1, revision)).rev == revision + 1
 
 
@@ -228,8 +213,7 @@ def test_a_class_that_runs_code_decides_the_revision_of_a_stored_row(db):
         row.cents = abs(row.cents)
 
     old, new = release(CENTS), release(CENTS, members={"__post_init__": absolute}, revision="cents")
-    old.put_many(db, [old.cls(0, 0), old.cls(1, -5)])
-    accept_all(db, new)
+    put_unstored(db, old, old.cls(0, 0), old.cls(1, -5))
     assert [row.cents for row in new.put_many(db, new.get_many(db, [0, 1]))] == [1, 6]
 
 

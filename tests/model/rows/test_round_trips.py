@@ -96,8 +96,8 @@ TRIPS = {
     "update of keys, one of them missing": 6,
     "delete of other values": 7,
 }
-# A transaction's first lock goes alone, and a put keeps the fields of other releases in the groups.
-WITH_GROUPS = {"put": 4, "pessimistic read and put": 5, "pessimistic update": 6}
+# A transaction's first lock goes alone.
+WITH_GROUPS = {"pessimistic read and put": 5, "pessimistic update": 6}
 EXCEPTIONS = {
     "groups": WITH_GROUPS,
     # Only the rows say whether they are expired.

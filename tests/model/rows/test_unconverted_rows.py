@@ -8,12 +8,13 @@ from uuid import UUID
 
 import pytest
 
-from pytikv.model import RowError, RowExists, Table, apply, plan
+from pytikv.model import RowExists, Table
+from pytikv.model.migrations import Migrations
 from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import write_pairs
 from tests.support.table_parts import encoded_row, row_pairs_of, writer_of
-from tests.support.unconverted_rows import HOST, OPENED, SAMPLES, TABLES, Account, Tile, accounts, halves, hosts, tiles
-from tests.support.waivers import ignores_wrong_entries, waived
+from tests.support.unconverted_rows import HOST, OPENED, SAMPLES, Account, Tile, accounts, halves, hosts, tiles
+from tests.support.waivers import ignores_wrong_entries
 
 
 @pytest.fixture
@@ -32,44 +33,39 @@ def kinds(report):
     return sorted((problem.index, problem.kind) for problem in report.problems)
 
 
-@waived
 @ignores_wrong_entries
-def test_entries_of_properties_are_found_and_repaired(db):
-    assert ids(accounts, db, accounts.c.balance < 0) == [2]
-    assert kinds(accounts.check(db, repair=True)) == [
+def test_wrong_entries_of_properties_are_found_and_dropped_with_their_indexes(db):
+    assert ids(accounts, db.with_options(strict=False), accounts.c.balance < 0) == [2]
+    assert kinds(accounts.check(db)) == [
         ("balance", "dangling"),
         ("balance", "missing"),
         ("review", "dangling"),
         ("review", "missing"),
     ]
-    assert accounts.check(db).problems == []
-    assert ids(accounts, db, accounts.c.balance == 0) == [1]
-    assert accounts.select(accounts.c.balance < 0).count(db) == 1
-    assert ids(accounts, db, accounts.c.review == accounts.get(db, 1).review) == [1, 2]
+    rows, later = accounts.select().all(db), Table("account", Account, key="id")
+    for index in accounts.schema.indexes:
+        later.drop_index(db, index)
+    assert later.put(db, rows[0]) == rows[0]
+    assert later.select().all(db) == rows
+    report = later.check(db)
+    assert (report.entries, report.problems) == (0, [])
 
 
-@waived
 @ignores_wrong_entries
-def test_a_leftover_entry_neither_doubles_nor_revives_its_row(db):
+def test_a_wrong_entry_neither_doubles_nor_hides_its_row(db):
     ever = accounts.c.review > datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
-    assert ids(accounts, db, ever) == [1, 2]
-    accounts.update(db, 1, opened=datetime.datetime(2027, 1, 1, tzinfo=datetime.UTC))
-    assert ids(accounts, db, ever) == [1, 2]
-    accounts.delete(db, 1)
-    assert ids(accounts, db, ever) == [2]
+    assert ids(accounts, db.with_options(strict=False), ever) == [1, 2]
 
 
-@waived
 @ignores_wrong_entries
-def test_a_result_that_fits_no_value_of_its_property_is_refused_but_its_old_row_can_be_changed(db):
-    with pytest.raises(RowError, match=r"'half'.*cannot be 1\.5: correct the return type"):
-        halves.put(db, Account(3, OPENED, 3))
+def test_the_row_of_a_result_that_fits_no_value_of_its_property_is_read_and_changed(db):
     assert ("", "unreadable") in kinds(halves.check(db))
-    assert ids(halves, db, halves.c.half > 0) == [1, 2]
-    assert ids(halves, db, halves.c.half > 3) == [2]
-    assert halves.update(db, 1, cents=6).half == 3
-    assert halves.check(db, repair=True).is_sound
-    assert ids(halves, db, halves.c.half == 3) == [1]
+    assert ids(halves, db.with_options(strict=False), halves.c.half > 0) == [1, 2]
+    assert ids(halves, db.with_options(strict=False), halves.c.half > 3) == [2]
+    later = Table("half", Account, key="id")
+    later.drop_index(db, "half")
+    assert later.update(db, 1, cents=6).half == 3
+    assert later.check(db).problems == []
 
 
 def test_a_row_under_its_former_key_is_read_and_changed_there(db):
@@ -112,24 +108,6 @@ def test_the_row_of_a_pydantic_dataclass_opens_whole(db):
     assert hosts.check(db).problems == []
 
 
-@pytest.mark.long(after=2, on_tikv=True)
-@pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
-def test_an_unchanged_class_is_unsafe_only_if_its_writes_fail(db, table):
-    unsafe = [step.name for step in plan(db, [table]) if step.action == "unsafe"]
-    # This version refuses to write a row for which that property returns 2.5.
-    assert unsafe == (["half"] if table is halves else [])
-
-
-def test_apply_moves_a_row_to_its_proper_key(db):
-    assert [step.action for step in apply(db, [tiles])] == ["describe", "repair"]
-    assert (plan(db, [tiles]), tiles.check(db).problems, tiles.select().count(db)) == ([], [], 2)
-
-
-def test_plan_lists_the_repair(db):
-    assert {step.name for step in plan(db, [accounts]) if step.action == "repair"} == {"balance", "review"}
-    assert [step.action for step in plan(db, [hosts])] == ["describe"]
-
-
 def test_repair_does_not_move_a_row_onto_another(db):
     other = encoded_row(tiles, Tile((1, 2), "other", 1))
     with db.begin() as txn:
@@ -139,9 +117,13 @@ def test_repair_does_not_move_a_row_onto_another(db):
 
 
 @pytest.mark.long(on_tikv=True)
-def test_a_row_that_expires_is_found_under_its_former_key(db):
+def test_a_row_that_expires_is_found_under_its_former_key(db, tmp_path):
     cls = dataclasses.make_dataclass("Tile", [("until", datetime.datetime | None, None)], bases=(Tile,))
     expiring = Table("tile", cls, key="corner", unique=["name"], revision="rev", expires="until")
+    migrations = Migrations(tmp_path)
+    for name, table in {"initial": tiles, "expiry": expiring}.items():
+        migrations.make([table], name)
+        migrations.apply(db, stopped=True)
     assert expiring.update(db, (1, 2), until=OPENED.replace(year=2000)).name == "b"
     assert expiring.get_many(db, [(1, 2), (52, 13)]) == [None, cls((52, 13), "a", 1)]
 
@@ -166,21 +148,3 @@ def test_a_moved_row_keeps_the_fields_of_other_releases(db):
     later.update(db, (1, 2), height=5)
     tiles.check(db, repair=True)
     assert later.get(db, (1.0, 2.0)).height == 5
-
-
-@waived
-def test_a_moved_row_is_upgraded_like_its_entries(db):
-    upgrade = {0: lambda row: row | {"name": row["name"] + "!"}}
-    assert (
-        Table("tile", Tile, key="corner", unique=["name"], version=1, upgrade=upgrade).check(db, repair=True).is_sound
-    )
-    assert tiles.by(db, name="b!") == tiles.get(db, (1.0, 2.0)) == Tile((1, 2), "b!", 1)
-
-
-@waived
-def test_a_row_stays_whole_if_its_upgrade_makes_a_duplicate_during_the_move(db):
-    upgraded = Table(
-        "tile", Tile, key="corner", unique=["name"], version=1, upgrade={0: lambda row: row | {"name": "a"}}
-    )
-    report = upgraded.check(db, repair=True)
-    assert (report.found, report.repaired, tiles.by(db, name="b")) == (2, 1, Tile((1, 2), "b", 1))

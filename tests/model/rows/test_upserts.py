@@ -25,6 +25,7 @@ from pytikv.model import (
     StaleRow,
     Table,
     UniqueViolation,
+    columns,
 )
 from tests.model.queries.conftest import db, new_prefix
 from tests.model.rows.visits import PAST, Visit, visits_table
@@ -234,7 +235,7 @@ BAD_CALLS = [
 
 @pytest.mark.parametrize("exists", [False, True])
 def test_a_bad_call_is_refused_whether_the_row_exists_or_not(db, new_prefix, exists):
-    unique = ["path", "code", Index("note", where=lambda visit: visit.n > 5)]
+    unique = ["path", "code", Index("note", where=columns(Visit).n > 5)]
     visits = visits_table(new_prefix(), unique=unique, revision="revision", updated="at")
     before = visits.put_many(db, [Visit(1, "/")] if exists else [])
     for arguments, error, text in BAD_CALLS:

@@ -14,7 +14,7 @@ from tests.support.direct_writes import entry_of, write_pairs
 from tests.support.expiry import Login, logins
 from tests.support.rivals import as_rival
 from tests.support.table_parts import encoded_row, index_range_of, writer_of
-from tests.support.user_releases import CENTS, NAME, filled, release
+from tests.support.user_releases import CENTS, NAME, edit_catalog, filled, release
 
 
 def entries(db, table, index="name"):
@@ -119,9 +119,12 @@ def test_a_long_entry_of_an_unbuilt_index_is_deleted_only_if_it_exists(db):
     room = SURELY_STORABLE - len(entry_of(new, 1).key)
     for size, is_deleted in [(room, True), (room + 1, False)]:
         old.put(db, old.cls(1, "x" * size))
+        new.put(db, new.cls(2))
+        edit_catalog(db, new, lambda row: row["indexes"].update(name="building"))
         with db.begin() as txn:
             new.delete(txn, 1)
             assert has_written(core_of(txn), entry_of(new, 1, "x" * size).key) == is_deleted
+        old.drop_index(db, "name")
 
 
 def test_a_damaged_row_is_deleted_with_all_its_elements_and_no_others(db):
@@ -168,12 +171,3 @@ def test_no_kind_of_write_replaces_a_row_through_an_unset_key(db):
         with pytest.raises(error):
             call(db, given)
     assert table.select().count(db) == 1
-
-
-def test_updates_and_puts_of_read_rows_keep_version_zero(db):
-    filled(db, release(NAME, version=0), 3)
-    new = release(NAME, CENTS)
-    new.update(db, 0, cents=1)
-    new.select(id=1).backfill(db, lambda _: {"cents": 1})
-    db.run(lambda txn: new.put(txn, new.get(txn, 2)))
-    assert new.migrate(db).changed == 3

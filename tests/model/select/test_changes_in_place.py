@@ -10,7 +10,7 @@ import pytest
 from google.protobuf import descriptor_pb2
 
 from pytikv.model import RowError, Table
-from tests.support.waivers import waived
+from tests.support.unstored_tables import put_unstored
 
 
 @dataclasses.dataclass
@@ -111,24 +111,9 @@ def test_backfill_notices_it_in_extra_fields_and_messages(db, new_prefix):
             table.select().backfill(db, returning({}, change))
 
 
-@waived
-@pytest.mark.long(after=1, on_tikv=True)
-@pytest.mark.parametrize(("field", "change"), CHANGES)
-def test_migrate_stores_it(db, new_prefix, field, change):
-    db = db.with_options(strict=False)
-    options = {"key": "id", "codec": "msgpack", "prefix": new_prefix()}
-    old, new = Table("row", Plain, version=1, **options), Table("row", Plain, version=2, **options)
-    old.put(db, record(Plain))
-    before = stored(db, old)
-    new.migrate(db, convert=lambda row: change(row) or row)
-    assert stored(db, new) != before
-
-
-@waived
 def test_an_upgrade_cannot_change_a_key_in_place(db, new_prefix):
-    db = db.with_options(strict=False)
     cell, prefix = dataclasses.make_dataclass("Cell", [("at", tuple[int, int]), ("id", int)]), new_prefix()
-    Table("cell", cell, key=("id", "at"), version=1, prefix=prefix).put(db, cell((1, 2), 1))
+    put_unstored(db, Table("cell", cell, key=("id", "at"), version=1, prefix=prefix), cell((1, 2), 1))
     upgrade = {1: lambda row: row["at"].reverse() or row}
     with pytest.raises(RowError, match=r"whose key upgrade\[1\] changed"):
         Table("cell", cell, key=("id", "at"), version=2, upgrade=upgrade, prefix=prefix).select().all(db)

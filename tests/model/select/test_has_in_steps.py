@@ -10,7 +10,7 @@ from pytikv.model.queries.writing import stepwise
 from tests.model.select.shop import Customer, Order, shop_tables
 from tests.support.rivals import as_rival
 from tests.support.round_trips import simulate
-from tests.support.table_parts import writer_of
+from tests.support.table_parts import bound_table
 
 QUERIES = {
     "no child": lambda customers, orders: customers.select(~Has(orders)).allow_scan(),
@@ -51,11 +51,10 @@ def test_few_related_rows_are_searched(db, new_prefix):
 @pytest.mark.parametrize("batch", [1, 100])
 def test_a_row_stays_if_its_parent_changes_during_the_step(monkeypatch, batch):
     customers, orders = shop_tables(b"")
-    delete_at = writer_of(orders).delete_at
 
     async def work(db, rt):
         async def after_a_rival(txn, keys):
-            monkeypatch.setattr(writer_of(orders), "delete_at", delete_at)
+            monkeypatch.setattr(writer, "delete_at", delete_at)
             with as_rival():
                 async with await db.begin() as rival:
                     await customers.update(rival, 1, city=2)
@@ -63,7 +62,9 @@ def test_a_row_stays_if_its_parent_changes_during_the_step(monkeypatch, batch):
 
         await customers.put_many(db, [Customer(0, id, city=1) for id in (1, 2)])
         await orders.put_many(db, [Order(0, id, id, "a") for id in (1, 2)])
-        monkeypatch.setattr(writer_of(orders), "delete_at", after_a_rival)
+        writer = bound_table(orders).writer
+        delete_at = writer.delete_at
+        monkeypatch.setattr(writer, "delete_at", after_a_rival)
         await orders.select(Has(customers.select(city=1))).delete_in_steps(db, batch=batch)
         return await orders.select().values("customer").all(db)
 

@@ -9,7 +9,7 @@ import sqlite3
 
 import pytest
 
-from pytikv.model import Avg, Count, Desc, Index, Max, Min, Sum, Table
+from pytikv.model import Avg, Count, Desc, Index, Max, Min, Sum, Table, columns
 
 PAST, FUTURE = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 2201))
 
@@ -39,13 +39,13 @@ COLUMNS = ["id", "status", "city", "price", "quantity", "weight", "is_bulk"]
 INDEXES = [
     "status",
     "price",
-    "is_bulk",
+    "quantity",
     ("city", Desc("price")),
     ("status", "weight"),
     ("quantity", "city", "status"),
     Index("status", covering=["price", "quantity", "city"], name="report"),
     Index("city", covering=["price", "weight", "until"], name="by_city"),
-    Index("price", where=lambda sale: sale.quantity > 1, name="partial"),
+    Index("price", where=columns(Sale).quantity > 1, name="partial"),
 ]
 
 

@@ -2,7 +2,7 @@
 
 import dataclasses
 
-from pytikv.model import Index, Table
+from pytikv.model import Table
 from tests.support.table_parts import inner_table
 
 
@@ -59,28 +59,6 @@ def test_a_page_has_its_records_only_if_they_are_whole_and_need_no_upgrade():
         (found,) = rows.stored.all_at({row.row_key: row.values[0]})
         assert (found.key, found.record, rows.stored.record_of(found)) == ((1,), record, Row(1, 5))
         assert rows.stored.all_at({}) == []
-
-
-def test_the_defaults_that_an_index_may_depend_on():
-    indexes = ["age", Index("id", covering=["note"]), "size", Index("city", where=bool)]
-    rows = inner_table(Table("row", Row, key="id", index=indexes))
-    both = ["city", "note"]
-    assert list(map(rows.stored.defaults_in, rows.schema.indexes.values())) == [[], ["note"], both, both]
-    row = row_with(rows, b'{"city":"Rome","age":"x"}')
-    assert rows.stored.lacks_fields(row, both)
-    assert not any(rows.stored.lacks_fields(row, names) for names in ([], ["city"], ["age"]))
-
-
-def test_the_indexes_that_an_upgrade_changes():
-    rows = rows_of(version=1, upgrade={0: lambda row: row | {"age": 5, "note": "ab"}})
-    for body, version, changed in [
-        (b'{"id":1,"age":5}', 0, {"size"}),
-        (b'{"id":1,"note":"cd"}', 0, {"age"}),
-        (b'{"id":1,"age":6}', 1, set()),
-    ]:
-        assert rows.stored.changed_by_upgrade(row_with(rows, body, version=version), rows.schema.indexes) == changed
-    stored = [row_with(rows, b"{"), row_with(rows, b'{"id":1}')]
-    assert rows.stored.upgraded_keys(rows.layout, stored, "age") == [rows.new_row(Row(1, 5)).entries[0].key]
 
 
 def test_untyped_fields_have_their_present_names():

@@ -6,7 +6,7 @@ import datetime
 import pydantic
 import pytest
 
-from pytikv.model import Desc, Index, SchemaError, Table, Upgrade
+from pytikv.model import Desc, Index, SchemaError, Table
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("a", int), ("b", int), ("until", datetime.datetime)])
 
@@ -31,13 +31,6 @@ def test_declarations_beyond_the_limits_are_refused():
     ]:
         with pytest.raises(SchemaError, match=text):
             Table("row", Row, key="id", **options)
-
-
-def test_an_upgrade_takes_a_function_and_names():
-    assert Upgrade(dict, changes="until").changes == {"until"}
-    for function, changes in [(None, ["a"]), (dict, 1), (dict, ["a", 1])]:
-        with pytest.raises(SchemaError, match="takes a function and names"):
-            Upgrade(function, changes=changes)
 
 
 def test_only_a_plain_index_serves_the_expiry():

@@ -3,9 +3,9 @@
 import dataclasses
 
 import pytest
-from google.protobuf.duration_pb2 import Duration
 
-from pytikv.model import Index, RowError, Table, Upgrade
+from pytikv.model import RowError, Table
+from pytikv.model.storage.upgrades import Upgrades
 from tests.support.table_parts import codec_of, encoded_row, inner_table
 
 Row = dataclasses.make_dataclass("Row", [("id", int), ("name", str, ""), ("note", str | None, None)])
@@ -31,51 +31,26 @@ def test_a_renamed_field_is_removed_only_with_all_its_names():
         assert read(Row(1, "a"), upgrade=upgrade, renamed={"title": "name"}).name == name
 
 
-def test_adding_or_removing_none_is_a_change():
-    for function, field in [(lambda row: {"id": 1}, "note"), (lambda row: row | {"more": None}, "more")]:
-        with pytest.raises(RowError, match=f"changed '{field}'"):
-            read(Row(1), upgrade={0: Upgrade(function, changes=["name"])})
-
-
-def test_the_changes_of_a_message_are_checked_too():
-    def set_nanos(message):
-        message.nanos = 5
-        return message
-
-    assert read(Duration(seconds=1), key="seconds", upgrade={0: Upgrade(set_nanos, changes="nanos")}).nanos == 5
-    with pytest.raises(RowError, match="changed 'nanos'"):
-        read(Duration(seconds=1), key="seconds", upgrade={0: Upgrade(set_nanos, changes=[])})
-
-
-def test_an_index_may_change_if_it_can_see_a_changed_field():
-    index = [
-        "name",
-        "note",
-        Index("id", "name", covering="note", name="covers"),
-        Index("id", where=bool, name="partial"),
-        Index("id", "name", name="apart"),
-    ]
-    table = Table("row", Row, key="id", index=index, version=1, upgrade={0: Upgrade(dict, changes="note")})
-    changing = [name for name, one in table.schema.indexes.items() if table.upgrades.may_change(one)]
-    assert changing == ["note", "covers", "partial"]
-
-
 def test_of_several_changed_names_the_present_one_counts():
     upgrade = {0: lambda row: row | {"label": "a", "title": "b", "name": "c"}}
     assert read(Row(1), upgrade=upgrade, renamed={"label": "name", "title": "name"}).name == "c"
 
 
 def test_leaving_out_an_old_name_is_no_change():
-    upgrade = {0: Upgrade(lambda row: {"id": 1, "name": row["name"], "note": "n"}, changes=["note"])}
+    upgrade = {0: lambda row: {"id": 1, "name": row["name"], "note": "n"}}
     assert read(Row(1, "a"), upgrade=upgrade, renamed={"title": "name"}) == Row(1, "a", "n")
 
 
 def test_rows_up_to_a_lost_function_are_refused():
     table = Table("row", Row, key="id", version=5, upgrade={1: dict})
-    codec, upgrades = codec_of(table), table.upgrades
+    rows, codec = inner_table(table), codec_of(table)
+
+    def refusing(lost):
+        return Upgrades({1: dict}, rows.schema, rows.records, codec, lost=lost)
+
     values = [codec.closed(b'{"id":1}', version) for version in range(4)]
-    assert list(map(upgrades.refusing(2).is_due, values)) == [True, True, True, False]
-    assert list(map(upgrades.is_due, [*values, b""])) == [True, True, False, False, False]
-    assert upgrades.refusing(0).applied([values[1]]) == values[2]
+    assert list(map(refusing(2).is_due, values)) == [True, True, True, False]
+    assert list(map(refusing(-1).is_due, [*values, b""])) == [True, True, False, False, False]
+    assert refusing(0).applied([values[1]]) == values[2]
     with pytest.raises(RowError, match=r"version 0, which needs upgrade\[0\]"):
-        upgrades.refusing(0).applied([values[0]])
+        refusing(0).applied([values[0]])

@@ -6,6 +6,8 @@ import pytest
 
 from pytikv.errors import WrongType
 from pytikv.model import Index, RowError, Table
+from tests.support.table_parts import encoded_row
+from tests.support.unstored_tables import put_unstored
 
 every_grouping = pytest.mark.parametrize("groups", [None, {"photo": ["photo"]}], ids=["plain", "grouped"])
 
@@ -32,21 +34,18 @@ class Student:
 @pytest.mark.long(after=1, on_tikv=True)
 @every_grouping
 @pytest.mark.parametrize("where", [lambda one: one.is_live, lambda one: one.may_log_in()], ids=["property", "method"])
-def test_a_partial_index_may_use_the_code_of_the_class(db, groups, where):
+def test_the_partial_index_of_an_earlier_release_may_use_the_code_of_the_class(db, groups, where):
     table = Table("student", Student, key="id", unique=[Index("email", where=where)], groups=groups)
-    table.put_many(db, [Student(1, "a", has_left=True), Student(2, "a"), Student(3, "b")])
-    table.update(db, 2, has_left=True)
-    table.update(db, 1, has_left=False)
-    table.delete(db, 3)
+    put_unstored(db, table, Student(1, "a"), Student(2, "a", has_left=True))
     assert table.select().using("email").all(db) == [Student(1, "a")]
     assert table.check(db).is_sound
 
 
-def test_a_partial_index_sees_no_group_through_a_property(db):
+def test_a_partial_index_sees_no_group_through_a_property():
     index = Index("email", where=lambda one: one.has_photo)
     table = Table("pictured", Student, key="id", index=[index], groups={"photo": ["photo"]})
     with pytest.raises(RowError, match="no fields of groups"):
-        table.put(db, Student(1, "a"))
+        encoded_row(table, Student(1, "a"))
 
 
 @every_grouping
@@ -62,4 +61,4 @@ def test_a_method_that_was_not_called_is_no_verdict(db, groups, where):
 
     partial = Table("partial", Student, key="id", index=[Index("email", where=where)], groups=groups)
     with pytest.raises(RowError, match="call it"):
-        partial.put(db, Student(1, "a"))
+        encoded_row(partial, Student(1, "a"))

@@ -24,8 +24,11 @@ def extended(
     `earlier_names` has the names of removed fields for each record. Old rows may still have values under them.
     """
     added = _added_fields(stored, declared)
+    renamed = [name for field in stored.fields.values() for name in field.older_stored_names]
     for record, fields in added.items():
         for field in fields:
+            if record == TOP and field.stored_name in renamed:
+                raise stored.error(f"the new field {field.name!r} has a name under which rows store a renamed field")
             if reason := _needs_migration(field, earlier_names.get(record, ())):
                 raise stored.error(f"the new field {field.name!r} {reason}")
     schema = stored.with_record(_with_fields(stored.record, added))

@@ -203,9 +203,13 @@ def _of_indexes(declaration: Declaration, row: CatalogRow) -> Iterator[str]:
     for name in sorted(row.index_states.keys() & row.live()):
         form = row.forms.get(name, {})
         has_code = form.get("expressions", {}).get("code") if "expressions" in form else is_coded(form)
-        if name not in declaration.forms and name in blocked:
-            why = "was computed by code" if has_code else f"cannot be maintained by the class ({blocked[name]})"
-            yield f"its index {name!r} {why}: drop it with table.drop_index(db, {name!r})"
+        if name not in declaration.forms and name in blocked and has_code:
+            yield f"its index {name!r} was computed by code: drop it with table.drop_index(db, {name!r})"
+        elif name not in declaration.forms and name in blocked:
+            yield (
+                f"its index {name!r} cannot be maintained by the class ({blocked[name]}): {_WRITE_IN_FULL}. If no "
+                f"class does, drop it with table.drop_index(db, {name!r})"
+            )
         elif name in declaration.forms and has_code:
             yield f"its index {name!r} was computed by code, so its entries must be compared with the rows: {ADOPT}"
         elif change := declaration.change(row, name):

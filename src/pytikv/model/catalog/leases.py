@@ -22,7 +22,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
-from pytikv.calls.current import end_of_call
+from pytikv.calls.current import end_of_call, seconds_of_call
 from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -101,10 +101,14 @@ def has_ending_cascades(backend: TxnBackend) -> bool:
     return any(one.ending_cascades for one in tables)
 
 
-async def share(backend: TxnBackend, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]]) -> T:
-    """Return the result of `load`. Concurrent callers with the same key share one call."""
+async def share(backend: TxnBackend, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], calls: int = 1) -> T:
+    """Return the result of `load`. Concurrent callers with the same key share one run of it.
+
+    `load` may take as long as this number of `calls` may.
+    """
     loads = shared_service(backend, _Connection, _Connection).loads
-    return await loads.run(key, load, end_of_call(backend.rt.now(), backend.config))
+    more_s = (calls - 1) * seconds_of_call(backend.config)
+    return await loads.run(key, load, end_of_call(backend.rt.now(), backend.config, more_s))
 
 
 class Leases:

@@ -50,9 +50,6 @@ class PlainRows:
 
     def __init__(self, rows: Rows[Any], prepare: Callable[[Operation, Given], None]) -> None:
         self._rows = rows
-        self._bound = rows
-        """The rows that have served the latest wave; see `rows.bindings`."""
-        self._duty: Duty | None = None
         self._prepare = prepare
         self._is_regular = is_regular(rows.layout)
         self._fields = key_fields(rows.layout)
@@ -65,7 +62,9 @@ class PlainRows:
     @property
     def are_possible(self) -> bool:
         """Whether the latest write of the table could have had plain rows."""
-        return self._is_regular and self._suffice_for(self._bound, self._duty or self._rows.writer.way.steps.duty)
+        latest = self._rows.bindings.latest
+        rows = self._rows if latest is None else latest[0]
+        return self._is_regular and self._suffice_for(rows, rows.writer.way.steps.duty)
 
     def _suffice_for(self, rows: Rows[Any], duty: Duty) -> bool:
         if rows is not self._rows and rows.writer.recoder is None:
@@ -150,9 +149,8 @@ class PlainRows:
         self, txn: AsyncTransaction, rows: Sequence[PlainRow]
     ) -> tuple[Mapping[bytes, bytes], Collection[bytes]]:
         """Implements `RowWriter`."""
-        bound = self._bound = await self._rows.bindings.for_writing(txn)
+        bound = await self._rows.bindings.for_writing(txn)
         duty = await bound.catalog.duty(txn)
-        self._duty = None if bound is self._rows else duty
         columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
         keys, values = columns[_FIRST_KEY::2], columns[_VALUE::2]
         if (recoder := bound.writer.recoder) is not None:

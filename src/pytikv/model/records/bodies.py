@@ -193,7 +193,8 @@ class _MapBody(Body[R]):
             if names is None and self._is_native and type(record) is records.cls:
                 return self._encode(record)
             names = records.fields if names is None else tuple(names)
-            if model and model.may_reshape and len(names) == len(records.fields) and (form := model.reshaped(record)):
+            is_whole = len(names) == len(records.fields)
+            if model and model.may_reshape and is_whole and (form := model.reshaped_with_fields(record)):
                 return self._encode(form)
             chosen = records.values(record, names)
             if model is None:

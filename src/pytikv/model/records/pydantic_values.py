@@ -106,12 +106,27 @@ class ModelForm:
             form: dict[str, Any] = record.model_dump(round_trip=True, by_alias=False, warnings=False)
             if form.keys() <= self._hints.keys() or form.keys() >= self._hints.keys():
                 return None
-            found = self.revived(self._decoded(form), True)
-            if is_kept(record, self.validate(found, **BY_NAME)):
-                return form
-        except Exception:  # the program's serializer and validators may raise anything
+        except Exception:  # the program's serializer may raise anything
             pass_interrupt()
-        return None
+            return None
+        return form if self._is_read_as(form, record) else None
+
+    def reshaped_with_fields(self, record: Any) -> dict[str, Any] | None:
+        """Like `reshaped`, but with the model's fields too, unless its validator objects to them.
+
+        The stored schema knows only the fields. Indexes, checks and readers without the class need them.
+        """
+        if (form := self.reshaped(record)) is None:
+            return None
+        both = {**self.dump(record), **form}
+        return both if self._is_read_as(both, record) else form
+
+    def _is_read_as(self, form: dict[str, Any], record: Any) -> bool:
+        try:
+            return is_kept(record, self.validate(self.revived(self._decoded(form), True), **BY_NAME))
+        except Exception:  # the program's validators may raise anything
+            pass_interrupt()
+            return False
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
         """Return the stored forms of some fields. `record` may be any object that has them."""

@@ -40,6 +40,8 @@ _MAX_SCHEMAS: Final = 16
 """The most entries for which a declaration keeps its rows. An automatic schema takes two."""
 _STORE_ATTEMPTS: Final = 8
 """How often a write tries to store its schema while other classes store theirs."""
+_STORE_CALLS: Final = 16
+"""About how many reads and commits store a schema. With a single timeout for all, a slow link would never finish."""
 
 
 class AutomaticSchemas(Protocol[T_co]):
@@ -137,7 +139,7 @@ class Bindings(Generic[T]):
 
     async def _store(self, backend: TxnBackend, builds: str | None) -> None:
         automatic = await self._automatic(backend)
-        await share(backend, (self, builds), lambda: automatic.store(backend, builds))
+        await share(backend, (self, builds), lambda: automatic.store(backend, builds), _STORE_CALLS)
         await Leases.of(backend, self._key).read(backend)
 
     async def _automatic(self, backend: TxnBackend) -> AutomaticSchemas[T]:

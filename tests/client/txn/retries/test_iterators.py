@@ -143,10 +143,6 @@ CALLS = {
     "load drop_columns": lambda s, given: load(s.db, s.items, [], drop_columns=given(["note"])),
     "load reset_fields": lambda s, given: load(s.db, s.items, [], reset_fields=given(["tags"])),
     "load defer_fields": lambda s, given: deferred_name(s, given(["tags"])),
-    "plan tables": lambda s, given: model.plan(s.db, given([s.items])),
-    "apply tables": lambda s, given: model.apply(s.db, given([s.items])),
-    "accept names": lambda s, given: model.accept(s.db, [s.items], given(["item.tags"])),
-    "accept tables": lambda s, given: model.accept(s.db, given([s.items]), []),
 }
 """By the names of a call and a parameter. `given(items)` returns the argument."""
 

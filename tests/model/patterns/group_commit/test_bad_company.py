@@ -8,9 +8,8 @@ import pytest
 
 from pytikv import errors
 from pytikv.calls.blocks import surrounding_transactions
-from pytikv.model import Table
 from pytikv.model.patterns import GroupCommit
-from tests.model.patterns.group_commit.grouped_calls import Order, among_others, ending_of, in_order
+from tests.model.patterns.group_commit.grouped_calls import among_others, ending_of, in_order
 from tests.support.crowds import Counted, add_one, in_simulation
 from tests.support.rivals import as_rival
 
@@ -105,25 +104,6 @@ async def test_a_caller_that_leaves_early_is_outside_the_transaction(sim):
     sales = GroupCommit(db)
     ends = await in_order(sim, sales.run(add_one), leave(), sales.run(lambda txn: sim.rt.sleep(0.08)))
     assert ends[1] == []
-
-
-@pytest.mark.filterwarnings("ignore:table 'order' (declares upgrade=|has changed)")
-@in_simulation
-async def test_the_read_of_an_older_row_does_not_change_the_put_of_another_call(sim):
-    """A put keeps the stored version only if its own call has read the row. The upgrade shows which version it has."""
-    db = await sim.connect(strict=False)
-    old, writer = (Table("order", Order, key="id", version=version) for version in (1, 2))
-    new = Table("order", Order, key="id", version=2, upgrade={1: lambda row: row | {"guest": 100 * row["guest"]}})
-
-    async def read_and_put(txn):
-        await writer.get(txn, 2)
-        await writer.put(txn, Order(7, id=2))
-
-    await old.put_many(db, [Order(1, id=1), Order(1, id=2)])
-    sales = GroupCommit(db)
-    calls = [sales.run(writer.get, 1), sales.run(writer.put, Order(7, id=1)), sales.run(read_and_put)]
-    await in_order(sim, sales.run(add_one), *calls)
-    assert await new.get_many(db, [1, 2]) == [Order(7, id=1), Order(700, id=2)]
 
 
 @in_simulation

@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.retries.loop import ask_for_locks, run_escalating
-from pytikv.model import Ref, Table, apply
+from pytikv.model import Ref, Table
 from tests.support.crowds import Counted, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival
 
@@ -68,7 +68,6 @@ async def test_writers_of_a_field_that_the_range_was_not_read_for_do_not_queue(s
 async def test_a_child_retries_at_the_guard_whose_turn_it_has(sim):
     teams, db = Table("team", Player, key="id"), await sim.connect()
     players = Table("player", Player, key="id", index=["team"], refs={"team": Ref(teams)})
-    await apply(db, [teams, players])
     await teams.put(db, Player(1, 1))
     await players.put(db, Player(1, -1))
 
