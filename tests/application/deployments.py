@@ -23,10 +23,17 @@ from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, Rule, Rules, Unique
 from tests.application.truth.schema import Index
 from tests.application.workload.draw import Draw
-from tests.application.workload.operations import backfill_job, broken, other_steps, repairs, write_that_breaks
+from tests.application.workload.operations import (
+    backfill_job,
+    broken,
+    other_steps,
+    read_with_validator,
+    repairs,
+    write_that_breaks,
+)
 from tests.application.workload.reads import all_of
 from tests.application.workload.refused import draw_refused_view
-from tests.application.workload.releases import COMPLETE, Release, View
+from tests.application.workload.releases import COMPLETE, MESSAGE, Release, View
 from tests.application.workload.writes import delete, put, put_with
 
 T = TypeVar("T")
@@ -235,6 +242,7 @@ class Operator:
             await self._drop_index(target, table, index)
         self.finished = target
         await self._settle(self._releases.rules([target]))
+        await self._try_validator()
 
     async def _write_first(self, view: View, name: str) -> None:
         """Write a row with a new class while old ones replace it. Under an older lease, they would erase new fields."""
@@ -415,6 +423,7 @@ class Operator:
     async def _expect_finished(self, target: int) -> None:
         self.applied = self.finished = target
         await self._settle(self._releases.rules([target]))
+        await self._try_validator()
         self._fleet.retired.clear()
         assert set(await self._states(target)) == {"finished"}
 
@@ -536,6 +545,14 @@ class Operator:
         view = self._releases.whole_view(self.applied, is_wide=True).with_other_defaults()
         for table in view.schema.tables.values():
             await self._retried(functools.partial(self._client(view).single, all_of(Query(table))))
+
+    async def _try_validator(self) -> None:
+        view = self._releases.whole_view(self.finished)
+        for table in () if view.class_head == MESSAGE else view.schema.tables.values():
+            self._app.counts["reads with a new validator"] += 1
+            await self._retried(
+                functools.partial(self._client(view.with_validator()).single, read_with_validator(table))
+            )
 
     async def _expect_stop(self, view: View) -> None:
         """A class with a dropped field gets an error, and never a default."""

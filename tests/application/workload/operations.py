@@ -10,10 +10,10 @@ from tests.application.truth.answers import Call, Refused
 from tests.application.truth.database import Database
 from tests.application.truth.query import Query
 from tests.application.truth.rules import Excluded, HasParent, Rule, Stored
-from tests.application.truth.schema import Key, Row, Schema, Table
+from tests.application.truth.schema import Key, Row, Schema, Table, values_of
 from tests.application.workload.draw import Draw, nested_fields_of
 from tests.application.workload.jobs import Job, always
-from tests.application.workload.reads import given
+from tests.application.workload.reads import all_of, given
 from tests.application.workload.releases import Backfill, View
 from tests.application.workload.writes import arguments, changeable
 
@@ -51,6 +51,23 @@ def other_steps(command: str, schema: Schema) -> Job:
 
 def broken(db: Database, rules: list[Rule]) -> list[Rule]:
     return [rule for rule in rules if rule.broken_by(db.rows(db.schema.tables[rule.table]), db.stored)]
+
+
+def read_with_validator(table: Table) -> Call:
+    """Read all rows with the class of `View.with_validator`. It must refuse a row whose entries it changes."""
+    query = Query(table)
+
+    def entries(row):
+        return [{entry + values_of(row, one.covering) for entry in one.entries(row)} for one in table.indexes]
+
+    def expect(db):
+        stored = query.rows(db)
+        shown = [row | {"status": row["status"].lower()} for row in stored]
+        if list(map(entries, shown)) != list(map(entries, stored)):
+            raise Refused("RowError")
+        return query.answer(db, shown)
+
+    return Call(all_of(query).source, expect)
 
 
 def write_that_breaks(rules: list[Rule], draw: Draw) -> Call | None:

@@ -27,6 +27,9 @@ DETAIL_HEADS = {
     "nested.Outside | Detail": "class Detail(msgspec.Struct, kw_only=True, tag=True):",
 }
 """The head of the nested record's class, by the type of its field."""
+_LOWERING_HEAD = """@dataclasses.dataclass(kw_only=True)
+class Row(Properties):
+    def __post_init__(self): self.status = self.status.lower()"""
 
 
 class Type(NamedTuple):
@@ -172,6 +175,10 @@ class View:
         """Return a view whose defaults differ from the missing values. It must read the same rows."""
         fields = {id_: dataclasses.replace(field, default=field.other_value) for id_, field in self.fields.items()}
         return dataclasses.replace(self, fields=fields)
+
+    def with_validator(self) -> View:
+        """Return a view whose validator changes values that may be indexed."""
+        return dataclasses.replace(self, class_head=_LOWERING_HEAD)
 
     def lacks_name_in(self, release: Release) -> bool:
         return not set(self.names.values()) <= set(release.names.values())
