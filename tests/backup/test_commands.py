@@ -7,7 +7,6 @@ import re
 
 import pytest
 
-import pytikv
 from pytikv.tools.cli.backup import runs as commands
 from tests.support.command_results import run
 from tests.support.older_tikv import OWN_REGIONS
@@ -83,23 +82,6 @@ def test_scan_and_export_name_the_transactional_data_that_they_leave_out(data, w
     assert done.exit_code == 0
     assert re.search("also has transactional data.*`pytikv backup`", done.stderr)
     assert "backup" not in run("scan", "other", "--url", data.filled()).stderr
-
-
-@pytest.mark.parametrize("query", ["", "?api_version=1&ttl=on"])
-def test_export_says_that_it_drops_expiry_times(data, query):
-    url = data.filled(data.new(query), txn=0)
-    assert "expir" not in run("export", "-", "--url", url).stderr
-    with pytikv.RawClient.connect(url) as kv:
-        kv.put(b"session", b"s", ttl=100)
-    assert re.search("b'session' expire.*`pytikv backup`", run("export", "-", "--url", url).stderr)
-
-
-def test_a_large_export_does_not_ask_for_every_ttl(data, monkeypatch):
-    monkeypatch.setattr("pytikv.tools.cli.pairs._KEYS_ASKED", 10)
-    done = run("export", "-", "--url", data.filled(txn=0))
-    assert len(done.stdout.splitlines()) == 61
-    assert "keys may expire, but the file has no expiry times" in done.stderr
-    assert "expir" not in run("export", "-", "--url", data.filled(data.new("?api_version=1"), txn=0)).stderr
 
 
 def test_ctrl_c_in_a_restore_says_how_to_go_on(data, folder, monkeypatch):

@@ -23,21 +23,26 @@ from pytikv.errors import InvalidArgument
 from pytikv.rt.clock import monotonic
 from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.escape import printable
-from pytikv.transfer.template import ENCODERS
+from pytikv.transfer.template import ENCODERS, EXPIRES
 
 Pair = tuple[bytes, bytes]
+TimedPair = tuple[bytes, bytes, int]
+"""A pair and the Unix time at which it expires (0: never)."""
 
 
 def dump(
-    pairs: Iterable[Pair],
+    pairs: Iterable[Pair | TimedPair],
     name: str,
     *,
+    with_expiry: bool = False,
     format: str = "csv",
     encoding: str = "escaped",
     csv: CsvWriter | None = None,
     progress: Callable[[int], None] | None = None,
 ) -> int:
     """Write `pairs` to the file `name`, compressed if it ends in `.gz` or `.zip`. Return their number.
+
+    `with_expiry` needs a `TimedPair` for each pair. It adds a column to CSV, and a member to JSON if the key expires.
 
     `csv` formats the lines of CSV. `progress` is called with the number after every 1000 pairs. Raises InvalidArgument
     if `encoding` cannot represent a pair, and OSError if the file cannot be written. In both cases an existing file
@@ -48,7 +53,7 @@ def dump(
         line = _json_line
         if format == "csv":
             line = (csv or CsvWriter()).line
-            text.write(line(("key", "value")))
+            text.write(line(("key", "value", EXPIRES) if with_expiry else ("key", "value")))
         for count, cells in enumerate(_encoded(pairs, ENCODERS[encoding]), 1):
             text.write(line(cells))
             if progress is not None and count % 1000 == 0:
@@ -56,16 +61,18 @@ def dump(
     return count
 
 
-def _encoded(pairs: Iterable[Pair], encode: Callable[[bytes], str]) -> Iterator[tuple[str, str]]:
-    for number, (key, value) in enumerate(pairs, 1):
+def _encoded(pairs: Iterable[Pair | TimedPair], encode: Callable[[bytes], str]) -> Iterator[Sequence[str]]:
+    for number, (key, value, *times) in enumerate(pairs, 1):
         try:
-            yield encode(key), encode(value)
+            yield encode(key), encode(value), *(str(expires or "") for expires in times)
         except UnicodeDecodeError:
             raise InvalidArgument(f"pair {number} is not UTF-8 text: use --encoding escaped, hex or base64") from None
 
 
 def _json_line(cells: Sequence[str | None]) -> str:
-    return json.dumps({"key": cells[0], "value": cells[1]}, ensure_ascii=False) + "\n"
+    key, value, *times = cells
+    expiry = {EXPIRES: int(times[0])} if times and times[0] else {}
+    return json.dumps({"key": key, "value": value, **expiry}, ensure_ascii=False) + "\n"
 
 
 class _Terminal(io.RawIOBase):

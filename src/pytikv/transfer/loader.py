@@ -28,7 +28,8 @@ from pytikv.transfer.large import Duplicates
 from pytikv.transfer.readers import BadRow, Row
 
 BadRows = list[BadRow]
-PutBatch = Callable[[Mapping[bytes, bytes]], None]
+PutBatch = Callable[[Mapping[bytes, bytes] | list[tuple[bytes, bytes, int | None]]], None]
+"""Like `batch_put` of a raw client."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -56,12 +57,14 @@ class LoadOptions:
 class LoadReport:
     """The result of a load. `rows` is the number of written rows, `skipped` that of rows skipped at the start.
 
-    `duplicates` counts the written rows whose key an earlier row had.
+    `duplicates` counts the written rows whose key an earlier row had, and `expired` the rows that were left out
+    because their expiry time has passed.
     """
 
     rows: int = 0
     payload_bytes: int = 0
     skipped: int = 0
+    expired: int = 0
     acknowledged: int = 0
     bad: BadRows = dataclasses.field(default_factory=BadRows)
     seconds: float = 0.0
@@ -88,6 +91,7 @@ class _Batch:
     last: int
     pairs: dict[bytes, bytes] = dataclasses.field(default_factory=dict)
     lines: dict[bytes, int] = dataclasses.field(default_factory=dict)
+    expires: dict[bytes, int] = dataclasses.field(default_factory=dict)
     rows: int = 0
     payload_bytes: int = 0
 
@@ -151,7 +155,7 @@ class Loader:
                 return
             if not self._wait_for_room(batch):
                 return
-            self._pending.append((batch, pool.submit(self._write, batch.pairs, batch.lines)))
+            self._pending.append((batch, pool.submit(self._write, batch.pairs, batch.lines, batch.expires)))
 
     def _batches(self, rows: Iterator[Row | BadRow]) -> Iterator[_Batch]:
         options, report = self._options, self._report
@@ -166,9 +170,14 @@ class Loader:
                     break  # do not count it, so that a resumed load reports it again
                 batch.last += 1
                 continue
-            line, key, value = row
+            line, key, value, expires = row
+            if expires and expires <= time.time():
+                report.expired += 1
+                batch.last += 1
+                continue
             batch.pairs[key] = value
             batch.lines[key] = line
+            batch.expires[key] = expires
             batch.last += 1
             batch.rows += 1
             batch.payload_bytes += len(key) + len(value)
@@ -184,12 +193,12 @@ class Loader:
             self._report.too_many_bad = True
         return self._report.too_many_bad
 
-    def _write(self, pairs: Mapping[bytes, bytes], lines: Mapping[bytes, int]) -> BadRows:
+    def _write(self, pairs: Mapping[bytes, bytes], lines: Mapping[bytes, int], expires: Mapping[bytes, int]) -> BadRows:
         """Write a batch, in a worker thread. Return the rows that the store refuses as invalid."""
         if not pairs:
             return []
         try:
-            self._put_batch(pairs)
+            self._put_batch(_with_ttls(pairs, expires, int(time.time())) if any(expires.values()) else pairs)
         except BatchError as error:
             refused = {key: why for key, why in error.failed.items() if isinstance(why, InvalidArgument)}
             if len(refused) < len(error.failed):
@@ -199,7 +208,7 @@ class Loader:
             if len(pairs) == 1:
                 return [BadRow(lines[key], str(error)) for key in pairs]
             # The batch was refused as a whole, before anything was sent, so each row is tried on its own.
-            return [row for key, value in pairs.items() for row in self._write({key: value}, lines)]
+            return [row for key, value in pairs.items() for row in self._write({key: value}, lines, expires)]
         return []
 
     # --- accounting ---------------------------------------------------------------------------------------------------
@@ -258,6 +267,13 @@ class Loader:
         # The rows after a batch that failed cannot be acknowledged.
         if not self._failures:
             report.acknowledged = batch.last
+
+
+def _with_ttls(
+    pairs: Mapping[bytes, bytes], expires: Mapping[bytes, int], now: int
+) -> list[tuple[bytes, bytes, int | None]]:
+    # A key may have expired while its batch was waiting.
+    return [(key, value, max(1, expires[key] - now) if expires[key] else None) for key, value in pairs.items()]
 
 
 class _StopSignal:

@@ -47,22 +47,24 @@ from pytikv.transfer.csv_rows import (
     too_long,
 )
 from pytikv.transfer.opening import Source, guess_format, open_source
-from pytikv.transfer.template import DECODERS, compile_spec, json_object, spec_columns
+from pytikv.transfer.template import DECODERS, EXPIRES, compile_spec, json_object, spec_columns
 from pytikv.transfer.workbooks import Sheet
 
 __all__ = ["BadRow", "Row", "RowSource", "Source", "guess_format", "open_source", "read_rows", "sheet_rows"]
 
 _SAMPLE_LINES: Final = 200
 _BOM: Final = "\ufeff"
+_UNIX_TIME: Final = re.compile(r"[1-9][0-9]{0,19}")
 _first: Final = operator.itemgetter(0)
 
 
 class Row(NamedTuple):
-    """A record to write, with the line on which it ends."""
+    """A record to write, with the line on which it ends. `expires` is a Unix time, or 0 for never."""
 
     line: int
     key: bytes
     value: bytes
+    expires: int = 0
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -71,7 +73,7 @@ class RowSource:
 
     `key` and `value` are field specs (see `template`). `whole_row` stores the whole row as a JSON object instead of
     `value`. `encoding` None: ``escaped`` for files written by `export`, with columns ``key`` and ``value``, otherwise
-    ``text``. `delimiter` None: detect it.
+    ``text``. `delimiter` None: detect it. `with_expiry`: read the column `EXPIRES`, if there is one.
     """
 
     format: str = "csv"
@@ -81,6 +83,7 @@ class RowSource:
     encoding: str | None = None
     delimiter: str | None = None
     columns: tuple[str, ...] | None = None
+    with_expiry: bool = True
 
     @property
     def text_encoding(self) -> str:
@@ -117,7 +120,7 @@ def sheet_rows(sheet: Sheet, source: RowSource, note: Note) -> Iterator[Row | Ba
 
 def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
     head, in_key = sheet.head, spec_columns(source.key)
-    used = set(filter(None, head.columns) if source.whole_row else source.wanted().known)
+    used = set(filter(None, head.columns) if source.whole_row else (*source.wanted().known, EXPIRES))
 
     def text_of(name: str, cell: Any) -> str:
         try:
@@ -164,6 +167,15 @@ class EmptyCells:
                         self.found(name, line)
             yield piece
         self.finish()
+
+
+def _expiry(cell: object) -> int:
+    """Return the time in the column `EXPIRES`, or 0 if it is empty. Raises ValueError."""
+    if cell is None or cell == "":
+        return 0
+    if not _UNIX_TIME.fullmatch(str(cell)):
+        raise ValueError(f"{EXPIRES!r} must be a Unix time in whole seconds, or empty")
+    return int(str(cell))
 
 
 def _empty_cells(source: RowSource, note: Note) -> EmptyCells:
@@ -267,6 +279,7 @@ def _csv_rows(
     key_of = compile_spec(source.key, head.columns, null)
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
     decode = DECODERS[source.text_encoding]
+    expires_at = head.columns.index(EXPIRES) if source.with_expiry and EXPIRES in head.columns else None
 
     def rows() -> Iterator[Row | BadRow]:
         for piece in _empty_cells(source, note).watched(head, pieces):
@@ -275,7 +288,8 @@ def _csv_rows(
                 continue
             for line, cells in zip(*piece, strict=True):
                 try:
-                    yield Row(line, decode(key_of(cells)), decode(value_of(cells)))
+                    expires = 0 if expires_at is None or cells[expires_at] == null else _expiry(cells[expires_at])
+                    yield Row(line, decode(key_of(cells)), decode(value_of(cells)), expires)
                 except ValueError as error:
                     yield BadRow(line, str(error))
 
@@ -330,7 +344,9 @@ def _json_rows(text: TextIO, source: RowSource, note: Note) -> Iterator[Row | Ba
             for name in empty.counts:
                 if not _member_text(row, name, False):
                     empty.found(name, line)
-            yield Row(line, decode(key_of(row)), decode(compact_json(record) if source.whole_row else value_of(row)))
+            expires = _expiry(row.get(EXPIRES)) if source.with_expiry else 0
+            key = decode(key_of(row))
+            yield Row(line, key, decode(compact_json(record) if source.whole_row else value_of(row)), expires)
         except (ValueError, RecursionError) as error:
             yield BadRow(line, explained(error))
     empty.finish()

@@ -13,6 +13,7 @@ import json
 import operator
 import re
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_head import some_of
@@ -118,6 +119,9 @@ DECODERS: dict[str, Callable[[str], bytes]] = {
 }
 """The functions that convert text of a file to bytes, by encoding. They raise ValueError for invalid text."""
 
+
+EXPIRES: Final = "key_expires"
+"""The column with the Unix time at which a raw key expires. Files of other programs are unlikely to have this name."""
 
 ENCODERS: dict[str, Callable[[bytes], str]] = {
     "text": lambda data: data.decode("utf-8"),

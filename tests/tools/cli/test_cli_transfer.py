@@ -57,7 +57,7 @@ def test_export_and_import_again(run: Run, tmp_path: Path, name: str) -> None:
 def test_export_to_standard_output(run: Run) -> None:
     run("put", "a", "1")
     done = run("export", "-")
-    assert (done.out, done.err) == ("key,value\na,1\n", "1 pair written to standard output\n")
+    assert (done.out, done.err) == ("key,value,key_expires\na,1,\n", "1 pair written to standard output\n")
     assert run("export", "-", "--format", "jsonl", "--encoding", "hex").json() == {"key": "61", "value": "31"}
     assert run("export", "x.unknown").code == 2
 

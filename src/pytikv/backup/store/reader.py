@@ -20,6 +20,7 @@ from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.handover import scan_pages
 from pytikv.client.pages import Paging
 from pytikv.client.raw.blocking import RawClient
+from pytikv.client.raw.expiry_times import with_expiry_times
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.codec.columns import keys_of, values_of
 from pytikv.errors import SnapshotTooOld
@@ -27,9 +28,6 @@ from pytikv.types import Timestamp
 
 PAGE_BYTES: Final = 3 << 20
 """The limit for a response with several pairs. A response takes about five times its size in memory."""
-_TTL_ROUNDS: Final = 4
-_FEW_KEYS: Final = 64
-"""So many keys without expiry are cheap to ask about in every round. More are asked about twice."""
 
 
 class Reader:
@@ -88,33 +86,19 @@ class Reader:
         yield Block(span.end, [], [], [])
 
     def _with_expiry(self, client: RawClient, block: Block) -> Block:
-        """Add the expiry times to raw pairs, and leave out those that are gone by now.
+        """Add the expiry times to raw pairs, and leave out those that are gone by now."""
 
-        A TTL takes its own request, and belongs to a value only if that value is the same before and after. API v2 even
-        reports a deleted key as a key without expiry. Saved like that, a session or a lock would live for ever. A lock
-        may also be back with the same value, so "no expiry" must be confirmed.
-        """
-        values = dict(zip(block.keys, block.values, strict=True))
-        expires: dict[bytes, int] = {}
-        asked = block.keys
-        for attempt in range(_TTL_ROUNDS):
-            ttls = patiently(partial(client.batch_get_ttl, asked))
-            now = int(time.time())
+        def get_ttls(keys: Sequence[bytes]) -> dict[bytes, int | None]:
+            return patiently(partial(client.batch_get_ttl, keys))
+
+        def get_values(keys: Sequence[bytes]) -> dict[bytes, bytes]:
             with self._large if block.size > PAGE_BYTES else contextlib.nullcontext():
-                again = patiently(partial(client.batch_get, asked))
-            changed = {key: value for key, value in again.items() if key not in ttls or value != values[key]}
-            # A key that changes in every round keeps the last expiry time that it had.
-            expires |= {key: now + ttl if ttl else 0 for key, ttl in ttls.items() if ttl or key not in changed}
-            for key in asked:
-                if key not in again:
-                    del values[key]
-            values |= changed
-            lasting = [key for key in again if key not in changed and not ttls[key]]
-            doubtful = lasting if not attempt or len(lasting) <= _FEW_KEYS else []
-            if not (asked := [*changed, *doubtful]):
-                break
-        times = [expires.get(key, 0) for key in values]
-        return Block(block.end, list(values), list(values.values()), times if any(times) else [])
+                return patiently(partial(client.batch_get, keys))
+
+        pairs = with_expiry_times(zip(block.keys, block.values, strict=True), get_ttls, get_values, time.time)
+        times = [pair.expires for pair in pairs]
+        keys, values = [pair.key for pair in pairs], [pair.value for pair in pairs]
+        return Block(block.end, keys, values, times if any(times) else [])
 
 
 def _without_reserved(block: Block) -> Block:

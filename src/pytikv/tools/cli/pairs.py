@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import time
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 import pytikv
-from pytikv.errors import ConfigError, TikvError, UnsupportedByServer, format_key
+from pytikv.client.raw.expiry_times import TimedPair, with_expiry_times
+from pytikv.errors import ConfigError, TikvError, UnsupportedByServer
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, RawOption, UrlOption
@@ -77,8 +78,6 @@ def scan_selected(
 _LOOK_S: Final = 2.0
 _TABLE_KEY: Final = r"\x02"
 """In the keys of a table, this byte comes before its name."""
-_KEYS_ASKED: Final = 5000
-"""A TTL takes a request for each key, which would make a large export many times slower."""
 
 
 def has_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: str) -> bool:
@@ -102,20 +101,36 @@ def note_transactional_data(kv: pytikv.RawClient, prefix: str, start: str, end: 
         output.note("the store has a table with such a name, which this command does not show; see `pytikv table ls`")
 
 
-def noting_expiry(kv: pytikv.RawClient, pairs: Iterable[Pair]) -> Iterator[Pair]:
-    """Pass the pairs on, and warn at the end that expiry times are lost, unless the pairs are known not to expire."""
-    keys: list[bytes] = []
-    rest = iter(pairs)
-    for pair in islice(rest, _KEYS_ASKED + 1):
-        keys.append(pair[0])
-        yield pair
+# --- expiry -----------------------------------------------------------------------------------------------------------
+
+_TIMED_KEYS: Final = 1000
+_TIMED_BYTES: Final = 4 << 20
+
+
+def has_ttl(kv: pytikv.RawClient) -> bool:
+    """Return True if keys can expire in this store. Raises Failure if the store does not say."""
     try:
-        ttls = kv.batch_get_ttl(keys)
-    except (UnsupportedByServer, ConfigError):
-        yield from rest
-        return
-    yield from rest
-    key = next((key for key, ttl in ttls.items() if ttl), None)
-    if key is not None or len(keys) > _KEYS_ASKED:
-        which = "keys may expire" if key is None else f"keys such as {format_key(key)} expire"
-        output.note(f"{which}, but the file has no expiry times; `pytikv backup` keeps them")
+        kv.get_ttl(b"\0")
+    except UnsupportedByServer:
+        return False
+    except ConfigError as error:
+        raise Failure(str(error), advice="or add --no-expiry to leave out the expiry times", code=USAGE) from error
+    return True
+
+
+def timed(kv: pytikv.RawClient, pairs: Iterable[Pair]) -> Iterator[TimedPair]:
+    """Yield the pairs with their expiry times. Pairs that are gone by then are left out."""
+    for group in _groups(pairs):
+        yield from with_expiry_times(group, kv.batch_get_ttl, kv.batch_get, time.time)
+
+
+def _groups(pairs: Iterable[Pair]) -> Iterator[list[Pair]]:
+    group: list[Pair] = []
+    size = 0
+    for key, value in pairs:
+        group.append((key, value))
+        size += len(key) + len(value)
+        if len(group) >= _TIMED_KEYS or size >= _TIMED_BYTES:
+            yield group
+            group, size = [], 0
+    yield group

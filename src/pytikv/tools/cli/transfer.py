@@ -15,7 +15,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
 from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, warn_of_formulas
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
-from pytikv.tools.cli.pairs import note_transactional_data, noting_expiry, scan_selected
+from pytikv.tools.cli.pairs import has_ttl, note_transactional_data, scan_selected, timed
 from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
 from pytikv.transfer.dialects import Given
@@ -69,6 +69,9 @@ def import_(
     ] = 0,
     jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of batches at once.")] = 4,
     batch_rows: Annotated[int, typer.Option(min=1, max=100_000, help="Rows in a batch.")] = 1000,
+    no_expiry: Annotated[
+        bool, typer.Option("--no-expiry", help="Ignore the column key_expires, so that no key expires.")
+    ] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
@@ -87,6 +90,7 @@ def import_(
         encoding=written,
         delimiter=delimiter_of(reading.delimiter) if reading.delimiter else None,
         columns=reading.column_names(),
+        with_expiry=not no_expiry,
     )
     place = os.path.abspath(file) if sheet is None else f"sheet {sheet!r} of {os.path.abspath(file)}"
     checkpoint = Checkpoint(resume, place, file=file, note=output.note) if resume else None
@@ -198,6 +202,7 @@ def _record(report: LoadReport) -> dict[str, Any]:
         "rows": report.rows,
         "payload_bytes": report.payload_bytes,
         "skipped": report.skipped,
+        "expired": report.expired,
         "duplicates": report.duplicates.count,
         "bad": [{"line": row.line, "reason": row.reason} for row in report.bad],
         "acknowledged": report.acknowledged,
@@ -211,6 +216,8 @@ def _record(report: LoadReport) -> dict[str, Any]:
 def _describe(report: LoadReport, *, resumable: bool) -> None:
     if report.duplicates.count:
         output.note(report.duplicates.note)
+    if report.expired:
+        output.note(f"{output.amount(report.expired, 'row')} left out: the time in key_expires has passed")
     bad = [f"line {row.line}: {row.reason}" for row in report.bad]
     print_loaded(report.rows, report.seconds, report.rows_per_second, report.skipped, bad)
     if not report.complete:
@@ -231,12 +238,16 @@ def export(
     format_: Annotated[Literal["csv", "jsonl"] | None, FORMAT] = None,
     encoding: EncodingOption = "escaped",
     writing: CsvFlags = CsvFlags(),
+    no_expiry: Annotated[
+        bool, typer.Option("--no-expiry", help="Leave out the expiry times, which take a request or two for each key.")
+    ] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
     """Write the raw pairs of the store into a file. The file appears only when it is complete.
 
-    The file has no transactional data and no expiry times. `pytikv backup` saves everything.
+    The column key_expires has the Unix time at which a key expires. The file has no transactional data; `pytikv backup`
+    saves everything.
     """
     if prefix and (start or end):
         raise Failure("use either --prefix, or --start and --end", code=USAGE)
@@ -247,9 +258,11 @@ def export(
     csv = CsvWriter(separator, spreadsheet=writing.spreadsheet)
     with raw_client(url, reads=True) as client, output.task(f"export {Path(file).name}") as update:
         pairs = scan_selected(client, prefix, start, end, limit=limit or None)
+        with_expiry = not no_expiry and has_ttl(client)
         count = dump(
-            noting_expiry(client, pairs),
+            timed(client, pairs) if with_expiry else pairs,
             file,
+            with_expiry=with_expiry,
             format=form,
             encoding=encoding,
             csv=csv,
