@@ -7,6 +7,7 @@ import base64
 import contextlib
 import json
 import queue
+import re
 import ssl
 import tempfile
 import threading
@@ -15,16 +16,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from typer.testing import CliRunner
 
 import pytikv
 from pytikv.client.kubernetes import plain_target
-from pytikv.errors import ConnectionFailed, Outcome, TikvError
-from pytikv.k8s import OperatorClient, Secret, locate
+from pytikv.errors import ConnectionFailed, DeadlineExceeded, InvalidArgument, Outcome, TikvError
+from pytikv.k8s import ALL_NAMESPACES, OperatorClient, Secret, locate
 from pytikv.k8s.locate import reach
+from pytikv.k8s.resource import PersistentVolume
 from pytikv.rt.aio import AioRuntime
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
+from pytikv.tools.cli.app import app
 from pytikv.tools.doctor.gather import certificates
 from pytikv.tools.doctor.site import open_site
 from tests.support.kube.certificates import Authority
@@ -42,15 +46,18 @@ class Api(StreamServer):
         super().__init__(context)
         self._respond = respond
         self.requests: list[str] = []
+        self.bodies: list[Any] = []
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while True:
             head = await reader.readuntil(b"\r\n\r\n")
             self.requests.append(head.decode().partition(" HTTP")[0])
+            if length := re.search(rb"(?i)content-length: ([1-9]\d*)", head):
+                self.bodies.append(json.loads(await reader.readexactly(int(length[1]))))
             response = await asyncio.to_thread(self._respond, self.requests[-1])
             if response is None:
                 return
-            data = json.dumps(response[1]).encode()
+            data = json.dumps(response[1]).encode() + b"\n"
             head = b"HTTP/1.1 %d -\r\nRetry-After: 0\r\nContent-Length: %d" % (response[0], len(data))
             writer.write(head + b"\r\n\r\n" + data)
 
@@ -261,3 +268,123 @@ def test_new_connections_to_tikv_do_not_wait_for_a_silent_api(api_at, tmp_path: 
                 assert objects.waiting.empty()
             finally:
                 objects.responds.set()
+
+
+def test_an_informer_finds_an_object_of_a_kind_without_namespaces(api_at) -> None:
+    volume = {"metadata": {"name": "disk", "resourceVersion": "1"}}
+    api_at(lambda request: (410, {}) if "watch=" in request else (200, {"metadata": {}, "items": [volume]}))
+    with OperatorClient(namespace="shop") as k8s, k8s.informer(PersistentVolume) as volumes:
+        volumes.wait_synced()
+        assert volumes.get("disk").name == volumes.get("disk", "other").name == "disk"
+        assert [one.name for one in volumes.list("shop")] == ["disk"]
+        assert volumes.get("tape") is None
+
+
+def test_an_informer_of_all_namespaces_needs_the_namespace_of_an_object(api_at) -> None:
+    secret = {"metadata": {"name": "a", "namespace": "shop", "resourceVersion": "1"}}
+    api_at(lambda request: (410, {}) if "watch=" in request else (200, {"metadata": {}, "items": [secret]}))
+    with OperatorClient() as k8s, k8s.informer(Secret, namespace=ALL_NAMESPACES) as secrets:
+        secrets.wait_synced()
+        assert secrets.list(ALL_NAMESPACES) == [secrets.get("a", "shop")]
+        with pytest.raises(InvalidArgument, match="name one namespace"):
+            secrets.get("a")
+
+
+def tidb_cluster(resource_version: str = "1", **spec: Any) -> dict[str, Any]:
+    metadata = {"name": "orders", "namespace": "default", "resourceVersion": resource_version}
+    return {"metadata": metadata, "spec": {"version": "v8.5.7", "pd": {"replicas": 3}, "tikv": {"replicas": 3}, **spec}}
+
+
+def operator_with(objects: dict[str, dict[str, Any]], on_watch: Response = None) -> Callable[[str], Response]:
+    """Serve one object of each kind in `objects`, whose keys are the plurals, and accept all writes."""
+
+    def respond(request: str) -> Response:
+        path = request.split()[1].partition("?")[0]
+        if "watch=" in request:
+            return on_watch
+        if "/namespaces/" not in path:
+            return 200, {"resources": [{"name": plural} for plural in objects]}
+        plural, *name = path.partition("/namespaces/default/")[2].split("/")
+        if name:
+            return 200, objects[plural]
+        return 200, {"metadata": {}, "items": [objects[plural]] if plural in objects else []}
+
+    return respond
+
+
+@pytest.mark.parametrize(
+    ("event", "is_change"),
+    [
+        ({"type": "ERROR", "object": {"code": 410, "reason": "Expired"}}, False),
+        ({"type": "BOOKMARK", "object": named("")}, False),
+        ({"type": "ADDED", "object": tidb_cluster("1")}, False),
+        ({"type": "ADDED", "object": tidb_cluster("2")}, True),
+    ],
+)
+def test_wait_ready_pauses_after_a_watch_that_ends_without_a_change(api_at, monkeypatch, event, is_change) -> None:
+    clock = [0.0]
+
+    def respond(request: str) -> Response:
+        clock[0] += 1 / 16
+        return operator_with({"tidbclusters": tidb_cluster()}, (200, event))(request)
+
+    async def sleep(seconds: float) -> None:
+        clock[0] += seconds
+
+    server = api_at(respond)
+    monkeypatch.setattr("pytikv.k8s.client.monotonic", lambda: clock[0])
+    monkeypatch.setattr("pytikv.k8s.transport.BlockingHttp.sleep", staticmethod(sleep))
+    with OperatorClient() as k8s, pytest.raises(DeadlineExceeded, match="not ready"):
+        k8s.wait_ready("orders", timeout=3)
+    watches = [request for request in server.requests if "watch=" in request]
+    assert len(watches) in (range(10, 30) if is_change else [3])
+    assert not any("resourceVersion" in request for request in watches)
+
+
+def v2_objects(pd_version: str = "v8.5.7") -> dict[str, dict[str, Any]]:
+    def group(version: str) -> dict[str, Any]:
+        return {**named("orders"), "spec": {"cluster": {"name": "orders"}, "template": {"spec": {"version": version}}}}
+
+    return {"clusters": named("orders"), "pdgroups": group(pd_version), "tikvgroups": group("v8.5.7")}
+
+
+@pytest.mark.parametrize(
+    ("objects", "version", "is_refused"),
+    [
+        ({"tidbclusters": tidb_cluster()}, "v8.1.2", True),
+        ({"tidbclusters": tidb_cluster()}, "7.6.0", True),
+        ({"tidbclusters": tidb_cluster()}, "v8.5.1", False),
+        ({"tidbclusters": tidb_cluster()}, "v8.10.0", False),
+        ({"tidbclusters": tidb_cluster(version="latest")}, "v7.5.0", False),
+        ({"tidbclusters": tidb_cluster(pd={"version": "v9.0.0-beta.1"})}, "v8.5.7", True),
+        (v2_objects(), "v8.1.2", True),
+        (v2_objects(), "v8.5.1", False),
+        (v2_objects("v9.0.0"), "v8.5.7", True),
+    ],
+)
+def test_a_lower_minor_version_needs_allow_downgrade(api_at, objects, version: str, is_refused: bool) -> None:
+    server = api_at(operator_with(objects))
+    words = ["k8s", "upgrade", "orders", version]
+    done = CliRunner().invoke(app, words)
+    assert (done.exit_code != 0) == is_refused, done.output
+    assert any(request.startswith("PATCH") for request in server.requests) != is_refused
+    if is_refused:
+        assert "--allow-downgrade" in done.output
+        assert CliRunner().invoke(app, [*words, "--allow-downgrade"]).exit_code == 0
+        assert any(request.startswith("PATCH") for request in server.requests)
+
+
+@pytest.mark.parametrize("objects", [{"tidbclusters": tidb_cluster()}, v2_objects()])
+def test_the_pods_of_a_new_cluster_prefer_different_nodes(api_at, objects) -> None:
+    server = api_at(operator_with(objects))
+    with OperatorClient() as k8s:
+        k8s.create_tikv_cluster("orders")
+    if "tidbclusters" in objects:
+        pods = [server.bodies[0]["spec"][component] for component in ("pd", "tikv")]
+    else:
+        pods = [group["spec"]["template"]["spec"]["overlay"]["pod"]["spec"] for group in server.bodies[-2:]]
+    for component, pod in zip(("pd", "tikv"), pods, strict=True):
+        ((rule, (preference,)),) = pod["affinity"]["podAntiAffinity"].items()
+        assert rule == "preferredDuringSchedulingIgnoredDuringExecution"
+        assert preference["podAffinityTerm"]["topologyKey"] == "kubernetes.io/hostname"
+        assert set(preference["podAffinityTerm"]["labelSelector"]["matchLabels"].values()) == {"orders", component}

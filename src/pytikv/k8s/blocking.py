@@ -199,7 +199,7 @@ class OperatorClient:
             operator: version of the operator that runs the cluster. None: v1 if it is installed, otherwise v2.
             api_version: TiKV's API version, which cannot be changed once there is data. 2 is recommended: it has
                 keyspaces, and keeps raw and transactional data apart. None: that of `tikv_config`, otherwise 1.
-            overrides: JSON merge patch for the new TidbCluster, such as resources and anti-affinity, which it has none
+            overrides: JSON merge patch for the new TidbCluster, such as requests for CPU and memory, which it has none
                 of by default. With operator v2, one patch each under the keys `Cluster`, `PDGroup` and `TiKVGroup`.
         """
         return drive(
@@ -227,12 +227,15 @@ class OperatorClient:
         """
         return drive(self._core.scale(name, pd=pd, tikv=tikv))
 
-    def upgrade(self, name: str, version: str) -> ClusterState:
+    def upgrade(self, name: str, version: str, *, allow_downgrade: bool = False) -> ClusterState:
         """Upgrade PD and TiKV to another version, one pod after the other.
 
         With operator v2 this includes the cluster's groups of TSO, scheduling, TiFlash and TiDB.
+
+        Raises InvalidArgument for a lower major or minor version, which may be unable to open the data. Pass
+        `allow_downgrade=True` to take back an upgrade that no pod has started with.
         """
-        return drive(self._core.upgrade(name, version))
+        return drive(self._core.upgrade(name, version, allow_downgrade=allow_downgrade))
 
     def pause(self, name: str) -> ClusterState:
         """Tell the operator to ignore the cluster until `resume`. The cluster continues to serve requests."""

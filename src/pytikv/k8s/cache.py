@@ -67,7 +67,7 @@ class Cache(Generic[R]):
     """The objects of one kind."""
 
     def __init__(self, kind: type[R], indexes: Mapping[str, Index[R]]) -> None:
-        self._kind = kind
+        self.kind = kind
         self._lock = threading.Lock()
         self._entries: dict[Key, _Entry] = {}
         self._indexes = dict(indexes)
@@ -96,10 +96,10 @@ class Cache(Generic[R]):
         return self._decode_all(entries)
 
     def _decode(self, entry: _Entry | None) -> R | None:
-        return None if entry is None else self._kind(msgspec.json.decode(entry.data))
+        return None if entry is None else self.kind(msgspec.json.decode(entry.data))
 
     def _decode_all(self, entries: Iterable[_Entry]) -> list[R]:
-        return [self._kind(msgspec.json.decode(entry.data)) for entry in entries]
+        return [self.kind(msgspec.json.decode(entry.data)) for entry in entries]
 
     def __len__(self) -> int:
         return len(self._entries)

@@ -180,7 +180,7 @@ class AsyncOperatorClient:
             operator: version of the operator that runs the cluster. None: v1 if it is installed, otherwise v2.
             api_version: TiKV's API version, which cannot be changed once there is data. 2 is recommended: it has
                 keyspaces, and keeps raw and transactional data apart. None: that of `tikv_config`, otherwise 1.
-            overrides: JSON merge patch for the new TidbCluster, such as resources and anti-affinity, which it has none
+            overrides: JSON merge patch for the new TidbCluster, such as requests for CPU and memory, which it has none
                 of by default. With operator v2, one patch each under the keys `Cluster`, `PDGroup` and `TiKVGroup`.
         """
         operators = await self._installed()
@@ -240,13 +240,18 @@ class AsyncOperatorClient:
         await operator.scale(name, *counts)
         return await operator.state(name)
 
-    async def upgrade(self, name: str, version: str) -> ClusterState:
+    async def upgrade(self, name: str, version: str, *, allow_downgrade: bool = False) -> ClusterState:
         """Upgrade PD and TiKV to another version, one pod after the other.
 
         With operator v2 this includes the cluster's groups of TSO, scheduling, TiFlash and TiDB.
+
+        Raises InvalidArgument for a lower major or minor version, which may be unable to open the data. Pass
+        `allow_downgrade=True` to take back an upgrade that no pod has started with.
         """
+        if type(allow_downgrade) is not bool:
+            raise InvalidArgument(f"allow_downgrade must be True or False, not {allow_downgrade!r}")
         operator, _ = await self._find(name)
-        await operator.upgrade(name, image_tag(version))
+        await operator.upgrade(name, image_tag(version), allow_downgrade)
         return await operator.state(name)
 
     async def pause(self, name: str) -> ClusterState:
@@ -346,15 +351,24 @@ class AsyncOperatorClient:
 
     async def _next_change(self, of: Resource, until: float) -> None:
         """Wait until an object changes, but not too long, because another object may have changed."""
-        left = min(_LOOK_AGAIN_S, until - monotonic())
+        began = monotonic()
+        left = min(_LOOK_AGAIN_S, until - began)
         if left <= 0:
             return
+        # The server may have forgotten the version of an object that has not changed for long. A watch without a
+        # version cannot expire, and begins with the present object.
         watched = self.resources(type(of), namespace=of.namespace).watch(
-            fields={"metadata.name": of.name}, resource_version=of.metadata.resource_version, timeout=left
+            fields={"metadata.name": of.name}, timeout=left
         )
         async with contextlib.aclosing(watched):
             with contextlib.suppress(Expired, DeadlineExceeded):
-                await anext(watched, None)
+                async for event in watched:
+                    if event.object.metadata.resource_version != of.metadata.resource_version:
+                        return
+        # A server or a proxy may end every watch at once.
+        pause_s = min(began + _RETRY_S, until) - monotonic()
+        if pause_s > 0:
+            await self._http.sleep(pause_s)
 
     # --- which operator -----------------------------------------------------------------------------------------------
 

@@ -17,12 +17,12 @@ import threading
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, Generic, Self, TypeVar
 
-from pytikv.errors import ConfigError, DeadlineExceeded, TikvError
+from pytikv.errors import ConfigError, DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.k8s.cache import Cache, Change, Index, read_head
 from pytikv.k8s.errors import Expired, Forbidden
 from pytikv.k8s.loop_thread import LoopThread
 from pytikv.k8s.resource import Resource
-from pytikv.k8s.resources import AsyncResources, Selector
+from pytikv.k8s.resources import ALL_NAMESPACES, AsyncResources, Selector
 from pytikv.rt import aio_timers
 from pytikv.rt.clock import monotonic
 
@@ -45,12 +45,22 @@ class _Reading(Generic[R]):
     _namespace: str
 
     def get(self, name: str, namespace: str | None = None) -> R | None:
-        """Return an object from the copy, or None if it does not exist. `namespace`: None for the informer's own."""
-        return self._cache.get((self._namespace if namespace is None else namespace, name))
+        """Return an object from the copy, or None if it does not exist.
+
+        `namespace` defaults to the informer's own, and is ignored for a kind without namespaces. Raises InvalidArgument
+        if an informer of all namespaces is not given one.
+        """
+        if not self._cache.kind.is_namespaced:
+            return self._cache.get(("", name))
+        namespace = self._namespace if namespace is None else namespace
+        if namespace == ALL_NAMESPACES:
+            raise InvalidArgument(f"{self._cache.kind.kind} {name!r}: name one namespace instead of ALL_NAMESPACES")
+        return self._cache.get((namespace, name))
 
     def list(self, namespace: str | None = None) -> builtins.list[R]:
         """Return the objects of one namespace, or of all namespaces if `namespace` is None."""
-        return self._cache.all(namespace)
+        is_narrowed = self._cache.kind.is_namespaced and namespace != ALL_NAMESPACES
+        return self._cache.all(namespace if is_narrowed else None)
 
     def by_index(self, index: str, value: str) -> builtins.list[R]:
         """Return the objects that an index lists under `value`."""

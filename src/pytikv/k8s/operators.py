@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, Literal, Protocol, TypeVar
 from pytikv.errors import InvalidArgument, Outcome, TikvError, UnsupportedByServer
 from pytikv.k8s.configs import setting
 from pytikv.k8s.errors import Forbidden, NotFound, NotInstalled
-from pytikv.k8s.plan import ClusterPlan, Settings, check_scale_in, overridden
+from pytikv.k8s.plan import ClusterPlan, Settings, check_scale_in, check_upgrade, overridden, spread_over_nodes
 from pytikv.k8s.resource import PersistentVolume, PersistentVolumeClaim, Pod, Resource
 from pytikv.k8s.resources import AsyncResources
 from pytikv.k8s.state import ClusterState, judge_groups, judge_tidb_cluster
@@ -59,7 +59,7 @@ class Operator(ABC):
         """Change the number of members and stores. None keeps the number."""
 
     @abstractmethod
-    async def upgrade(self, name: str, version: str) -> None: ...
+    async def upgrade(self, name: str, version: str, allow_downgrade: bool) -> None: ...
 
     async def pause(self, name: str, paused: bool) -> None:
         """Tell the operator to ignore the cluster, or to manage it again."""
@@ -106,6 +106,8 @@ class OperatorV1(Operator):
         pd = PdSpec(replicas=plan.pd, requests={"storage": plan.pd_storage}, config=plan.pd_config or "")
         tikv = TikvSpec(replicas=plan.tikv, requests={"storage": plan.storage}, config=plan.tikv_config or "")
         pd.storage_class_name = tikv.storage_class_name = plan.storage_class
+        pd.affinity = spread_over_nodes({_INSTANCE: plan.name, _COMPONENT: "pd"})
+        tikv.affinity = spread_over_nodes({_INSTANCE: plan.name, _COMPONENT: "tikv"})
         spec = TidbClusterSpec(version=plan.version, pv_reclaim_policy="Retain", pd=pd, tikv=tikv)
         spec.config_update_strategy = "RollingUpdate"
         # Without this, each store advertises 0.0.0.0 as its status address.
@@ -135,7 +137,7 @@ class OperatorV1(Operator):
         wanted = {"pd": pd, "tikv": tikv}
         await self._patch(name, {key: {"replicas": count} for key, count in wanted.items() if count is not None})
 
-    async def upgrade(self, name: str, version: str) -> None:
+    async def upgrade(self, name: str, version: str, allow_downgrade: bool) -> None:
         """Also changes the version of components that have their own."""
         cluster = await self._resources(TidbCluster).get(name)
         _check_images(cluster)
@@ -147,6 +149,8 @@ class OperatorV1(Operator):
                     f"spec.{key}.version of cluster {name!r} is empty, so the operator runs {part.base_image!r} "
                     "whatever the version is: change that image instead"
                 )
+        if not allow_downgrade:
+            check_upgrade(name, [part.version or spec.version for part in parts.values()], version)
         own = {key: {"version": version} for key, part in parts.items() if part.version}
         await self._patch(name, {"version": version, **own})
 
@@ -270,11 +274,13 @@ class OperatorV2(Operator):
             changes.append((stores, {"replicas": tikv}))
         await self._patch_all(changes)
 
-    async def upgrade(self, name: str, version: str) -> None:
+    async def upgrade(self, name: str, version: str, allow_downgrade: bool) -> None:
         """The operator upgrades the components in the right order."""
         groups = await self._groups_of(name, log_level=logging.WARNING)
         for group in groups:
             _check_image(group, version)
+        if not allow_downgrade:
+            check_upgrade(name, [group.spec.template.spec.version for group in groups], version)
         await self._patch_all([(group, {"template": {"spec": {"version": version}}}) for group in groups])
 
     async def _patch_all(self, changes: Sequence[tuple[Group, dict[str, Any]]]) -> None:
@@ -382,4 +388,6 @@ def _new_group(kind: type[Group], plan: ClusterPlan, replicas: int, storage: str
     if plan.storage_class is not None:
         volume["storageClassName"] = plan.storage_class
     template.volumes = [volume]
+    labels = {"pingcap.com/cluster": plan.name, "pingcap.com/component": "pd" if kind is PDGroup else "tikv"}
+    template.overlay = {"pod": {"spec": {"affinity": spread_over_nodes(labels)}}}
     return group

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, TypeVar
 
 from pytikv.errors import InvalidArgument
@@ -17,6 +17,7 @@ from pytikv.settings.documents import LimitExceeded, check_limits
 
 DEFAULT_VERSION: Final = "v8.5.7"
 _VERSION: Final = re.compile(r"v?(\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?)\Z", re.ASCII)
+_MINOR_VERSION: Final = re.compile(r"v?(\d+)\.(\d+)", re.ASCII)
 _MIN_VOLUME_BYTES: Final = 100 * 10**6
 _DEFAULT_RESERVE_BYTES: Final = 5 << 30  # TiKV's storage.reserve-space
 _DEFAULT_REPLICAS: Final = 3  # PD's replication.max-replicas
@@ -164,3 +165,26 @@ def check_scale_in(name: str, before: int, after: int, pd_config: Mapping[str, A
             f"cluster {name!r} keeps {replicas} replicas of each region, so it cannot shrink to {after} stores: "
             "first lower replication.max-replicas, both in the running PD and in the cluster's configuration of PD"
         )
+
+
+def check_upgrade(name: str, present: Iterable[str | None], version: str) -> None:
+    """Raise InvalidArgument if a component has a higher major or minor version than `version`."""
+    for one in filter(None, present):
+        if _minor_version(one) > _minor_version(version):
+            raise InvalidArgument(
+                f"cluster {name!r} has {one}, and {version} may be unable to open its data: restore a backup into a "
+                f"new cluster instead. If no pod has started with {one}, use allow_downgrade=True or --allow-downgrade"
+            )
+
+
+def _minor_version(tag: str) -> tuple[int, ...]:
+    """Return the major and minor version, or nothing for a tag such as `latest`."""
+    found = _MINOR_VERSION.match(tag)
+    return () if found is None else tuple(map(int, found.groups()))
+
+
+def spread_over_nodes(labels: Mapping[str, str]) -> dict[str, Any]:
+    """Return an affinity that puts the pods with these labels on different nodes, as far as there are enough nodes."""
+    term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": dict(labels)}}
+    preference = {"weight": 100, "podAffinityTerm": term}
+    return {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [preference]}}

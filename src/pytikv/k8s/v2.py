@@ -50,6 +50,7 @@ class _TemplateSpec(View):
     volumes = Field(list[dict[str, Any]])
     resources = Field(dict[str, Any])
     server = Field(dict[str, Any])
+    overlay = Field(dict[str, Any])
 
 
 class _Template(View):

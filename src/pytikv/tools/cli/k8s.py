@@ -197,12 +197,15 @@ def scale(
 def upgrade(
     name: Name,
     version: Annotated[str, typer.Argument(help="The new version, such as v8.5.7.")],
+    allow_downgrade: Annotated[
+        bool, typer.Option("--allow-downgrade", help="Accept a lower minor version, which may not open the data.")
+    ] = False,
     wait: WaitOption = False,
     timeout: TimeoutOption = 3600.0,
     flags: Flags = Flags(),
 ) -> None:
     """Upgrade PD and TiKV to another version, one pod at a time."""
-    _change(lambda client: client.upgrade(name, version), wait, timeout, flags)
+    _change(lambda client: client.upgrade(name, version, allow_downgrade=allow_downgrade), wait, timeout, flags)
 
 
 @command("pytikv k8s wait orders --timeout 1200")
