@@ -52,7 +52,7 @@ from pytikv.errors import (
     WrongType,
     redact_keys,
 )
-from pytikv.observe.redaction import redact_logs
+from pytikv.observe.redaction import log_keys, redact_logs
 from pytikv.rt.tls import TLS
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.policies import (
@@ -172,6 +172,7 @@ __all__ = [
     "connect_async",
     "context",
     "deadline",
+    "log_keys",
     "logging",
     "profile",
     "redact_keys",

@@ -33,9 +33,9 @@ _redact = False
 
 
 def redact_keys(on: bool) -> None:
-    """Hide keys in errors, logs and metrics from now on, for the whole process.
+    """Hide keys in errors and profiles from now on, for the whole process.
 
-    The errors of tables then also hide the values that they quote. Logs, spans and metrics never have values.
+    The errors of tables then also hide the values that they quote. Logs, spans and metrics hide both by default.
     """
     global _redact
     _redact = on

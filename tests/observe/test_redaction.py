@@ -9,7 +9,9 @@ import io
 import json
 import logging
 import pickle
+import re
 from decimal import Decimal
+from pathlib import Path
 from typing import Annotated
 
 import msgspec
@@ -355,3 +357,15 @@ keys = st.binary(max_size=8) | st.text("b'\"\\ ", max_size=8).map(str.encode)
 def test_any_key_is_taken_out_of_a_text(start, end):
     text = "the job's range from {} to {} of table 'b' or 'club' has changed"
     assert without_keys(text.format(format_key(start), format_key(end))) == text.format("?", "?")
+
+
+def test_every_logger_of_the_library_hides_keys(caplog):
+    sources = [path.read_text() for path in Path(pytikv.__file__).parent.rglob("*.py")]
+    names = {name for text in sources for name in re.findall(r'getLogger\("(pytikv[^"]*)"\)', text)}
+    # Simulations have no user's data.
+    names.remove("pytikv.testing")
+    remarks = ["from b'token' on", 'key "746F6B656EFF" at 461234567890123456', "Lock { key: [116, 111] }"]
+    for name in names:
+        caplog.clear()
+        logging.getLogger(name).warning("%s; %s; %s; %s", *remarks, KeyError("token"))
+        assert caplog.messages == ['from ? on; key "?" at 461234567890123456; Lock { key: ? }; KeyError'], name

@@ -63,6 +63,13 @@ async def pairs_at_rows(sim, db, keys):
 
 
 @pytest.fixture
+def logged_keys():
+    pytikv.log_keys(True)
+    yield
+    pytikv.log_keys(False)
+
+
+@pytest.fixture
 def redacted():
     pytikv.redact_keys(True)
     yield
@@ -71,7 +78,7 @@ def redacted():
 
 @pytest.mark.long
 @in_simulation
-async def test_the_histogram_names_the_table_and_index_or_else_the_range(sim, registry):
+async def test_the_histogram_names_the_table_and_index_or_else_the_range(logged_keys, sim, registry):
     db, bookings = await connect(sim)
     for work in bookings.by_key, bookings.by_index, take_seat:
         await crowd(sim, db, work)
@@ -95,7 +102,7 @@ def few_labels(monkeypatch):
 
 @pytest.mark.long
 @in_simulation
-async def test_the_histogram_has_a_limited_number_of_series(few_labels, sim, registry):
+async def test_the_histogram_has_a_limited_number_of_series(logged_keys, few_labels, sim, registry):
     db, bookings = await connect(sim)
     for key in b"a", b"b", b"c", b"d", b"a":
         await pairs_at_rows(sim, db, [key])
@@ -109,7 +116,7 @@ async def test_the_histogram_has_a_limited_number_of_series(few_labels, sim, reg
 
 
 @in_simulation
-async def test_redacted_keys_appear_nowhere(redacted, sim, registry):
+async def test_redacted_keys_appear_nowhere(redacted, logged_keys, sim, registry):
     db = await sim.connect()
     with pytikv.profile() as report:
         await crowd(sim, db, take_seat)
@@ -186,10 +193,33 @@ async def test_a_profile_without_a_conflict_shows_no_turn(sim):
 
 
 @in_simulation
-async def test_the_slow_log_names_the_range_of_a_slow_wait(sim):
+async def test_the_slow_log_names_the_range_of_a_slow_wait(logged_keys, sim):
     stream = io.StringIO()
     with pytikv.logging.json(stream):
         async with await sim.connect(slow_log=10 * TRIP_S) as db:
             await crowd(sim, db, take_seat)
     lines = [json.loads(text) for text in stream.getvalue().splitlines()]
     assert {name for line in lines if line["method"] == "txn_turn" for name in line["phases"]} == {f"turn wait {RANGE}"}
+
+
+@in_simulation
+async def test_by_default_only_a_profile_names_the_keys(sim, registry):
+    stream = io.StringIO()
+    with pytikv.logging.json(stream, "DEBUG", calls="all"), pytikv.profile() as report:
+        async with await sim.connect(slow_log=TRIP_S / 10) as db:
+            await pairs_at_rows(sim, db, [b"session_9f8e"])
+            await sim.rt.sleep(1)  # the slow log has a limit for each second
+            await crowd(sim, db, take_seat)
+    assert set(report.turns) == {"key b'session_9f8e'", RANGE}
+    assert set(counts(registry, METRIC)) == {("", "key ?", ""), ("", "the range from ? to ?", "")}
+    assert "turn wait key ?" in stream.getvalue()
+    assert "9f8e'" not in stream.getvalue()
+    assert "seat/" not in stream.getvalue()
+
+
+@in_simulation
+async def test_logged_keys_do_not_include_those_of_an_index(logged_keys, sim, caplog):
+    db, bookings = await sim.connect(slow_log=10 * TRIP_S), Bookings()
+    await bookings.table.put(db, Booking(0, 0, ""))
+    await crowd(sim, db, bookings.by_index)
+    assert "from ? to ? of index 'gate'" in caplog.text

@@ -1,12 +1,13 @@
-"""What logs and spans may say about an error or a remark: never a value of a row, and no key. Pure.
+"""What logs and spans may say about an error or a remark: never a value of a row, and by default no key.
 
 The text of an error is shown only if its class is pytikv's and declares `_quotes_values = False`, or if it is an error
 of the operating system. Any other error, also one of the program or of another library, appears with its class, code,
 table and field.
-Keys are taken out of every text, because the key of an index entry contains values of its row.
+Keys are taken out of every text, because they hold session tokens and mail addresses. After `log_keys(True)`, only the
+keys of indexes are, because they contain values of rows.
 
-A filter on the library's loggers applies this to all handlers. It sees only the arguments of a record, so pass an error
-or a `Quoting` text as an argument, and never format it into the message.
+A filter on the library's loggers applies this to all handlers. It sees only the arguments of a record, so pass an
+error, a key or a `Quoting` text as an argument, and never format it into the message.
 """
 
 from __future__ import annotations
@@ -22,15 +23,39 @@ from pytikv.observe.key_owners import owner_of, shown_owner
 
 E = TypeVar("E", bound=TikvError)
 
-LOGGERS: Final = ("pytikv", "pytikv.backup", "pytikv.export", "pytikv.load")
-"""A filter does not see the records of child loggers, so each one that logs errors or remarks is listed."""
+LOGGERS: Final = (
+    "pytikv",
+    "pytikv.backup",
+    "pytikv.export",
+    "pytikv.load",
+    "pytikv.server",
+    "pytikv.server.cleanup",
+    "pytikv.server.engine",
+    "pytikv.server.gc",
+    "pytikv.slow",
+    "pytikv.wire.server",
+)
+"""A filter does not see the records of child loggers, so each one is listed."""
 
 _SYSTEM_MODULES: Final = ("builtins", "socket", "ssl")
 _NAMES: Final = ("table", "field", "index", "check")
 # This matches what `format_key` returns.
 _KEY: Final = re.compile(r"""(?<![\w'"])b(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")
+# TiKV and PD write a key as upper-case hexadecimal digits, or as a list of bytes. Timestamps have no letter.
+_STORE_KEY: Final = re.compile(r"\b(?=\d*[A-F])(?:[0-9A-F]{2}){4,}\b|(?<=key: )\[[\d, ]+\]")
 _PLAIN_WORDS: Final = re.compile(r"(?:[A-Za-z_-]++(?:[ (),.:;]+|$))*")
 _MAX_CAUSES: Final = 8
+
+_logs_keys = False
+
+
+def log_keys(on: bool) -> None:
+    """Show keys in this process's logs, spans and metric labels from now on. By default, they show ``?``.
+
+    Values and the keys of indexes stay hidden, and `redact_keys(True)` has precedence.
+    """
+    global _logs_keys
+    _logs_keys = on
 
 
 class Quoting(str):
@@ -98,10 +123,13 @@ def without_keys(text: str) -> str:
 
     def replacement(found: re.Match[str]) -> str:
         key = codecs.decode(found[0][2:-1], "unicode_escape", "ignore").encode("latin-1", "ignore")
-        owner = shown_owner(owner_of(key))
-        return "?" if owner in text else f"?{owner}"
+        owner = owner_of(key)
+        if _logs_keys and (owner is None or owner[1] is None):
+            return found[0]
+        words = shown_owner(owner)
+        return "?" if words in text else f"?{words}"
 
-    return _KEY.sub(replacement, text)
+    return _KEY.sub(replacement, _STORE_KEY.sub("?", text))
 
 
 def redacted_error(error: BaseException, causes: int = _MAX_CAUSES) -> str:
@@ -173,8 +201,8 @@ def _stand_in(error: BaseException) -> RedactedError:
 def _redacted_argument(argument: object) -> object:
     if isinstance(argument, BaseException):
         return redacted_error(argument)
-    if isinstance(argument, Quoting):
-        return argument.redacted
+    if isinstance(argument, str):
+        return without_keys(redacted_text(argument))
     return argument
 
 

@@ -4,7 +4,7 @@ Enabled by the connect option ``slow_log=0.1`` (seconds; off by default) for the
 for people. The JSON form (`pytikv.logging.json`) has the fields of a call and these:
 
     phases       milliseconds by what they were spent on: "client", "network s1:20160", "server s1:20160",
-                 "lock wait read", "turn wait key b'k'", "back-off regionMiss", "timestamps", ...; the sum is
+                 "lock wait read", "turn wait key ?", "back-off regionMiss", "timestamps", ...; the sum is
                  `duration_ms` (`observe.attribution`)
     txn_phases   milliseconds of prewrite, check, commit and rollback, whose details are in `phases`
     rpcs         number of requests; `retries`: number of waits before a retry
@@ -205,11 +205,9 @@ def slow_facts(record: CallRecord) -> dict[str, Any]:
 def phases(record: CallRecord) -> dict[str, float]:
     """Return the milliseconds of a call by what they were spent on, longest first. The sum is its duration."""
     sums: defaultdict[str, float] = defaultdict(float)
-    # The keys of an index contain values of rows.
-    in_indexes = {step.name for step in record.steps if step.kind == "turn" and step.detail and step.detail[1]}
     for slot, seconds in attribute_call(Call.of(record)).items():
         about = slot.store or (slot.name if slot.part in _NAMED_PARTS else "")
-        if about in in_indexes:
+        if slot.part is Part.TURN:
             about = without_keys(about)
         sums[f"{slot.part.value} {about}".rstrip()] += seconds * 1e3
     longest = sorted(sums.items(), key=lambda item: -item[1])

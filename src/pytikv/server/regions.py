@@ -50,6 +50,8 @@ MAX_NEIGHBOURS: Final = 10
 class RegionError(Exception):
     """A region error, to return to the client in `error`."""
 
+    _quotes_values = False
+
     def __init__(self, error: errorpb.Error) -> None:
         super().__init__(error.message)
         self.error = error

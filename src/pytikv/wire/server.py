@@ -174,7 +174,7 @@ class ServerConnection(ConnectionHandler):
                 transport.write(settings_frame({}))
         else:
             self._write_out()
-        _log.info("%s broke the protocol: %s", self.peer, error)
+        _log.info("%s broke the protocol: %s", self.peer, str(error))
         self._end_calls()
         if self._blocked:
             transport.abort()

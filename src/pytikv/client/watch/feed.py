@@ -29,6 +29,7 @@ from pytikv.client.watch.spill import Spill
 from pytikv.client.watch.stores import History, Holder, Stores
 from pytikv.client.watch.subscriptions import Subscription, Subscriptions
 from pytikv.errors import ClientClosed, InvalidArgument, SnapshotTooOld, TikvError, format_key
+from pytikv.observe.redaction import quote_error
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
@@ -253,7 +254,7 @@ class Feed:
         except TikvError as error:
             if not decisions.is_passing(error):
                 raise
-            self._subscriptions.note_failure(part, str(error), TICK_S)
+            self._subscriptions.note_failure(part, quote_error(error), TICK_S)
             return
         # After a merge, the subscription of a neighbour may have replaced the part.
         if self._frontier.is_idle(part):

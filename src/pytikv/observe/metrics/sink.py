@@ -33,6 +33,7 @@ from pytikv.observe.metrics.histogram import (
     SharedCell,
     check_buckets,
 )
+from pytikv.observe.redaction import without_keys
 from pytikv.observe.tables import METHOD_PREFIX
 from pytikv.observe.telemetry import CallRecord, CallStep, Sink, ids_of
 from pytikv.rt.forks import in_child, notice_fork
@@ -200,7 +201,7 @@ class Metrics(Sink, Collector):
 
     def _on_turn(self, step: CallStep) -> None:
         if step.detail is None:
-            labels = "", "", self._ranges.label(step.name)
+            labels = "", "", self._ranges.label(without_keys(step.name))
         else:
             table, index = step.detail
             table = self._tables.label(table)
@@ -332,7 +333,7 @@ def _register(registry: CollectorRegistry, metrics: Metrics) -> None:
 # own, because they consist of calls. After `MAX_TABLES` names, further tables share the label `OTHER_TABLES`.
 #
 # A wait for a turn has the labels `table` and `index`. If its keys belong to no table, `range` names the key or the
-# range instead, as far as `redact_keys` allows. After `MAX_RANGES` names, further ranges share the label
+# range instead, with keys only after `log_keys`. After `MAX_RANGES` names, further ranges share the label
 # `OTHER_RANGES`.
 #
 # The metrics belong to no registry: `sink.Metrics` collects them. Those that every call updates use the faster

@@ -437,7 +437,8 @@ class Order:
     peer_id: int = 0
     version: int = 0
     """For SPLIT: the region's version before."""
-    keys: tuple[bytes, ...] = ()
+    keys: tuple[bytes, ...] = dataclasses.field(default=(), repr=False)
+    """For SPLIT: where to split. Orders are logged, so their text has no keys."""
 
     def is_done(self, region: RegionInfo) -> bool:
         """Return whether a report shows that the order was executed."""
