@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import os
 import socket
 
@@ -16,8 +17,10 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.rt.tls import TLS
 from pytikv.server import ports
 from pytikv.server.metrics.counters import StoreMetrics
+from pytikv.server.pd.config import PdProcessConfig
 from pytikv.server.serve import MixedDataWarning, ServeConfig, Server
 from pytikv.server.storage.api_version import ApiVersion
+from pytikv.server.store_config import StoreServerConfig
 from pytikv.wire.channel import ClientChannel
 from pytikv.wire.errors import ConnectFailed, RpcError
 
@@ -77,7 +80,24 @@ def test_valid_configurations():
     ServeConfig().check()
     ServeConfig(addr="localhost:1", pd_addr="127.1.2.3:1", status_addr="[::1]:1").check()
     ServeConfig(addr="0.0.0.0:0", insecure=True, advertise_host="db.example").check()
-    ServeConfig(addr="192.0.2.1:1", tls=TLS(cert="c", key="k")).check()
+    ServeConfig(addr="192.0.2.1:1", tls=TLS(ca="a", cert="c", key="k")).check()
+    ServeConfig(addr="192.0.2.1:1", tls=TLS(cert="c", key="k"), insecure=True).check()
+    ServeConfig(addr="127.0.0.1:1", tls=TLS(cert="c", key="k")).check()
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        ServeConfig(addr="192.0.2.1:1"),
+        ServeConfig(status_addr="192.0.2.1:1"),
+        PdProcessConfig(client_urls=("https://192.0.2.1:1",)),
+        StoreServerConfig(pd=("127.0.0.1:1",), addr="192.0.2.1:1"),
+    ],
+)
+def test_a_public_address_needs_a_ca_for_the_clients(config):
+    dataclasses.replace(config, tls=TLS(ca="a", cert="c", key="k")).check()
+    with pytest.raises(ConfigError, match=r"admit everyone.*--insecure"):
+        dataclasses.replace(config, tls=TLS(cert="c", key="k")).check()
 
 
 def test_another_port_if_the_default_is_used(monkeypatch):

@@ -34,7 +34,7 @@ class StoreOptions:
     """Certificate and key of this server, also for connections to other servers. With `ca`, clients need a certificate
     signed by that authority."""
     insecure: bool = False
-    """Allow addresses other than loopback without TLS. Anyone who can connect can then read and write everything."""
+    """Allow addresses other than loopback without client certificates. Anyone can then read and write everything."""
     sync: bool = True
     """Respond to a write after it is on disk. False: respond earlier, and lose the last writes in a power failure."""
     region_split_size_bytes: int = 256 << 20
@@ -71,8 +71,9 @@ class ServeConfig(StoreOptions):
             raise ConfigError("TLS needs both a certificate and a key: set --cert and --key")
         if self.region_split_size_bytes < 1 or self.region_split_keys < 1:
             raise ConfigError("region_split_size_bytes and region_split_keys must be positive")
-        is_safe = self.tls is not None or self.insecure
         advertise = "advertise-host" if self.advertise_host is None else None
         for option, address in (("addr", self.addr), ("pd-addr", self.pd_addr), ("status-addr", self.status_addr)):
             if address is not None:
-                check_exposure(option, checked_address(option, address), is_safe=is_safe, advertise=advertise)
+                check_exposure(
+                    option, checked_address(option, address), tls=self.tls, insecure=self.insecure, advertise=advertise
+                )

@@ -42,16 +42,20 @@ def checked_address(option: str, value: object) -> str:
     return address
 
 
-def check_exposure(option: str, address: str, *, is_safe: bool, advertise: str | None) -> None:
-    """Raise ConfigError for an address without a host, or for a non-local address unless `is_safe`.
+def check_exposure(option: str, address: str, *, tls: TLS | None, insecure: bool, advertise: str | None) -> None:
+    """Raise ConfigError for an address without a host, or for a public one that admits everyone without `insecure`.
 
     `advertise`: the option that sets another address for clients, or None if that option is set.
     """
     host, _ = split_address(address)
     if not host:
         raise ConfigError(f"{option}: {address!r} has no host: use 127.0.0.1{address}, or 0.0.0.0{address}")
-    if not is_safe and not is_loopback_host(host):
-        raise ConfigError(f"{option}: other machines can reach {host}: use TLS, or allow it with --insecure")
+    checks_clients = tls is not None and tls.ca is not None
+    if not (checks_clients or insecure or is_loopback_host(host)):
+        raise ConfigError(
+            f"{option}: other machines can reach {host}, and the server would admit everyone: use TLS with a CA for "
+            "the clients' certificates, or allow it with --insecure"
+        )
     if advertise is not None and _is_wildcard(host):
         raise ConfigError(f"{option}: clients cannot connect to {host}: set --{advertise}")
 

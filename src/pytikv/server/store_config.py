@@ -294,13 +294,14 @@ class StoreServerConfig(StoreOptions):
         if self.region_split_size_bytes < 1 or self.region_split_keys < 1:
             raise ConfigError("region-split-size and region-split-keys must be positive")
         self.timing.check()
-        is_safe = self.tls is not None or self.insecure
         told = {"addr": self.advertise_addr, "status_addr": self.advertise_status_addr}
         for option, advertised in told.items():
             address = getattr(self, option)
             if address is not None:
                 advertise = None if advertised else f"advertise-{option.replace('_', '-')}"
-                check_exposure(option.replace("_", "-"), address, is_safe=is_safe, advertise=advertise)
+                check_exposure(
+                    option.replace("_", "-"), address, tls=self.tls, insecure=self.insecure, advertise=advertise
+                )
 
 
 def _endpoints(name: str, value: object) -> tuple[str, ...]:

@@ -408,3 +408,29 @@ def test_a_file_counts_only_for_the_size_of_its_own_column_family(tmp_path: Path
     engine.close()
     assert 1_200_000 < sizes["default"] < 2_000_000
     assert sizes["lock"] + sizes["write"] < 100_000
+
+
+@pytest.mark.parametrize(
+    ("content", "is_ours", "mode"),
+    [("", True, 0o2770), ("lost+found", True, 0o2770), ("notes", True, 0o2775), ("", False, 0o2775)],
+)
+def test_others_lose_their_access_to_an_empty_folder_of_ours(tmp_path, monkeypatch, content, is_ours, mode):
+    path = tmp_path / "store"
+    (path / content).mkdir(parents=True)
+    path.chmod(0o2775)
+    if not is_ours:
+        monkeypatch.setattr("os.geteuid", lambda: path.stat().st_uid + 1)
+    RocksEngine(str(path)).close()
+    assert stat.S_IMODE(path.stat().st_mode) == mode
+
+
+def test_a_store_opens_on_a_file_system_without_permissions(tmp_path, monkeypatch):
+    asked = []
+
+    def refuse(path, mode):
+        asked.append(path)
+        raise PermissionError
+
+    monkeypatch.setattr("os.chmod", refuse)
+    RocksEngine(str(tmp_path)).close()
+    assert asked == [str(tmp_path)]

@@ -27,6 +27,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import stat
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
@@ -578,6 +579,16 @@ def _in_use(path: str, pid: str) -> StorageError:
     )
 
 
+def _exclude_others(path: str) -> None:
+    """Take the access of others from a directory that is about to become a store, if it is ours and empty."""
+    # Some file systems have no permissions, and a store works without them.
+    with contextlib.suppress(OSError):
+        found = os.stat(path)
+        is_empty = set(os.listdir(path)) <= {"lost+found"}
+        if is_empty and found.st_uid == os.geteuid():
+            os.chmod(path, stat.S_IMODE(found.st_mode) & ~stat.S_IRWXO)
+
+
 class PathLock:
     """This process's lock on a directory, held until `release`."""
 
@@ -585,6 +596,7 @@ class PathLock:
         """Create the directory if necessary and lock it. Raises StorageError."""
         try:
             os.makedirs(path, mode=0o700, exist_ok=True)
+            _exclude_others(path)
             self._real_path = os.path.realpath(path)
         except FileExistsError:
             raise StorageError(f"{path} is a file, not a directory") from None

@@ -47,7 +47,7 @@ class PdProcessConfig(PdConfig):
     schedule: Schedule = DEFAULT_SCHEDULE
     tls: TLS | None = None
     insecure: bool = False
-    """Allow addresses other than loopback without TLS. Anyone who can connect can then change the cluster."""
+    """Allow addresses other than loopback without client certificates. Anyone can then change the cluster."""
 
     @property
     def directory(self) -> str:
@@ -60,11 +60,10 @@ class PdProcessConfig(PdConfig):
             raise ConfigError("TLS needs both a certificate and a key: set --cert and --key")
         if not self.client_urls:
             raise ConfigError("client-urls is empty")
-        is_safe = self.tls is not None or self.insecure
         advertise = None if self.advertise_client_urls else "advertise-client-urls"
         for url in self.client_urls:
             address = url_address("client-urls", url, tls=self.tls is not None)
-            check_exposure("client-urls", address, is_safe=is_safe, advertise=advertise)
+            check_exposure("client-urls", address, tls=self.tls, insecure=self.insecure, advertise=advertise)
         for url in self.advertise_client_urls:
             url_address("advertise-client-urls", url, tls=self.tls is not None)
 

@@ -12,7 +12,7 @@ ApiVersion = Literal["1", "1ttl", "2"]
 CertOption = Annotated[str | None, typer.Option(metavar="FILE", help="Certificate of the server (PEM). Enables TLS.")]
 KeyOption = Annotated[str | None, typer.Option(metavar="FILE", help="Private key of the certificate (PEM).")]
 CaOption = Annotated[str | None, typer.Option(metavar="FILE", help="CA file (PEM) to verify client certificates.")]
-InsecureOption = Annotated[bool, typer.Option("--insecure", help="Allow unencrypted connections from other machines.")]
+InsecureOption = Annotated[bool, typer.Option("--insecure", help="Admit other machines without a client certificate.")]
 StatusOption = Annotated[
     str | None, typer.Option(metavar="HOST:PORT", help="Address of the status pages. Default: 127.0.0.1:20180.")
 ]
