@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from typing import Any
 
@@ -9,6 +10,8 @@ import pytest
 
 import pytikv
 from pytikv.tools.simulation.fleet import URL
+from pytikv.wire.request_headers import RequestHeaders
+from pytikv.wire.ways import join_way
 
 
 class Provider:
@@ -251,3 +254,53 @@ def test_a_provider_that_returns_no_token(world, fleet, answer, words) -> None:
 def test_an_option_that_is_not_a_provider() -> None:
     with pytest.raises(pytikv.ConfigError, match="token_provider"):
         pytikv.ClientConfig(token_provider="secret")
+
+
+def test_a_client_with_tokens_does_not_connect_to_another_machine_without_tls(run, fleet, world) -> None:
+    async def body(client: Any) -> None:
+        raise AssertionError("connected")
+
+    with pytest.raises(pytikv.ConfigError, match="token_without_tls=True"):
+        run(body, token_provider=Provider(world), token_without_tls=False)
+    assert not fleet.seen
+
+
+@pytest.mark.parametrize("kind", [pytikv.AsyncRawClient, pytikv.AsyncTransactionClient])
+def test_a_user_token_is_not_sent_to_another_machine_without_tls(run, fleet, kind) -> None:
+    async def body(client: Any) -> None:
+        async def put() -> None:
+            if kind is pytikv.AsyncRawClient:
+                await client.put(b"a", b"refused")
+            else:
+                await client.run(lambda txn: txn.put(b"a", b"refused"))
+
+        # The first refusal is that of a request to PD, and the second that of a request to the store.
+        for _ in range(2):
+            with pytikv.context(user_token="of-alice"), pytest.raises(pytikv.ConfigError, match="no TLS") as caught:
+                await put()
+            assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
+            reader = client if kind is pytikv.AsyncRawClient else client.snapshot()
+            assert await reader.get(b"a") is None
+
+    run(body, kind, token_without_tls=False)
+    assert not any("authorization" in seen.headers for seen in fleet.seen)
+
+
+@pytest.mark.parametrize(
+    ("way", "is_secure", "is_sent"),
+    [
+        ("127.0.0.1:1", False, True),
+        ("localhost:1", False, True),
+        ("[::1]:1", False, True),
+        ("store:1", True, True),
+        ("store:1", False, False),
+        ("127.0.0.1.example:1", False, False),
+        (join_way("store:1", "127.0.0.1:1"), False, False),
+        (join_way("127.0.0.1:1", "store:1"), False, False),
+    ],
+)
+def test_a_token_needs_tls_or_a_way_within_the_machine(way: str, is_secure: bool, is_sent: bool) -> None:
+    headers = RequestHeaders(way)
+    headers.is_secure = is_secure
+    with contextlib.nullcontext() if is_sent else pytest.raises(pytikv.ConfigError):
+        assert b"Bearer t" in headers.encode("/path", (("authorization", "Bearer t"),))

@@ -151,6 +151,8 @@ def run(world: World, fleet: Watched) -> Callable[..., Any]:
 
     def run(body: Callable[[Any], Any], client_type: Any = pytikv.AsyncRawClient, **options: Any) -> Any:
         rt = world.process("client")
+        # Simulated hosts are not loopback addresses.
+        options.setdefault("token_without_tls", True)
 
         async def main() -> Any:
             async with await client_type._open(rt, URL, options) as client:

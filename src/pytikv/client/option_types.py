@@ -52,6 +52,7 @@ class ConnectOptions(TypedDict, total=False):
     sla: Mapping[str, float]
     service_class: str | None
     token_provider: Callable[[], Any] | None
+    token_without_tls: bool
     rpc_timeout: float
     connect_timeout: float
     pd_timeout: float

@@ -106,6 +106,10 @@ class ClientConfig(kinds.Checked):
     which it expires. In asyncio clients a coroutine function is allowed. The function is called again before the token
     expires."""
 
+    token_without_tls: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
+    """Whether the token of `token_provider` or a `user_token` may be sent to another machine without TLS. Set it only
+    if something else encrypts the connections, such as a service mesh. Loopback addresses do not need it."""
+
     rpc_timeout: float = field(default=5.0, metadata=kinds.kind(kinds.seconds(), view="all"))
     """Seconds that one request to a store may take before it counts as lost. There are two exceptions. A
     compare_and_swap, or a request over a range of keys such as a scan, may take all the time that its call has left.

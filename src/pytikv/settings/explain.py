@@ -19,8 +19,9 @@ _HIDDEN: Final = "***"
 
 GROUPS: Final = {
     "Most used": "strict isolation timeout keyspace tls retry metrics tracing slow_log replica_read",
-    "Connections": """api_version tls_server_name token_provider addresses forwarding grpc_concurrency max_connections
-        idle_timeout keepalive_time keepalive_timeout max_message_bytes use_query_region interceptors""",
+    "Connections": """api_version tls_server_name token_provider token_without_tls addresses forwarding
+        grpc_concurrency max_connections idle_timeout keepalive_time keepalive_timeout max_message_bytes
+        use_query_region interceptors""",
     "Time limits": "sla service_class rpc_timeout connect_timeout pd_timeout",
     "Failing stores": "retry_budget breaker bulkhead adaptive_limit hedge_after_ms hedge_ratio match_labels",
     "Raw keys": "retry_lost_writes atomic max_key_size cf ttl cas_delete",

@@ -32,6 +32,8 @@ class ChannelConfig:
     """Whether `connect` succeeds only when the server has responded, which takes one more round trip."""
     given_up_after: float = math.inf
     """On an exclusive runtime, the connection ends if a request times out after so long a silence."""
+    token_without_tls: bool = False
+    """Whether a token may be sent to another machine without TLS."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

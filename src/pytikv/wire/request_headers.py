@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from pytikv._version import __version__
+from pytikv.codec.address import is_loopback_host, split_address
+from pytikv.errors import ConfigError
 from pytikv.wire import grpc
 from pytikv.wire.http2.headers import Header, encode_headers
 from pytikv.wire.ways import FORWARDED_HOST, split_way
@@ -17,24 +19,43 @@ _BLOCKS_KEPT: Final = 256
 _AUTHORIZATION: Final = "authorization"
 
 
+def check_token_without_tls(way: str) -> None:
+    """Raise ConfigError unless a token that is sent on this way stays on the machine."""
+    for address in filter(None, split_way(way)):
+        if not is_loopback_host(split_address(address)[0]):
+            raise ConfigError(
+                f"the token is not sent to {address}, because the connection has no TLS: use TLS, or set "
+                "token_without_tls=True if a service mesh or a tunnel encrypts the connection"
+            )
+
+
 class RequestHeaders:
     """The headers of the requests on one connection. `authorization` is added to all of them.
 
     `address` may be a way through a forwarder (`ways`).
     """
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, token_without_tls: bool = False) -> None:
         self.is_secure = False
+        self._way = address
+        self._token_without_tls = token_without_tls
         self.authorization: Metadata = ()
         self._address, self._forwarder = split_way(address)
         self._blocks: dict[bytes, bytes] = {}
 
     def encode(self, path: bytes | str, metadata: Metadata = (), timeout_s: float | None = None) -> bytes:
-        """Return the header block of a call. An authorization in `metadata` replaces that of the connection."""
+        """Return the header block of a call. An authorization in `metadata` replaces that of the connection.
+
+        Raises ConfigError if that authorization would leave the machine unencrypted.
+        """
         block = self._path_block(path.encode("ascii") if isinstance(path, str) else path)
+        has_token = False
         if metadata:
+            has_token = any(name == _AUTHORIZATION for name, _ in metadata)
+            if has_token and not (self.is_secure or self._token_without_tls):
+                check_token_without_tls(self._way)
             block += encode_headers(_encode_metadata(metadata))
-        if self.authorization and not any(name == _AUTHORIZATION for name, _ in metadata):
+        if self.authorization and not has_token:
             block += encode_headers(_encode_metadata(self.authorization))
         if timeout_s is not None:
             block += encode_headers(((b"grpc-timeout", grpc.encode_timeout(timeout_s)),))

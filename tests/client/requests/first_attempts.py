@@ -44,7 +44,7 @@ SETTINGS = {
     "deadline": ({}, lambda: pytikv.deadline(0.3)),
     "no time": ({}, lambda: pytikv.deadline(0)),
     "context": ({"priority": "low"}, lambda: pytikv.context(tenant_id="a", priority="high", trace_id="1" * 32)),
-    "token": ({}, lambda: pytikv.context(user_token="secret")),
+    "token": ({"token_without_tls": True}, lambda: pytikv.context(user_token="secret")),
     "service class": ({"sla": {"quick": 0.4}, "service_class": "quick"}, contextlib.nullcontext),
     "follower": ({"replica_read": "follower"}, contextlib.nullcontext),
     "hedged": ({"hedge_after_ms": 50}, contextlib.nullcontext),

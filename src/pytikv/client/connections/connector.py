@@ -32,6 +32,7 @@ from pytikv.rt.tls import TlsContext
 from pytikv.settings.url import split_endpoint
 from pytikv.wire.channel import ChannelConfig, ClientChannel
 from pytikv.wire.errors import ConnectFailed
+from pytikv.wire.request_headers import check_token_without_tls
 from pytikv.wire.ways import split_way
 
 _RECONNECT_BASE_S: Final = 0.1
@@ -169,6 +170,8 @@ class Connector:
     async def _open(self, state: Address, deadline: float) -> ClientChannel:
         if self.slots.is_closed:
             raise ClientClosed("the client was closed")
+        if self._settings.tokens is not None and self._tls is None and not self._settings.channel.token_without_tls:
+            check_token_without_tls(state.name)
         start = self._rt.now()
         channel = ClientChannel(self._rt, address=state.name, config=self._channel_config(state))
         try:

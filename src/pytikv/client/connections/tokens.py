@@ -18,9 +18,9 @@ The channels of a `ConnectionPool` with tokens send `authorization: Bearer ...` 
 BatchCommands, timestamps. After a change of the token, long-lived streams are reopened at their next use, and
 running requests finish on the old streams. `pytikv.context(user_token=...)` around a call has precedence.
 
-The token is a `Secret` and never appears in logs, reprs or messages. Without TLS the token is sent in clear text, like
-everything else. If a server refuses the token (UNAUTHENTICATED), the call fails, and the provider is not called again
-for that.
+The token is a `Secret` and never appears in logs, reprs or messages. Without TLS, a pool with tokens connects only to
+loopback addresses, unless `token_without_tls` is set. If a server refuses the token (UNAUTHENTICATED), the call fails,
+and the provider is not called again for that.
 """
 
 from __future__ import annotations

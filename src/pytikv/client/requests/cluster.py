@@ -173,6 +173,7 @@ def _pool(
         keepalive=config.keepalive_time,
         keepalive_timeout=config.keepalive_timeout,
         on_health_feedback=on_feedback,
+        token_without_tls=config.token_without_tls,
         # Behind a proxy, a cut link still accepts connections. A write that is sent into one has an unknown outcome.
         waits_for_settings=config.forwarding,
         # A write is repeated on another way, so no other thread may keep its first copy waiting in a cut link.

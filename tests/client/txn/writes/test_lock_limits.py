@@ -69,7 +69,7 @@ def test_requests_with_streams_of_their_own_wait_outside_the_limits_too(fleet, r
         with pytikv.context(user_token="token"):
             return await crowd(rt, db, 6)
 
-    assert run(fleet, rt, {"bulkhead": 2}, use) < 0.4
+    assert run(fleet, rt, {"bulkhead": 2, "token_without_tls": True}, use) < 0.4
 
 
 def test_waiters_beyond_the_side_channel_wait_in_the_client(fleet, rt, monkeypatch):
