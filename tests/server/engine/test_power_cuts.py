@@ -142,18 +142,26 @@ def test_damage_before_durable_writes_is_an_error(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("sync", [True, False])
-def test_a_truncated_log_is_reported(
-    image: StoreCopy, tmp_path: Path, caplog: pytest.LogCaptureFixture, sync: bool
+@pytest.mark.parametrize("share", [None, 0, 0.01, 0.5, 0.999])
+def test_a_log_that_lacks_durable_writes_is_refused_until_the_loss_is_accepted(
+    image: StoreCopy, tmp_path: Path, caplog: pytest.LogCaptureFixture, share: float | None
 ) -> None:
-    """An error would not save any data."""
-    cut_off, emptied = image.copy(tmp_path / "cut"), image.copy(tmp_path / "emptied")
-    os.truncate(log_of(cut_off), image.flushed_bytes // 2)
-    os.truncate(log_of(emptied), 0)
-    for path, least in ((cut_off, 1), (emptied, 0)):
-        caplog.clear()
-        assert least <= survivors(path, sync=sync) < DURABLE
-        assert caplog.text.count("durable writes are lost") == 1
+    path = image.copy(tmp_path / "db")
+    log = log_of(path)
+    if share is None:
+        log.unlink()
+    else:
+        os.truncate(log, int(image.flushed_bytes * share))
+    for _ in range(2):
+        with pytest.raises(StorageError, match=r"durable writes are lost.*sync=off"):
+            RocksEngine(str(path))
+    mended = shutil.copytree(path, tmp_path / "mended")
+    shutil.copy(log_of(image.path), mended)
+    assert survivors(mended, sync=True) == WRITTEN
+    kept = survivors(path, sync=False)
+    assert (kept < DURABLE, kept > 0) == (True, bool(share))
+    assert survivors(path, sync=True) == kept
+    assert caplog.text.count("durable writes are lost") == 1
 
 
 @pytest.mark.long
@@ -202,14 +210,15 @@ def test_a_truncated_first_log_of_two(two_logs: Path, tmp_path: Path) -> None:
         assert survivors(path, sync=False) < 500
 
 
-def test_the_option_of_embedded_stores(tmp_path: Path) -> None:
+@pytest.mark.parametrize("how", [garbage, cut])
+def test_the_option_of_embedded_stores(tmp_path: Path, how: Callable[[bytearray, int], None]) -> None:
     live, copy = tmp_path / "live", tmp_path / "copy"
     with pytikv.RawClient.connect(f"embedded://{live}") as kv:
         for n in range(100):
             kv.put(b"%03d" % n, b"v" * 100)
         shutil.copytree(live, copy)
     log = log_of(copy)
-    damage_log(log, 0, garbage, log.stat().st_size // 2)
+    damage_log(log, 0, how, log.stat().st_size // 2)
     with pytest.raises(StorageError, match="durable writes are lost"):
         pytikv.RawClient.connect(f"embedded://{copy}")
     with pytikv.RawClient.connect(f"embedded://{copy}?sync=off") as kv:

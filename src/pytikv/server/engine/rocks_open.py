@@ -7,8 +7,9 @@ writes. So a store is first opened in the mode that accepts no damage. If that f
 with those before the damage (`DurableMark`):
 
 * If all durable writes are there, the store is opened in point-in-time mode.
-* If durable writes are lost but there is more data after the damage, which might be saved, opening fails with `sync`.
-* Otherwise, and without `sync`, the store is opened in point-in-time mode, and a warning reports the loss.
+* If durable writes are lost, opening fails with `sync`, and the files stay as they are. The same holds for a log that
+  is missing or ends too early.
+* Without `sync`, the store is opened in point-in-time mode, and a warning reports the loss.
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ from pytikv.server.engine.interface import CFS, Buffers
 from pytikv.server.engine.rocks_views import is_damage, with_file_names
 
 _log = logging.getLogger("pytikv.server.engine")
+
+_SHORT_LOG: Final = "the log is missing or ends early"
 
 
 def _options(cache: Cache, recovery: DBRecoveryMode, buffers: Buffers) -> Options:
@@ -66,18 +69,23 @@ def _last_sequence(path: str, recovery: DBRecoveryMode) -> int:
 def open_rocks(path: str, mark: DurableMark, buffers: Buffers, *, sync: bool) -> Rdict:
     """Open or create the database at `path`, and update its mark.
 
-    Raises StorageError with `sync` if a damaged log has lost durable writes and has more data after the damage. Also
-    raises rocksdict's exceptions.
+    Raises StorageError with `sync` if durable writes are lost. Also raises rocksdict's exceptions.
     """
+    undamaged = DBRecoveryMode.absolute_consistency()
     try:
-        db = _open(path, DBRecoveryMode.absolute_consistency(), buffers)
+        # After a real opening, RocksDB would ignore a missing log that is put back. So the check only reads.
+        if sync and mark.found is not None and _last_sequence(path, undamaged) < mark.found:
+            raise _refusal(path, _SHORT_LOG)
+        db = _open(path, undamaged, buffers)
+    except StorageError:
+        raise
     except Exception as error:
         if not is_damage(error):
             raise
         db = _open_damaged(path, mark.found, str(error), buffers, sync=sync)
     else:
         if mark.found is not None and db.latest_sequence_number() < mark.found:
-            _log.warning("%s", _loss(path, "the log ends early"))
+            _log.warning("%s", _loss(path, _SHORT_LOG))
     # Recovery has made everything durable.
     mark.move(db.latest_sequence_number(), sync=True)
     return db
@@ -87,11 +95,9 @@ def _open_damaged(path: str, durable: int | None, damage: str, buffers: Buffers,
     point_in_time = DBRecoveryMode.point_in_time()
     reached = _last_sequence(path, point_in_time)
     if durable is None or reached < durable:
-        if sync and not _ends_at(path, reached):
-            raise StorageError(
-                f"{_loss(path, damage)}. Restore a copy, or open the store once with sync=off (pytikv serve "
-                "--no-sync) to keep what was written before the damage and remove the rest"
-            )
+        # Without a mark, a torn last record is taken for a write that was never confirmed.
+        if sync and (durable is not None or not _ends_at(path, reached)):
+            raise _refusal(path, damage)
         if durable is not None:
             _log.warning("%s", _loss(path, damage))
     return _open(path, point_in_time, buffers)
@@ -103,6 +109,13 @@ def _ends_at(path: str, reached: int) -> bool:
         return _last_sequence(path, DBRecoveryMode.tolerate_corrupted_tail_records()) == reached
     except Exception:
         return False
+
+
+def _refusal(path: str, damage: str) -> StorageError:
+    return StorageError(
+        f"{_loss(path, damage)}. Restore a copy, or open the store once with sync=off (pytikv serve --no-sync) to "
+        "keep what was written before the damage and remove the rest"
+    )
 
 
 def _loss(path: str, damage: str) -> str:
