@@ -2,6 +2,7 @@
 
 import datetime
 import itertools
+import math
 
 import pytest
 
@@ -20,10 +21,10 @@ PAST = datetime.datetime(1971, 1, 1, tzinfo=datetime.UTC)
 class Copy:
     """A copy of `maintain` in a process of its own."""
 
-    def __init__(self, cluster, name, tables, keyspace="a"):
+    def __init__(self, cluster, name, tables, keyspace="a", life_time_s=600.0):
         self.name, self.rt, self.events = name, cluster.world.process(name), []
         self.status = Status(name, self.events.append)
-        scope = Scope(tables={table.name: table for table in tables})
+        scope = Scope(tables={table.name: table for table in tables}, life_time_s=life_time_s)
         self.plan = MaintenancePlan(*client_config(f"tikv://{PD}/{keyspace}", {}), scope, Pauses(20, 20))
 
     def start(self, how=maintain):
@@ -182,4 +183,65 @@ def test_garbage_collection_is_left_to_tidb(play, tables, monkeypatch):
         assert copy.did("skip") == [{"task": "gc", "reason": "TiDB collects the garbage of this cluster"}]
         assert copy.status.swept_rows == {"login": 1}
 
+    play(scenario)
+
+
+WEEK_S = 7 * 86_400
+
+
+async def life_time_barriers(db):
+    return [one for one in await db._backend.gc_barriers(math.inf) if one.name.startswith("pytikv-life-time")]
+
+
+async def age_s(db, ts):
+    return ((await db.current_timestamp()).physical_ms - Timestamp(ts).physical_ms) / 1000
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("how", [maintain, maintain_once])
+def test_a_longer_life_time_holds_against_other_keyspaces_also_between_two_runs(play, how):
+    async def scenario(cluster, new):
+        db, sleep = await cluster.connect(), cluster.here.sleep
+        bank = new("x", [], "a", WEEK_S).start(how)
+        await sleep(110)
+        assert [one["blocker"] for one in bank.did("gc")] == [""]
+        bank.task.cancel()
+        blog = new("y", [], "b").start()
+        await sleep(130)
+        assert await age_s(db, (await db.gc_state()).txn_safe_point) > WEEK_S
+        assert "pytikv-life-time-604800s" in blog.did("gc")[0]["blocker"]
+        assert blog.did("finding") == []
+
+        (left,) = await life_time_barriers(db)
+        assert 86_000 < left.ttl_s < 86_400
+        new("z", [], "a", WEEK_S).start(how)
+        await sleep(2)
+        (moved,) = await life_time_barriers(db)
+        assert WEEK_S <= await age_s(db, moved.ts) < WEEK_S + 3
+
+    play(scenario)
+
+
+def test_a_longer_life_time_begins_at_the_safe_point(play):
+    async def scenario(cluster, new):
+        db = await cluster.connect()
+        await db.gc(timeout=5)
+        copies = [new("x", [], "a", WEEK_S).start(), new("y", [], "b").start()]
+        await cluster.here.sleep(2)
+        assert [one.ts for one in await life_time_barriers(db)] == [(await db.gc_state()).txn_safe_point]
+        assert [copy.status.failures() for copy in copies] == [{}, {}]
+
+    play(scenario)
+
+
+def test_a_longer_life_time_sets_no_barrier_beside_tidb(play, monkeypatch):
+    async def has_tidb(*_):
+        return True
+
+    async def scenario(cluster, new):
+        copy = new("x", [], "a", WEEK_S).start()
+        await cluster.here.sleep(2)
+        assert (len(copy.did("skip")), await life_time_barriers(await cluster.connect())) == (1, [])
+
+    monkeypatch.setattr(pd_gc, "has_tidb", has_tidb)
     play(scenario)

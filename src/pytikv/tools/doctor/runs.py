@@ -20,6 +20,7 @@ from pytikv.jobs.stored_kinds import UNNAMED
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.data import has_transactional_data
 from pytikv.tools.doctor.figures import seconds_between
+from pytikv.tools.doctor.life_times import protected_life_times
 from pytikv.tools.doctor.site import CannotCheck, Site
 from pytikv.types import Timestamp
 
@@ -44,7 +45,7 @@ async def collection(site: Site, deadline: float) -> ev.Collection:
         Timestamp(safe_points.gc_safe_point),
         # A barrier in the future keeps nothing.
         tuple(_barrier(one, now) for one in sorted(barriers, key=lambda one: one.ts) if one.ts <= now),
-        life_time_s=site.scope.life_time_s,
+        life_time_s=max([site.scope.life_time_s, *protected_life_times(barriers)]),
         has_tidb=await has_tidb(site, deadline),
     )
     if site.cluster is None or found.gc_safe_point:

@@ -8,6 +8,7 @@ outlast a change of the turn.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 import hashlib
 import logging
@@ -26,7 +27,7 @@ from pytikv.observe.redaction import free_of_values, redacted_error, redacted_te
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor import runs
+from pytikv.tools.doctor import life_times, runs
 from pytikv.tools.doctor.examine import CHECKS, Check, run_check
 from pytikv.tools.doctor.scope import Scope
 from pytikv.tools.doctor.site import Site, open_db
@@ -38,6 +39,7 @@ logger: Final = logging.getLogger("pytikv")
 _CHECK_S: Final = 60.0
 _CLOSE_S: Final = 2.0
 _PAUSE_S: Final = 0.002
+_PROTECT_EVERY_S: Final = 300.0
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 
@@ -105,6 +107,7 @@ class Maintainer:
         self._db = site.need_db()
         self._pauses = pauses
         self._status = status
+        self._has_long_life_time = site.scope.life_time_s > life_times.DEFAULT_LIFE_TIME_S
         expiring = _expiring(site.scope.tables or {})
         self._sweeps: dict[str, Work] = {
             f"sweep {label}": functools.partial(self._sweep, label, table, Unattended())
@@ -118,7 +121,11 @@ class Maintainer:
 
     async def run(self) -> None:
         """Do the duties regularly, until the task is cancelled."""
-        await self._rt.gather(self._work_whenever_possible(), self._examine_regularly())
+        duties = [self._work_whenever_possible(), self._examine_regularly()]
+        if self._has_long_life_time:
+            # The barrier must not depend on the turn, or expire during a long pause between two collections.
+            duties.append(self._repeat("life time", self._protect_life_time, _PROTECT_EVERY_S))
+        await self._rt.gather(*duties)
 
     async def run_once(self) -> None:
         """Do each duty once if no other copy works, and then run the checks."""
@@ -127,6 +134,8 @@ class Maintainer:
         async def work() -> None:
             await self._rt.gather(*(self._attempt(task, duty) for task, duty in duties.items()))
 
+        if self._has_long_life_time:
+            await self._attempt("life time", self._protect_life_time)
         await self._work_in_turn(work)
         await self._examine()
 
@@ -191,12 +200,26 @@ class Maintainer:
         self._status.note_attempt(task)
         return True
 
+    async def _has_tidb(self) -> bool:
+        return await runs.has_tidb(self._site, self._rt.now() + self._site.config.timeout)
+
+    async def _protect_life_time(self) -> None:
+        # A barrier would also hold back TiDB, whose own setting decides in its cluster.
+        if not await self._has_tidb():
+            await life_times.protect(self._site.need_txn(), self._site.scope.life_time_s)
+
     async def _collect(self) -> None:
-        has_tidb = await runs.has_tidb(self._site, self._rt.now() + self._site.config.timeout)
+        has_tidb, life_time_s = await self._has_tidb(), self._site.scope.life_time_s
         self._status.note_skip("gc", "TiDB collects the garbage of this cluster" if has_tidb else "")
-        if not has_tidb:
-            report = await self._db.gc(self._site.scope.life_time_s)
-            self._status.note_collection(report)
+        if has_tidb:
+            return
+        if self._has_long_life_time:
+            await life_times.protect(self._site.need_txn(), life_time_s)
+        report = await self._db.gc(life_time_s)
+        # This copy's own barrier is always a moment older than the target, which is not worth reporting.
+        if life_times.barrier_name(life_time_s) in report.blocker:
+            report = dataclasses.replace(report, blocker="")
+        self._status.note_collection(report)
 
     async def _sweep(self, label: str, table: Table[Any], state: Unattended) -> None:
         task, snapshot = f"sweep {label}", await self._db.snapshot()
