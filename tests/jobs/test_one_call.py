@@ -1,14 +1,14 @@
 """Within one call, a job changes a row once, and disturbs no other thread or job."""
 
 import threading
-from concurrent.futures import Executor, Future
+from concurrent.futures import BrokenExecutor, Executor, Future
 
 import pytest
 
 from pytikv.backup import backup, restore
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
-from pytikv.jobs import JobCancelled, WorkerFailed, fence, worker
+from pytikv.jobs import JobCancelled, WorkerFailed, crews, fence, worker
 from pytikv.jobs.slots import RESERVED
 from pytikv.jobs.stored import cancel_job
 from pytikv.model.bulk import load
@@ -16,7 +16,7 @@ from pytikv.model.export import export
 from tests.backup.running import command
 from tests.jobs.counting import call, stored_jobs
 from tests.jobs.order_jobs import backfill, elsewhere, filled, place, raised, served
-from tests.jobs.orders import ROWS, Order, orders, raise_by_one
+from tests.jobs.orders import ROWS, Order, orders, raise_by_one, some_orders
 from tests.support.executors import Elsewhere
 from tests.support.table_parts import index_range_of
 
@@ -26,9 +26,9 @@ __all__ = ["filled", "place", "served"]
 class Losing(Elsewhere):
     """Gives up each turn, as Dask does after several deaths. The test runs the turns later."""
 
-    def __init__(self):
+    def __init__(self, error=RuntimeError):
         super().__init__()
-        self.turns = []
+        self.turns, self.error = [], error
 
     def submit(self, function, /, *args):
         if function is not worker.pytikv_turn:
@@ -36,16 +36,17 @@ class Losing(Elsewhere):
             return super().submit(function, *args)
         self.turns.append((self.parcel, args[1]))
         future = Future()
-        future.set_exception(RuntimeError("the worker was killed"))
+        future.set_exception(self.error("the worker was killed"))
         return future
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("error", [RuntimeError, BrokenExecutor])
 @pytest.mark.parametrize("job", ["unnamed", "named", "load"])
 def test_a_lost_task_writes_nothing_after_its_call_and_only_a_safe_repeat_is_advised(
-    served, tmp_path, monkeypatch, job
+    served, tmp_path, monkeypatch, job, error
 ):
-    source, executor = tmp_path / "in.jsonl", Losing()
+    source, executor = tmp_path / "in.jsonl", Losing(error)
     source.write_text('{"id": 0, "customer": 0, "tags": [], "raised": 1}\n')
     calls = {
         "unnamed": lambda: backfill(served, executor=executor),
@@ -82,6 +83,43 @@ def test_a_check_whose_call_has_ended_repairs_nothing(served, monkeypatch, name)
         ended = worker.pytikv_turn(parcel, order)
     worker.release(parcel)
     assert (type(ended.error), table.check(served).found) == (JobCancelled, ROWS)
+
+
+class Repeating(Elsewhere):
+    """Runs each task twice and returns the second result, as Dask does if it retires a worker. It keeps the turns."""
+
+    def __init__(self):
+        super().__init__(times=2)
+        self.turns = []
+
+    def submit(self, function, /, *args):
+        if function is worker.pytikv_turn:
+            self.turns.append(args[1])
+        else:
+            (self.parcel,) = args
+        return super().submit(function, *args)
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("job", ["delete", "truncate"])
+def test_a_task_that_runs_again_changes_no_count_and_spares_later_rows(served, monkeypatch, job):
+    table, executor = orders(), Repeating()
+    monkeypatch.setattr(crews._Pool, "_outwait", None)
+    delete = table.truncate if job == "truncate" else table.select().allow_scan().delete_in_steps
+    progress = delete(served, batch=30, executor=executor)
+    assert (progress.changed, raised(served), stored_jobs(served)) == (ROWS, [], [])
+    table.put_many(served, some_orders())
+    for order in executor.turns:
+        worker.pytikv_turn(executor.parcel, order)
+    worker.release(executor.parcel)
+    assert len(raised(served)) == ROWS
+
+
+def test_a_failed_delete_with_workers_leaves_no_job_and_may_be_repeated(served, monkeypatch):
+    monkeypatch.setattr(fence, "LEASE_S", 0)
+    with pytest.raises(WorkerFailed, match="call again"):
+        orders().select().allow_scan().delete_in_steps(served, executor=Losing(BrokenExecutor))
+    assert stored_jobs(served) == []
 
 
 class NeverRunning(Executor):

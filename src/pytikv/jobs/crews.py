@@ -106,6 +106,11 @@ class _Caller:
         pass
 
 
+def _is_from_executor(error: BaseException | None) -> bool:
+    """A turn returns the errors of its work, so most errors of a future are the executor's, such as KilledWorker."""
+    return isinstance(error, Exception) and not isinstance(error, (TikvError, OSError))
+
+
 class _Pool(ABC):
     """Submits each turn to an executor."""
 
@@ -173,7 +178,8 @@ class _Pool(ABC):
             self._futures.discard(future)
             return self._outcome(future)
         except BrokenExecutor as error:
-            self._is_broken = True
+            # The pool fails all futures first, and only then asks its other workers to stop. They may not obey.
+            self._is_broken = self._has_lost_task = True
             raise WorkerFailed(f"a worker has died ({error}), so the executor must be replaced") from error
 
     def _outcome(self, future: Future[T]) -> T:
@@ -181,8 +187,7 @@ class _Pool(ABC):
             self._has_lost_task = not self._can_cancel
             raise WorkerFailed("the executor has cancelled a task of the job")
         error = future.exception()
-        # A turn returns the errors of its work, so this one is the executor's, such as Dask's KilledWorker.
-        if isinstance(error, Exception) and not isinstance(error, (TikvError, OSError, BrokenExecutor)):
+        if _is_from_executor(error) and not isinstance(error, BrokenExecutor):
             self._has_lost_task = True
             raise WorkerFailed(f"the executor has given up a task ({type(error).__name__}: {error})") from error
         return future.result()
@@ -214,7 +219,7 @@ class _Pool(ABC):
     async def end(self, db: Any) -> None:
         """Return when no turn can write any more. `db` is the job's first client."""
         self.stop()
-        running = [future for future in self._futures if not future.done()]
+        running = [future for future in self._futures if self._may_be_running(future)]
         if not running and not self._has_lost_task:
             return
         revoked = None
@@ -224,11 +229,19 @@ class _Pool(ABC):
         # After Ctrl-C, a blocking call gets only a second for its awaits, so this must be the last one.
         await self._rt.run_blocking(self._outwait, running, revoked)
 
+    def _may_be_running(self, future: Future[Any]) -> bool:
+        """Return False if the task has certainly ended or never begun."""
+        if not future.done():
+            return True
+        if future.cancelled():
+            return not self._can_cancel
+        return _is_from_executor(future.exception())
+
     def _outwait(self, running: list[Future[Any]], revoked: threading.Event | None) -> None:
         _, left = concurrent.futures.wait(running, _STOP_S)
         if revoked is not None:
             revoked.wait(2 * detached.TIMEOUT_S)
-            if left or self._has_lost_task:
+            if self._has_lost_task or any(map(self._may_be_running, running)):
                 # A worker that has not stopped can commit until its last check of the fence expires.
                 time.sleep(fence.LEASE_S)
         for future in () if self._is_broken else left:

@@ -19,6 +19,7 @@ from pytikv.jobs.dispatch import Dispatch, Tally
 from pytikv.jobs.errors import JobCancelled, JobFinished, WorkerFailed
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State, terms_of
 from pytikv.jobs.parts import JobPart, Record
+from pytikv.jobs.stored_kinds import CallLedger
 from pytikv.jobs.turns import Work
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
@@ -117,7 +118,8 @@ class Job:
         try:
             return await self._run_and_close(rt)
         except JobFinished:
-            if not self.ledger.is_repeatable:
+            # No other caller can finish the job of a single call.
+            if isinstance(self.ledger, CallLedger):
                 raise JobCancelled(
                     "the job has stopped, because its table was dropped or it paused for a day"
                 ) from None

@@ -28,7 +28,8 @@ If an unfinished or cancelled job gets `once=True`, `job/NAME` stays with the id
 call starts the job again. `pytikv jobs forget` deletes that key too.
 
 A backfill with neither a name nor workers stores nothing. If the response to a commit is lost, it asks the
-transaction's primary key for the outcome.
+transaction's primary key for the outcome. A job without a name that writes on other processes has the kind `unnamed`,
+and deletes its keys when its call ends.
 
 A job with `once=True` has these keys after `(table, 7)`, or with text keys after `catalog_{table}_@jobs/`. The bounds
 and positions of its parts leave out the table's prefix and name. It keeps `job/NAME` after its end, with `is_finished`

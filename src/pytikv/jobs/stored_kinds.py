@@ -98,9 +98,14 @@ def _keeps_name(cancelled: Record, label: Label) -> bool:
 
 
 class CallLedger(StoreLedger):
-    """Keeps the positions of one call with workers, so that a repeated task does no step twice."""
+    """Keeps the positions of one call with workers, so that a repeated task does no step twice.
 
-    is_repeatable = False
+    The call deletes its parts when it ends. An executor may still run a task then, which finds no part and stops.
+    """
+
+    def __init__(self, db: AsyncTransactionClient, label: Label, fence: Fence, *, is_repeatable: bool) -> None:
+        super().__init__(db, label, "", fence=fence)
+        self.is_repeatable = is_repeatable
 
     async def load(self) -> State | None:
         """See `Ledger.load`. This removes what killed calls have left long ago."""

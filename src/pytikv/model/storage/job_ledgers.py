@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Iterable
+from concurrent.futures import Executor
 from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.jobs.continuing import Restart
+from pytikv.jobs.crews import shares_memory
 from pytikv.jobs.fence import Fence, Scope, begin_new_life, note_directory, read_fence
-from pytikv.jobs.ledgers import Ledger, UnrepeatableLedger
+from pytikv.jobs.ledgers import Ledger, MemoryLedger, UnrepeatableLedger
 from pytikv.jobs.parts import Label
 from pytikv.jobs.slots import RESERVED, Directory
 from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
@@ -99,11 +101,23 @@ async def named_ledger(
     return lasting
 
 
-def call_ledger(
-    db: AsyncTransactionClient, place: Place, operation: str, fence: Fence, ts: int, *, has_workers: bool = False
+async def call_ledger(
+    db: AsyncTransactionClient,
+    place: Place,
+    operation: str,
+    fence: Fence,
+    executor: Executor | None,
+    *,
+    is_repeatable: bool,
 ) -> Ledger:
-    """Return the ledger of a job without a name whose steps must not be repeated. `ts` is unique to its call."""
+    """Return the ledger of a job that writes and has no name. `is_repeatable`: its steps may safely commit twice.
+
+    The job stores its parts if it uses other processes, because their tasks can run twice or outlive the call.
+    """
+    if executor is None and not is_repeatable:
+        return UnrepeatableLedger(Label("", operation), fence=fence)
+    if shares_memory(executor) and is_repeatable:
+        return MemoryLedger(Label("", operation), fence=fence)
+    ts = await db.current_timestamp()
     label = label_of(place, operation, f".{int(ts):x}", f"table {place.name}")._replace(kind=UNNAMED)
-    if has_workers:
-        return CallLedger(db, label, "", fence=fence)
-    return UnrepeatableLedger(label, fence=fence)
+    return CallLedger(db, label, fence, is_repeatable=is_repeatable)

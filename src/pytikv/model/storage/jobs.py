@@ -19,7 +19,7 @@ from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.stored_kinds import OnceLedger
 from pytikv.jobs.turns import Work
-from pytikv.model.storage.job_ledgers import fence_of, scope_of
+from pytikv.model.storage.job_ledgers import call_ledger, fence_of, scope_of
 from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Repair, Stepping
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import (
@@ -117,8 +117,12 @@ class Walk:
         return MemoryLedger(_UNSTORED, fence=await fence_of(self._db, self._place))
 
     async def run(self, spans: Spans, step: WalkStep, after: bytes | None = None) -> Progress:
-        """Process all pairs after the key `after`, and store no position. Return the last progress."""
-        return await self.run_passes(await self._unstored(), [Pass(spans, step)], after=after)
+        """Process all pairs after the key `after`, and keep no position for later calls. Return the last progress."""
+        ledger = await self._unstored()
+        if self._place is not None:
+            executor = self._pace.executor
+            ledger = await call_ledger(self._db, self._place, "delete", ledger.fence, executor, is_repeatable=True)
+        return await self.run_passes(ledger, [Pass(spans, step)], after=after)
 
     async def run_passes(
         self,

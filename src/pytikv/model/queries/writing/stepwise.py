@@ -27,7 +27,7 @@ from pytikv.client.txn.for_tables.access import Reader, backend_of, for_deleting
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.jobs.ledgers import Ledger, MemoryLedger
+from pytikv.jobs.ledgers import Ledger
 from pytikv.jobs.parts import Label
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import has_ending_cascades
@@ -120,10 +120,9 @@ class StepwiseChange(Generic[R]):
         walk = Walk(db, pace, on_progress, related=related, calls_program=calls_program, read=self._read)
         if name is not None:
             return await self._run_named(db, walk, name, once)
-        if self._function is None:
-            return await self._run_unnamed(db, snapshot, walk, MemoryLedger(Label("", "delete"), fence=fence))
-        assert snapshot.ts is not None
-        ledger = call_ledger(db, place, "backfill", fence, snapshot.ts, has_workers=pace.executor is not None)
+        deletes = self._function is None
+        operation = "delete" if deletes else "backfill"
+        ledger = await call_ledger(db, place, operation, fence, pace.executor, is_repeatable=deletes)
         return await self._run_unnamed(db, snapshot, walk, ledger)
 
     async def _run_unnamed(self, db: AsyncTransactionClient, snapshot: Reader, walk: Walk, ledger: Ledger) -> Progress:
