@@ -54,7 +54,14 @@ from pytikv.server.engine.interface import (
     Snapshot,
     WriteBatch,
 )
-from pytikv.server.engine.rocks_open import DurableMark, ManifestSeal, check_manifest, open_rocks
+from pytikv.server.engine.rocks_open import (
+    LOCK_FILE,
+    DurableMark,
+    ManifestSeal,
+    check_manifest,
+    open_rocks,
+    refuse_foreign_files,
+)
 from pytikv.server.engine.rocks_views import View, ViewCursor, ViewSnapshot, is_foreign, mapped, walk
 
 _threads_depth: int | None = None
@@ -81,6 +88,7 @@ class RocksEngine:
         self._failure: StorageError | None = None
         self._is_closed = False
         self._closed_text = "the engine is closed"
+        refuse_foreign_files(path)
         self._path_lock = PathLock(path)
         with contextlib.ExitStack() as opened:
             opened.callback(self._path_lock.release)
@@ -566,7 +574,6 @@ class LockKeys:
 # any descriptor of the file releases them. So a table of open paths is checked first, and the file stays untouched if
 # the path is in the table.
 
-_FILE_NAME = "pytikv.lock"
 _guard = mutex()
 _held: dict[str, int] = {}  # real path -> id of the process that opened it (forked children inherit the table)
 
@@ -611,7 +618,7 @@ class PathLock:
             _held[self._real_path] = self._pid
 
     def _claim(self, path: str) -> int:
-        file_path = os.path.join(self._real_path, _FILE_NAME)
+        file_path = os.path.join(self._real_path, LOCK_FILE)
         try:
             fd = os.open(file_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:

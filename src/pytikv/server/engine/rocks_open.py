@@ -32,6 +32,7 @@ from pytikv.server.engine.rocks_views import is_damage, with_file_names
 _log = logging.getLogger("pytikv.server.engine")
 
 _SHORT_LOG: Final = "the log is missing or ends early"
+LOCK_FILE: Final = "pytikv.lock"
 
 
 def _options(cache: Cache, recovery: DBRecoveryMode, buffers: Buffers) -> Options:
@@ -120,6 +121,27 @@ def _refusal(path: str, damage: str) -> StorageError:
 
 def _loss(path: str, damage: str) -> str:
     return f"corrupted data in {path}, durable writes are lost: {with_file_names(damage, path)}"
+
+
+_NAMES_OF_ROCKSDB: Final = re.compile(
+    r"LOG(\.old(\..*)?)?|IDENTITY|(OPTIONS|MANIFEST)-\d+(\.dbtmp)?|\d+\.(log|sst|ldb|blob|dbtmp)"
+)
+
+
+def refuse_foreign_files(directory: str) -> None:
+    """Raise StorageError if a new store would take another program's files for its own, and replace or delete them."""
+    try:
+        names = sorted(os.listdir(directory))
+    except (OSError, ValueError):
+        # The directory is still to be created, and that reports any problem.
+        return
+    if any(name in ("CURRENT", LOCK_FILE, _MARK_FILE) for name in names):
+        return
+    for name in filter(_NAMES_OF_ROCKSDB.fullmatch, names):
+        raise StorageError(
+            f"{directory} is no store, and a new one would replace or delete its file {name}. Nothing was changed. "
+            "Give the store a directory of its own"
+        )
 
 
 # --- durable mark -----------------------------------------------------------------------------------------------------
