@@ -100,13 +100,11 @@ class Repeating(Elsewhere):
         return super().submit(function, *args)
 
 
-@pytest.mark.long(after=1)
-@pytest.mark.parametrize("job", ["delete", "truncate"])
-def test_a_task_that_runs_again_changes_no_count_and_spares_later_rows(served, monkeypatch, job):
+def test_a_task_that_runs_again_changes_no_count_and_spares_later_rows(served, monkeypatch):
     table, executor = orders(), Repeating()
+    # A call that succeeds does not wait for tasks.
     monkeypatch.setattr(crews._Pool, "_outwait", None)
-    delete = table.truncate if job == "truncate" else table.select().allow_scan().delete_in_steps
-    progress = delete(served, batch=30, executor=executor)
+    progress = table.select().allow_scan().delete_in_steps(served, batch=30, executor=executor)
     assert (progress.changed, raised(served), stored_jobs(served)) == (ROWS, [], [])
     table.put_many(served, some_orders())
     for order in executor.turns:

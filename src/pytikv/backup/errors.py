@@ -52,7 +52,7 @@ class PartsLost(BackupDamaged):
 
 
 class ChangesLost(BackupError):
-    """A follower cannot go on without a gap, for example after garbage collection. It must start over."""
+    """A backup, copy or follower would have a gap, for example after a range delete. It must start over."""
 
 
 class Paused(BackupError):

@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 
 import pytikv
-from pytikv.codec.api import ABOVE_ALL
+from pytikv.client.txn.admin.ranges import delete_everything
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 
 
 def wipe(url: str, api_version: str) -> None:
@@ -21,7 +22,8 @@ def wipe(url: str, api_version: str) -> None:
 
 
 def _wipe_transactions(db: pytikv.TransactionClient) -> None:
-    db.delete_range(b"", ABOVE_ALL)
+    rt, backend = runtime_of(db), backend_of(core_of(db))
+    rt.run(delete_everything(backend))
     # Pessimistic locks survive a range delete. Resolving them may write rollback records.
     if db.resolve_locks().items:
-        db.delete_range(b"", ABOVE_ALL)
+        rt.run(delete_everything(backend))

@@ -95,7 +95,8 @@ def backup(
     Raises:
         BackupError: The folder holds something else or cannot be written, another backup has taken it over, or the
             store is only half restored.
-        ChangesLost: The log cannot go on without a gap. Begin a new backup.
+        ChangesLost: A range delete has removed keys of the backup, or the log cannot go on without a gap.
+            Begin a new backup.
         SnapshotTooOld: Garbage collection has passed the backup's timestamp. Start over, or choose a later `at`.
     """
     scope = Scope(prefix=prefix, start=start, end=end, kind=None if kind == "auto" else kind, rate=rate, jobs=jobs)

@@ -28,7 +28,7 @@ from pytikv.client.handover import watch_log
 from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, Note, decode_note
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.client.watch.blocking import Watch
-from pytikv.client.watch.changes import Change
+from pytikv.client.watch.changes import HIDDEN_SOURCE, Change
 from pytikv.errors import DeadlineExceeded, InvalidArgument, Outcome, SnapshotTooOld, TikvError, format_key
 from pytikv.observe.followers import RUNNING
 from pytikv.rt.clock import monotonic
@@ -249,9 +249,6 @@ def _may_pass(error: TikvError) -> bool:
 # to an earlier state has an older one. The follower confirms the note after it has received changes, and before it
 # passes them on.
 
-_HIDDEN_SOURCE: Final = 256
-"""Stores hide transactions with this `txn_source` from watches, which would otherwise see each step of a follower."""
-
 
 class Standing(enum.Enum):
     """What the stored note says about a follower."""
@@ -321,7 +318,7 @@ class FollowerNote:
             return found
 
         # In one phase, a follower that is killed leaves no lock in the way of the source's readers.
-        found = self._source.txn.run(write, one_pc=True, txn_source=_HIDDEN_SOURCE)
+        found = self._source.txn.run(write, one_pc=True, txn_source=HIDDEN_SOURCE)
         if found is Standing.SOUND:
             self._note = note
         return found

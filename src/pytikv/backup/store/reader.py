@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from pytikv.backup.errors import BackupError
+from pytikv.backup.errors import BackupError, ChangesLost
 from pytikv.backup.format import parts
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job
@@ -21,6 +21,8 @@ from pytikv.client.handover import scan_pages
 from pytikv.client.pages import Paging
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.expiry_times import with_expiry_times
+from pytikv.client.txn.admin.deletion_notes import is_deleted_since
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.codec.columns import keys_of, values_of
 from pytikv.errors import SnapshotTooOld
@@ -119,11 +121,23 @@ def reading(
         yield Reader(store, spans, held, job)
 
 
+def _refuse_range_delete(store: Store, reader: Reader, purpose: str) -> None:
+    def is_deleted(span: Span) -> bool:
+        backend = backend_of(core_of(store.txn))
+        return runtime_of(store.txn).run(is_deleted_since(backend, reader.ts or 0, span.start, span.end))
+
+    if any(patiently(partial(is_deleted, span)) for span in of_kind("txn", reader.spans)):
+        raise ChangesLost(
+            f"a range delete has removed keys of {store} since the moment of the {purpose}, with their old versions: "
+            "start over (--start-over), at a moment after that delete"
+        )
+
+
 @contextlib.contextmanager
 def copying(
     store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job, owner: str = ""
 ) -> Iterator[Reader]:
-    """Like `reading`, for a backup or a copy. Raises BackupError if the store is only half restored."""
+    """Like `reading`, for a backup or a copy. Raises BackupError after a range delete or half a restore."""
     for refusal in filter(None, map(store.other_kind, spans)):
         raise BackupError(refusal)
     try:
@@ -134,7 +148,10 @@ def copying(
                 standby = "if it is a standby, read its source instead. Otherwise " if marker.follows else ""
                 raise BackupError(f"{store} holds {marker}: {standby}{marker.advice}")
             job.report.ts = reader.ts
+            if ts is not None:
+                _refuse_range_delete(store, reader, purpose)
             yield reader
+            _refuse_range_delete(store, reader, purpose)
     except SnapshotTooOld as error:
         raise SnapshotTooOld(
             f"the {purpose} cannot be completed and must start over (--start-over): {error}"

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from pytikv.client.lifetime import Connection
 from pytikv.client.requests.call import RegionStale
+from pytikv.client.txn.admin.deletion_notes import notes_at
 from pytikv.client.txn.admin.locks import scan_page
 from pytikv.client.txn.backend.interface import WATCHES, TxnBackend
 from pytikv.client.txn.backend.key_errors import user_key
@@ -69,6 +70,9 @@ class _History:
     async def restore_ended_after(self, start_key: bytes, end_key: bytes, ts: int) -> bool:
         then, now = self._snapshot(Timestamp(ts)), self._snapshot(None)
         return await ended_between(then, now, [self._user_range(start_key, end_key)])
+
+    async def deletion_notes(self, start_key: bytes, end_key: bytes, ts: int) -> set[bytes]:
+        return await notes_at(self._backend, ts, *self._user_range(start_key, end_key))
 
     def _snapshot(self, ts: Timestamp | None) -> AsyncSnapshot:
         return AsyncSnapshot(self._backend, ts, ReadOptions())

@@ -11,6 +11,8 @@ LagReason = Literal["none", "scan", "lock", "unavailable", "reader"]
 
 RESTORE_SOURCE: Final = 255
 """The `txn_source` of restores and copies. Stores hide larger ones from watches, and programs may use this one too."""
+HIDDEN_SOURCE: Final = 256
+"""The `txn_source` of pytikv's own notes, which no watch delivers."""
 
 
 class Change(NamedTuple):

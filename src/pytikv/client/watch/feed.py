@@ -5,6 +5,8 @@ In a blocking client the task runs in the housekeeper's thread, because the stor
 
 A store does not notice that garbage collection has removed a part of the history that it scans. So after each scan the
 feed asks PD for the safe point, and delivers nothing of that subscription before.
+
+A range delete sends no change, so the feed polls for its notes (`Lookout`).
 """
 
 from __future__ import annotations
@@ -63,13 +65,14 @@ async def start_feed(rt: Runtime, plan: WatchPlan, stores: Stores, history: Hist
             raise InvalidArgument(f"start_ts {start_ts} is in the future: PD's time is {int(now)}")
         try:
             await _secure_start(plan, history, start_ts)
+            notes = await _notes_at_start(plan, history, start_ts, now)
             break
         except SnapshotTooOld:
             # A collection with a very short life time can pass even a new timestamp.
             attempts += 1
             if plan.start_ts is not None or attempts == _ATTEMPTS:
                 raise
-    return Feed(rt, plan, stores, history, start_ts, now, running)
+    return Feed(rt, plan, stores, history, start_ts, now, running, notes)
 
 
 async def _refuse_restore(plan: WatchPlan, history: History, start_ts: int, *, is_open: bool = False) -> None:
@@ -93,6 +96,24 @@ async def _secure_start(plan: WatchPlan, history: History, start_ts: int) -> Non
             _check_history(start_ts, await history.safe_point())
             raise
     _check_history(start_ts, await history.safe_point())
+
+
+async def _notes_at_start(plan: WatchPlan, history: History, start_ts: int, now: int) -> set[bytes]:
+    """Return the notes of the range deletes before the watch. Raises SnapshotTooOld if there is a later one."""
+    if plan.is_log:
+        return set()
+    keys = plan.start_key, plan.end_key
+    notes = await history.deletion_notes(*keys, now)
+    if notes and start_ts < now and not (start_ts and notes <= await history.deletion_notes(*keys, start_ts)):
+        raise _range_deleted()
+    return notes
+
+
+def _range_deleted() -> SnapshotTooOld:
+    return SnapshotTooOld(
+        "delete_range or unsafe_destroy_range has removed keys of the watched range, and no change reports that: read "
+        "a new snapshot and watch from its timestamp"
+    )
 
 
 def _check_history(ts: int, safe_point: int) -> None:
@@ -119,6 +140,7 @@ class Feed:
         start_ts: int,
         now: Timestamp,
         running: dict[Feed, None],
+        notes: set[bytes],
     ) -> None:
         self._rt = rt
         self._plan = plan
@@ -127,6 +149,8 @@ class Feed:
         self._running = running
         self.start_ts = start_ts
         self.inbox = Inbox(start_ts, self._on_read, ordered=plan.ordered, is_log=plan.is_log)
+        # A follower has its own notes, and passes on what a restore writes.
+        self._lookout = None if plan.is_log else Lookout(rt, plan, history, self.inbox, notes, now)
         self.keeper = None if plan.keep is None else Keeper(rt, history, plan.keep, plan.keep_ttl, max(start_ts, 1))
         limit, ordered = plan.buffer_bytes, plan.ordered
         spill = Spill(limit, ordered=ordered)
@@ -182,10 +206,11 @@ class Feed:
         forget_ambient()
         forget_record()
         stalls = Stalls(self._rt, self._history, self._frontier, self._subscriptions)
-        chores = [stalls.look, self._tend, self._check_held] + ([] if self.keeper is None else [self.keeper.tend])
+        chores = [stalls.look, self._tend] + ([] if self.keeper is None else [self.keeper.tend])
+        loops = [*map(self._repeat, chores)] + ([] if self._lookout is None else [self._lookout.run()])
         try:
             try:
-                await self._rt.gather(self._until_stopped(), self._keep_subscribed(), *map(self._repeat, chores))
+                await self._rt.gather(self._until_stopped(), self._keep_subscribed(), *loops)
             except Exception as error:
                 self.inbox.end(error)
             finally:
@@ -215,18 +240,6 @@ class Feed:
             self._clock_read_at = self._rt.now()
             with contextlib.suppress(TikvError):
                 self._pd_ahead_s = _seconds(await self._history.now()) - self._rt.now()
-
-    async def _check_held(self) -> None:
-        """A restore leaves its record before it writes, so a look after its first change has arrived finds that."""
-        if not (count := len(self.inbox.held)):
-            return
-        try:
-            await _refuse_restore(self._plan, self._history, self.start_ts, is_open=True)
-        except TikvError as error:
-            if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
-                raise
-        else:
-            self.inbox.let_pass(count)
 
     # --- subscribing --------------------------------------------------------------------------------------------------
 
@@ -286,6 +299,9 @@ class Feed:
         now_s = self._rt.now() + self._pd_ahead_s
         part = min(list(self._frontier.parts), key=attrgetter("resolved"))
         behind_s = max(0.0, now_s - _seconds(part.resolved))
+        if self._lookout is not None and self._lookout.trouble:
+            oldest = min(self.inbox.position, oldest_unread or self.inbox.position)
+            return Lag(max(0.0, now_s - _seconds(oldest)), "unavailable", self._lookout.trouble)
         if oldest_unread is not None:
             unread_s = now_s - _seconds(oldest_unread)
             if part.is_parked or unread_s > 2 * behind_s + _READER_SLACK_S:
@@ -309,6 +325,66 @@ class Feed:
             place = subscription.place
             return "unavailable", f"store {place.store_id} does not advance region {place.region_id}"
         return "none", ""
+
+
+# --- lookout ----------------------------------------------------------------------------------------------------------
+# Ends a watch after a range delete or a restore.
+#
+# Both leave a note before they touch the data. So a look that begins after some changes have arrived finds every note
+# that is older than these changes. The inbox holds changes back for such a look where that is needed.
+
+LOOK_EVERY_S: Final = 1.0
+
+
+class Lookout:
+    """Looks regularly, and whenever the inbox holds something back. `notes` are those that existed at `now`."""
+
+    def __init__(
+        self, rt: Runtime, plan: WatchPlan, history: History, inbox: Inbox, notes: set[bytes], now: int
+    ) -> None:
+        self._rt = rt
+        self._plan = plan
+        self._history = history
+        self._inbox = inbox
+        self._notes = notes
+        self._start_ts = inbox.position
+        self._needed: SharedFuture[None] = SharedFuture()
+        self.trouble = ""
+        """Why the last look has failed."""
+        inbox.checked_ts = now
+        inbox.on_held = lambda: self._needed.set_result(None)
+
+    async def run(self) -> None:
+        """Look until the task is cancelled. Raises SnapshotTooOld, and the errors that will not pass."""
+        while True:
+            self._needed = SharedFuture()
+            if self.trouble:
+                await self._rt.sleep(TICK_S)
+            elif not self._inbox.held:
+                with ignore_timeout():
+                    await self._rt.wait(self._needed, self._rt.now() + LOOK_EVERY_S)
+            try:
+                await self._look()
+            except TikvError as error:
+                if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
+                    raise
+                self.trouble = f"the notes of range deletes and restores cannot be read: {error}"
+
+    async def _look(self) -> None:
+        plan, inbox = self._plan, self._inbox
+        count = len(inbox.held)
+        if inbox.holds_restored():
+            await _refuse_restore(plan, self._history, self._start_ts, is_open=True)
+        now = await self._history.now()
+        try:
+            notes = await self._history.deletion_notes(plan.start_key, plan.end_key, now)
+        except SnapshotTooOld:
+            self.trouble = "garbage collection has passed even a new timestamp"
+            return
+        if not notes <= self._notes:
+            raise _range_deleted()
+        self.trouble, inbox.checked_ts = "", now
+        inbox.let_pass(count)
 
 
 # --- keeper -----------------------------------------------------------------------------------------------------------

@@ -27,9 +27,10 @@ from pytikv.client.watch.changes import RESTORE_SOURCE, Change
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
-from pytikv.types import Timestamp
+from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 _BATCH: Final = 512
+_MOST_HELD_POSITIONS: Final = 64
 _commit_ts: Final = itemgetter(0)
 _source: Final = itemgetter(5)
 
@@ -71,6 +72,10 @@ def changes_of(batch: Batch, prefix_bytes: int, *, ordered: bool, skip_source: i
     return changes
 
 
+def _has_restored(versions: list[Version]) -> bool:
+    return RESTORE_SOURCE in map(_source, versions)
+
+
 class Inbox:
     """A queue of batches from one feed to one reader. `on_empty` is called when the reader has finished the last."""
 
@@ -83,7 +88,12 @@ class Inbox:
         """What has ended the feed."""
         self.is_ended = False
         self.held: list[tuple[list[Version], int]] = []
-        """The arguments of `add`, from the first version that a restore may have written. They count as unread."""
+        """The arguments of `add` that wait until the feed has looked for restores and range deletes. They count as
+        unread."""
+        self.checked_ts: int = MAX_TIMESTAMP
+        """No range delete has come up to this timestamp. The reader's position stays behind it, because a later watch
+        from that position would not notice the delete."""
+        self.on_held: Callable[[], None] = lambda: None
         self._on_empty = on_empty
         self._ordered = ordered
         self._is_log = is_log
@@ -93,15 +103,22 @@ class Inbox:
 
     def add(self, versions: list[Version], position: int) -> None:
         """Add versions. All versions up to `position` are among them or were added before."""
-        if self.held or (not self._is_log and RESTORE_SOURCE in map(_source, versions)):
+        # In an ordered watch, each version is a position.
+        is_unchecked = self._ordered and position > self.checked_ts
+        if not self.held and not is_unchecked and (self._is_log or not _has_restored(versions)):
+            self._add(versions, min(position, self.checked_ts))
+        elif versions or len(self.held) < _MOST_HELD_POSITIONS:
             self.held.append((versions, position))
             with self._lock:
                 self.unread += size_of(versions)
-        else:
-            self._add(versions, position)
+            self.on_held()
+
+    def holds_restored(self) -> bool:
+        """Return True if a restore may have written some of the held versions."""
+        return any(_has_restored(versions) for versions, _ in self.held)
 
     def let_pass(self, count: int) -> None:
-        """Give the first `count` items of `held` to the reader, because no restore has written them."""
+        """Give the first `count` items of `held` to the reader, because a look after their arrival found nothing."""
         held, self.held = self.held, []
         for at, (versions, position) in enumerate(held):
             with self._lock:
@@ -129,8 +146,8 @@ class Inbox:
 
     def end(self, error: Exception | None, *, discard: bool = False) -> None:
         """End the queue. The reader gets `error` after the waiting batches, or with `discard` at once."""
-        # The callback forms a reference cycle with the feed.
-        self._on_empty = lambda: None
+        # The callbacks form a reference cycle with the feed.
+        self._on_empty = self.on_held = lambda: None
         with self._lock:
             if discard or not self.is_ended:
                 self.is_ended, self.error = True, error

@@ -87,6 +87,10 @@ class History(Protocol):
         """Return the timestamp of the last restore or copy into a range of wire keys, or 0."""
         ...
 
+    async def deletion_notes(self, start_key: bytes, end_key: bytes, ts: int) -> set[bytes]:
+        """Return the ids of the notes that range deletes in a range of wire keys had left by `ts`."""
+        ...
+
     async def set_barrier(self, name: str, ts: int, ttl_s: int) -> None:
         """Hold garbage collection at `ts`. Raises InvalidArgument if the safe point is already later."""
 

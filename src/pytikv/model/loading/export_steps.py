@@ -19,7 +19,9 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
 from pytikv._support.properties import cached_property
+from pytikv.client.txn.admin.deletion_notes import is_deleted_since
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
 from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
 from pytikv.jobs.continuing import Restart
@@ -327,6 +329,7 @@ class ExportLedger(FileLedger):
         if Identity(*json.loads(record.identity)).store == self._store:
             try:
                 await check_timestamp(self._db, record.ts)
+                await self.refuse_range_delete(record.ts)
                 # The rows belong to the life at their timestamp, which the files of pytikv 0.4 do not name.
                 record = record._replace(life=(await read_fence(self._db, self._scope, record.ts)).life)
             except (InvalidArgument, SnapshotTooOld, RestoreUnfinished):
@@ -366,6 +369,14 @@ class ExportLedger(FileLedger):
             # The cancelled record was only a message to this call.
             await self._summary.withdraw()
             raise
+
+    async def refuse_range_delete(self, ts: int) -> None:
+        """Raise SnapshotTooOld if a range delete has removed keys of the table since `ts`."""
+        if await is_deleted_since(backend_of(self._db), ts, *self._scope.keys):
+            raise SnapshotTooOld(
+                f"a range delete has removed keys of {self.label.subject} since the export's timestamp, with their old "
+                "versions: export again, at a later timestamp"
+            )
 
     async def release(self, record: Record) -> None:
         """Delete the summary and the GC barrier of a job that no call will continue. Otherwise the barrier expires."""

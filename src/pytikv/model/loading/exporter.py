@@ -157,6 +157,7 @@ class FileExport:
 
         async def finish(parts: list[JobPart]) -> None:
             assert job.record.ts is not None
+            await ledger.refuse_range_delete(job.record.ts)
             self._count(job.record.ts, parts)
             self._report.files = self._publish(job.record.ts, sorted(parts, key=operator.attrgetter("start")))
 

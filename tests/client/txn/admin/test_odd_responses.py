@@ -157,8 +157,16 @@ async def test_a_range_delete_fails_only_if_its_followers_cannot_be_stopped_befo
     node.steps, node.faults = [], [Fault("KvScan", "fail", 1)]
     told = []
     await ranges.delete_range(node, b"a", b"b", on_progress=told.append)
-    assert [name for name in node.names() if name != "timestamp"] == ["KvScan", "KvDeleteRange", "KvScan"]
+    announcement = ["KvPrewrite", "KvScan"]
+    assert [name for name in node.names() if name != "timestamp"] == [*announcement, "KvDeleteRange", *announcement]
     assert told[-1] == Progress(regions=1, items=0, position=None)
+
+
+@simulated
+async def test_a_range_stays_if_its_note_cannot_be_written(node):
+    node.faults = [Fault("KvPrewrite", "fail")]
+    assert (await error_of(ranges.delete_range(node, b"a", b"b"))).outcome is pytikv.Outcome.NOT_APPLIED
+    assert "KvDeleteRange" not in node.names()
 
 
 @simulated

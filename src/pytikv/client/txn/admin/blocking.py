@@ -91,7 +91,8 @@ class Administration(BlockingBase[CoreT]):
         """Remove all versions of all keys of `[start, end)`. Use it only for data that nobody reads or writes.
 
         The call bypasses transactions, and snapshots lose the data too. The removal is not atomic: after an error, a
-        part may be removed. A `backup --follow` or `copy --follow` of these keys ends for good.
+        part may be removed. Running backups, copies, exports and watches of these keys fail, and their followers end
+        for good.
         """
         self._rt.run(self._core.delete_range(start, end, on_progress=on_progress))
 

@@ -31,6 +31,7 @@ from typing import Final
 from pytikv.calls.current import current_deadline, forget_ambient
 from pytikv.calls.current import deadline as within
 from pytikv.client.arguments import check_seconds
+from pytikv.client.txn.admin.deletion_notes import remove_old_notes
 from pytikv.client.txn.admin.locks import resolve_locks
 from pytikv.client.txn.admin.range_task import OnProgress
 from pytikv.client.txn.backend.interface import GcState, TxnBackend, recorded_work
@@ -74,7 +75,9 @@ async def collect_garbage(
     life_ms = int(check_seconds("life_time", life_time, high=_MAX_LIFE_S) * 1000)
     with _within(timeout):
         await backend.confirm_version()
-        return await _Collection(backend, on_progress).run(life_ms)
+        report = await _Collection(backend, on_progress).run(life_ms)
+        await remove_old_notes(backend, report.safe_point)
+        return report
 
 
 async def collect_raw_garbage(

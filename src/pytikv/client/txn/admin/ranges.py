@@ -3,7 +3,7 @@
 `delete_range` removes every version of every key region by region, through Raft. `unsafe_destroy_range` removes the
 files directly on each store. Both leave no tombstones: reads at any timestamp find nothing, or only a part, and locks
 in the range are gone, except pessimistic ones. Use them for data that nobody needs; they cannot be undone. After a
-failure a part may be removed: repeat the call.
+failure a part may be removed: repeat the call. Both leave notes for the readers of the range (`deletion_notes`).
 
 In API v1 the stores do not accept an open end, so the caller must give an end, and for `unsafe_destroy_range` also a
 start.
@@ -24,11 +24,13 @@ from pytikv.client.connections.rpcs import KV_DELETE_RANGE, SPLIT_REGION, UNSAFE
 from pytikv.client.regions.store_errors import check_text
 from pytikv.client.requests.by_region import Piece, run_bounded
 from pytikv.client.requests.call import Call
+from pytikv.client.txn.admin.deletion_notes import around_notes, leave_note, remove_old_notes
 from pytikv.client.txn.admin.followers import stop_followers
 from pytikv.client.txn.admin.range_task import CONCURRENCY, OnProgress, RangeTask
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_batches import CHECK_EVERY_S, UNREPORTED_S, for_each_batch, scatter_one
 from pytikv.client.txn.backend.key_errors import key_error
+from pytikv.codec.api import ABOVE_ALL
 from pytikv.errors import DeadlineExceeded, InvalidArgument, Outcome, ServerError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
@@ -43,36 +45,61 @@ def _wire_range(backend: TxnBackend, start: bytes, end: bytes) -> tuple[bytes, b
     return low, high
 
 
+async def _announce(backend: TxnBackend, start: bytes, end: bytes) -> None:
+    await leave_note(backend, start, end)
+    await stop_followers(backend, start, end)
+
+
 @contextlib.asynccontextmanager
-async def _stopping_followers(backend: TxnBackend, start: bytes, end: bytes) -> AsyncIterator[None]:
-    """Stop the followers of a range before the block removes it, and then those that began meanwhile."""
+async def _announced(backend: TxnBackend, start: bytes, end: bytes) -> AsyncIterator[None]:
+    """Stop the backups, followers and watches of a range before the block removes it, and again afterwards."""
     if end and start >= end:
         yield
         return
     try:
-        await stop_followers(backend, start, end)
+        await _announce(backend, start, end)
     except TikvError as error:
         error.outcome = Outcome.NOT_APPLIED
         raise
-    yield
+    try:
+        yield
+    except TikvError:
+        # A part of the range may be gone.
+        with contextlib.suppress(TikvError):
+            await _announce(backend, start, end)
+        raise
     # The range is gone, and an error would say otherwise.
     with contextlib.suppress(TikvError):
-        await stop_followers(backend, start, end)
+        await _announce(backend, start, end)
+        state = await backend.gc_state(backend.call().backoffer.deadline)
+        await remove_old_notes(backend, state.gc_safe_point)
+
+
+async def _delete(
+    backend: TxnBackend, low: bytes, high: bytes, *, spares_notes: bool, on_progress: OnProgress | None = None
+) -> None:
+    async def step(piece: Piece, call: Call) -> tuple[int, bytes | None]:
+        keys = piece.start_key, piece.end_key
+        for start_key, end_key in around_notes(backend.codec.prefix, *keys) if spares_notes else [keys]:
+            request = kvrpcpb.DeleteRangeRequest(start_key=start_key, end_key=end_key)
+            with call.writing():
+                response = await backend.send(KV_DELETE_RANGE, piece.region, request, call)
+                check_text(response.error)
+        return 0, None
+
+    await RangeTask(backend, low, high, step, on_progress=on_progress).run()
 
 
 async def delete_range(backend: TxnBackend, start: bytes, end: bytes, *, on_progress: OnProgress | None = None) -> None:
     """Remove a range of user keys, region by region."""
     low, high = _wire_range(backend, start, end)
+    async with _announced(backend, start, end):
+        await _delete(backend, low, high, spares_notes=True, on_progress=on_progress)
 
-    async def step(piece: Piece, call: Call) -> tuple[int, bytes | None]:
-        request = kvrpcpb.DeleteRangeRequest(start_key=piece.start_key, end_key=piece.end_key)
-        with call.writing():
-            response = await backend.send(KV_DELETE_RANGE, piece.region, request, call)
-            check_text(response.error)
-        return 0, None
 
-    async with _stopping_followers(backend, start, end):
-        await RangeTask(backend, low, high, step, on_progress=on_progress).run()
+async def delete_everything(backend: TxnBackend) -> None:
+    """Remove all keys of the keyspace, including the notes of range deletes, and leave no note. For tests."""
+    await _delete(backend, *_wire_range(backend, b"", ABOVE_ALL), spares_notes=False)
 
 
 async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) -> None:
@@ -82,10 +109,14 @@ async def unsafe_destroy_range(backend: TxnBackend, start: bytes, end: bytes) ->
         raise InvalidArgument("destroying a range needs a start in API v1: give the smallest key in it")
     if low >= high:
         return
-    request = kvrpcpb.UnsafeDestroyRangeRequest(start_key=low, end_key=high)
     call = backend.call(effective(backend.rt.now(), max(DESTROY_TIMEOUT_S, backend.config.timeout)))
-    async with _stopping_followers(backend, start, end):
-        answers = await backend.send_to_all_stores(UNSAFE_DESTROY_RANGE, request, call)
+    async with _announced(backend, start, end):
+        for start_key, end_key in around_notes(backend.codec.prefix, low, high):
+            await _destroy(backend, kvrpcpb.UnsafeDestroyRangeRequest(start_key=start_key, end_key=end_key), call)
+
+
+async def _destroy(backend: TxnBackend, request: kvrpcpb.UnsafeDestroyRangeRequest, call: Call) -> None:
+    answers = await backend.send_to_all_stores(UNSAFE_DESTROY_RANGE, request, call)
     failed = [f"{address}: {reason}" for address, answer in answers if (reason := _failure(answer))]
     if failed:
         raise ServerError(

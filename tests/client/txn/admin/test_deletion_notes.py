@@ -1,0 +1,121 @@
+"""The notes of range deletes: what they stop, and when they go."""
+
+import itertools
+
+import pytest
+
+import pytikv
+from pytikv.backup import ChangesLost, backup, copy, restore, verify
+from pytikv.client.txn.admin import deletion_notes
+from pytikv.client.txn.admin.deletion_notes import NOTE_PREFIX, around_notes, decode_note, encode_note
+from pytikv.client.txn.gc.visibility import Visibility
+from pytikv.client.txn.reads.restores import RESERVED_PREFIX
+from pytikv.codec.api import ABOVE_ALL
+from pytikv.model.export import export
+from pytikv.testing.wiping import wipe
+from tests.jobs.order_jobs import elsewhere
+from tests.jobs.orders import orders, some_orders
+from tests.support.table_parts import layout_of
+from tests.support.waiting import until
+
+SAMPLE = (
+    b'{"operation": "delete_range", "source": "", "spans": [], "identity": "", "ts": 0, "written": [], '
+    b'"deleted": ["YQ==", "/w=="]}'
+)
+
+
+def notes(db):
+    return [decode_note(key, value) for key, value in db.snapshot().scan_prefix(NOTE_PREFIX)]
+
+
+def once(action):
+    pending = [action]
+    return lambda _: pending and pending.pop()()
+
+
+@pytest.fixture
+def filled(db):
+    db.run(lambda txn: txn.batch_put({b"a": b"1", b"m": b"2", b"z": b"3"}))
+    return db
+
+
+def test_the_stored_form():
+    assert (decode_note(b"", SAMPLE), encode_note(b"a", b"\xff")) == ((b"a", b"\xff"), SAMPLE)
+    with pytest.raises(pytikv.StorageError, match="no note of a range delete"):
+        decode_note(b"", b"{}")
+
+
+def test_a_range_loses_exactly_the_keys_of_notes():
+    keys = [b"", b"a", RESERVED_PREFIX, NOTE_PREFIX, NOTE_PREFIX + b"1", NOTE_PREFIX[:-1] + b"0", b"\xff" * 9]
+    for low, high in itertools.product(keys, repeat=2):
+        left = around_notes(b"x", b"x" + low, b"x" + high)
+        covered = [key for key in keys if any(start <= b"x" + key < end for start, end in left)]
+        assert covered == [key for key in keys if low <= key < high and not key.startswith(NOTE_PREFIX)]
+
+
+@pytest.mark.parametrize("call", ["delete_range", "unsafe_destroy_range"])
+def test_a_delete_of_everything_spares_earlier_notes_and_scans_hide_them(filled, call):
+    filled.run(lambda txn: txn.put(b"\xff" * 9, b"4"))
+    filled.delete_range(b"a", b"b")
+    getattr(filled, call)(b"b", ABOVE_ALL)
+    assert notes(filled) == [(b"a", b"b")] * 2 + [(b"b", ABOVE_ALL)] * 2
+    assert list(filled.snapshot().scan()) == []
+
+
+def test_notes_go_only_behind_the_safe_point(db, monkeypatch):
+    monkeypatch.setattr(Visibility, "notice_s", 0.0)
+    db.delete_range(b"a", b"b")
+    db.gc(life_time=0)
+    assert len(notes(db)) == 2
+    monkeypatch.setattr(deletion_notes, "MARGIN_MS", 0)
+    moment = db.current_timestamp()
+    until(lambda: db.current_timestamp().physical_ms > moment.physical_ms)
+    db.set_gc_barrier("report", db.current_timestamp(), ttl=60)
+    db.delete_range(b"c", b"d")
+    db.gc(life_time=0)
+    assert notes(db) == [(b"c", b"d")] * 2
+
+
+@pytest.mark.parametrize("version", ["1", "2"])
+def test_a_wipe_leaves_no_note(new_place, version):
+    place = new_place(f"served v{version}")
+    with place.connect() as db:
+        db.delete_range(b"a", b"b")
+        wipe(place.url, version)
+        assert list(db.snapshot().scan(RESERVED_PREFIX)) == []
+
+
+@pytest.mark.parametrize("call", ["delete_range", "unsafe_destroy_range"])
+def test_an_overlapping_backup_fails_until_it_starts_over(filled, tmp_path, call):
+    with pytest.raises(ChangesLost, match="range delete"):
+        backup(filled, tmp_path, kind="txn", on_progress=once(lambda: getattr(filled, call)(b"m", b"n")))
+    with pytest.raises(ChangesLost, match="--start-over"):
+        backup(filled, tmp_path, kind="txn")
+    assert backup(filled, tmp_path, kind="txn", start_over=True).pairs == verify(tmp_path).pairs == 2
+
+
+def test_a_backup_of_other_keys_or_of_a_later_moment_succeeds(filled, tmp_path):
+    before = filled.current_timestamp()
+    deleting = once(lambda: filled.delete_range(b"m", b"n"))
+    assert backup(filled, tmp_path / "other", end=b"m", kind="txn", on_progress=deleting).pairs == 1
+    with pytest.raises(ChangesLost):
+        backup(filled, tmp_path / "earlier", kind="txn", at=before)
+    assert backup(filled, tmp_path / "later", kind="txn", at=filled.current_timestamp()).pairs == 2
+    filled.delete_range(b"", ABOVE_ALL)
+    assert restore(tmp_path / "later", filled).pairs == 2
+
+
+def test_an_overlapping_copy_fails(filled):
+    with pytikv.connect("embedded://:memory:") as target, pytest.raises(ChangesLost, match="range delete"):
+        copy(filled, target, kind="txn", on_progress=once(lambda: filled.delete_range(b"m", b"n")))
+
+
+def test_an_overlapping_export_fails_and_the_next_one_starts_again(db, tmp_path):
+    table, path = orders(), tmp_path / "orders.jsonl"
+    table.put_many(db, some_orders())
+    (rows,) = layout_of(table).ranges(None)
+    with pytest.raises(pytikv.SnapshotTooOld, match="range delete"):
+        export(db, table, path, on_progress=once(lambda: elsewhere(db.delete_range, *rows)))
+    assert not path.exists()
+    table.put_many(db, some_orders()[:7])
+    assert export(db, table, path).rows == 7
