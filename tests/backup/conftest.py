@@ -12,7 +12,7 @@ import pytikv
 from pytikv.backup.follow import following, log_writer, mirror, steps
 from pytikv.backup.format import parts
 from pytikv.backup.store import writer
-from pytikv.client.handover import watch_log
+from pytikv.client.handover import connect_for_admin, watch_log
 from pytikv.embedded import feeds
 from pytikv.server.feed.hub import FeedSettings
 from pytikv.server.feed.local import LocalSource
@@ -101,16 +101,16 @@ class Data:
         return url
 
     def put(self, url, pairs):
-        with pytikv.TransactionClient.connect(url) as db, db.begin() as txn:
+        with connect_for_admin(pytikv.TransactionClient, url) as db, db.begin() as txn:
             for key, value in pairs.items():
                 txn.delete(key) if value is None else txn.put(key, value)
 
     def txn(self, url):
-        with pytikv.TransactionClient.connect(url) as db:
+        with connect_for_admin(pytikv.TransactionClient, url) as db:
             return dict(db.snapshot().scan())
 
     def raw(self, url):
-        with pytikv.RawClient.connect(url) as kv:
+        with connect_for_admin(pytikv.RawClient, url) as kv:
             return dict(kv.scan())
 
     def both(self, url):

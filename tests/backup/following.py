@@ -11,12 +11,13 @@ import threading
 
 import pytikv
 from pytikv.backup import Follow, restore
+from pytikv.client.handover import connect_for_admin
 from pytikv.tools.simulation.watch_judge import Delivery
 from tests.support.waiting import until
 
 
 def now(url):
-    with pytikv.TransactionClient.connect(url) as db:
+    with connect_for_admin(pytikv.TransactionClient, url) as db:
         return db.current_timestamp()
 
 

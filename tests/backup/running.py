@@ -10,6 +10,7 @@ from typer.testing import CliRunner
 
 import pytikv
 from pytikv.backup import backup
+from pytikv.client.handover import connect_for_admin
 from tests.support.command_line import app_for
 from tests.support.paths import ROOT
 
@@ -71,7 +72,7 @@ def probe(folder, code):
 
 def collect(url, *, ignoring=None):
     """Collect all garbage, like a collector that does not respect the barrier `ignoring`."""
-    with pytikv.TransactionClient.connect(url) as db:
+    with connect_for_admin(pytikv.TransactionClient, url) as db:
         if ignoring:
             db.delete_gc_barrier(ignoring)
         # The safe point is a whole millisecond, which must lie after everything so far.

@@ -103,10 +103,9 @@ def test_a_refused_start_over_leaves_the_way_to_continue(data, source, folder, t
 
 
 @restore_v2_and_copy_v1
-def test_give_up_by_deleting_the_marker(data, words, target, tmp_path):
+def test_give_up(data, words, target, tmp_path):
     interrupt(data, words, target)
-    [marker] = unfinished(target)
-    succeeds("txn", "delete", escape(marker.key), "--url", target)
+    succeeds("restore", "--give-up", "--url", target)
     succeeds("backup", tmp_path / "later", "--url", target, "--kind", "txn")
 
 

@@ -13,6 +13,7 @@ import pytest
 import pytikv
 from pytikv.backup import backup, list_backups, restore, verify
 from pytikv.backup.job import Amount, time_left
+from pytikv.client.handover import connect_for_admin
 from pytikv.client.txn.gc.visibility import Visibility
 from tests.backup.running import collect, command, cron_job_commands, interrupted_backup
 from tests.support.paths import ROOT
@@ -139,7 +140,7 @@ def test_finish_the_restore_first_and_choose_another_moment(shop, tmp_path):
     with pytest.raises(KeyboardInterrupt):
         restore(tmp_path / "first", shop.url, on_progress=shop.data.stop_after(20))
     assert "run that restore again to finish it" in shop.refusal()
-    with pytikv.TransactionClient.connect(shop.url) as db:
+    with connect_for_admin(pytikv.TransactionClient, shop.url) as db:
         during = db.current_timestamp()
         restore(tmp_path / "first", shop.url)
         assert "choose an earlier or a later moment" in shop.refusal("--at", during)

@@ -17,6 +17,7 @@ from pytikv.backup import (
     ChangesLost,
     Follow,
     TakenOver,
+    VerifyFailed,
     backup,
     copy,
     list_backups,
@@ -195,14 +196,16 @@ def test_a_log_continues_without_the_plan_of_its_backup(data, folder):
     assert restored(folder, "latest") == data.txn(source)
 
 
-def test_a_command_that_leaves_out_the_log_says_so_even_if_that_is_damaged(data, folder, caplog):
-    source = data.filled(txn=3, raw=0)
+def test_a_damaged_log_is_left_out_only_on_request(data, folder):
+    source, target = data.filled(txn=3, raw=0), data.new()
     backup(source, folder, follow=at_once())
-    verify(folder, source)
-    assert "this compares the full backup" in caplog.text
     next(folder.glob("log-*.json")).write_bytes(b"")
-    restore(folder, data.new())
-    assert "its log is left out" in caplog.text
+    with pytest.raises(VerifyFailed, match="damaged"):
+        verify(folder, source)
+    with pytest.raises(BackupError, match="--to backup"):
+        restore(folder, target)
+    restore(folder, target, to="backup")
+    assert data.txn(target) == data.txn(source)
 
 
 def test_a_store_is_not_compared_with_itself(data):

@@ -14,6 +14,7 @@ from pytikv.backup.format.manifests import LEDGER
 from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.store import occupancy, writer
 from pytikv.backup.store.marking import Markers
+from pytikv.client.handover import connect_for_admin
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.jobs import dispatch
 from pytikv.jobs.errors import JobCancelled
@@ -122,7 +123,7 @@ def kill(data, run, monkeypatch):
 
 
 def reserved(url):
-    with pytikv.TransactionClient.connect(url) as db:
+    with connect_for_admin(pytikv.TransactionClient, url) as db:
         return [key for key, _ in db.snapshot().scan_prefix(MARKER_PREFIX + b"running/")]
 
 
@@ -154,7 +155,7 @@ def test_a_change_in_any_earlier_step_fails_the_run(data, run, kill, monkeypatch
     target = data.new()
     kill(target)
     if change == "range delete":
-        with pytikv.TransactionClient.connect(target) as db:
+        with connect_for_admin(pytikv.TransactionClient, target) as db:
             db.delete_range(b"key_0070", b"key_0071")
     else:
         key = b"key_0070+" if change == "new key" else b"key_0070"

@@ -12,6 +12,7 @@ import pytikv
 from pytikv.backup import BackupError, PartsLost, RangeChanged, TakenOver, backup, copy, restore, unfinished
 from pytikv.backup.format import parts
 from pytikv.backup.store import marking, writer
+from pytikv.client.handover import connect_for_admin
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs import dispatch, engine
 from pytikv.jobs.errors import JobCancelled
@@ -52,7 +53,7 @@ def source(data, keyspaces):
 
 
 def split(url, *keys):
-    with pytikv.TransactionClient.connect(url) as db:
+    with connect_for_admin(pytikv.TransactionClient, url) as db:
         db.split(keys)
 
 

@@ -8,7 +8,7 @@ import json
 import pytest
 
 import pytikv
-from pytikv.backup import RangeChanged, copy, unfinished, verify
+from pytikv.backup import BackupError, RangeChanged, copy, unfinished, verify
 from pytikv.backup.follow import mirror
 from pytikv.backup.store import comparing
 from pytikv.model import SchemaError, Table
@@ -153,7 +153,7 @@ def test_all_pairs_are_compared_if_a_watch_cannot_tell(data, monkeypatch, caplog
     assert data.txn(target) == data.txn(source)
 
 
-def test_a_copy_warns_if_it_meets_a_commit_from_after_the_stop(data, monkeypatch, caplog):
+def test_a_copy_that_meets_a_commit_from_after_the_stop_fails_and_continues(data, monkeypatch):
     source, target = data.filled(txn=3, raw=0), data.new()
     current_timestamp = pytikv.TransactionClient.current_timestamp
     moments = []
@@ -173,5 +173,10 @@ def test_a_copy_warns_if_it_meets_a_commit_from_after_the_stop(data, monkeypatch
         data.put(source, {b"late": b"1"})
         follower.catch_up()
         follower.on_report = stop
-        follower.result()
-    assert "was still writing" in caplog.text
+        with pytest.raises(BackupError, match="was still writing"):
+            follower.result()
+    assert unfinished(target)
+    data.put(source, {b"later": b"2"})
+    assert copy(source, target, follow=at_once()).continued
+    assert data.txn(target) == data.txn(source)
+    assert not unfinished(target)

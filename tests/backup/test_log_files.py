@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from pytikv import Timestamp
 from pytikv.backup import BackupDamaged, BackupError, ChangesLost
-from pytikv.backup.folder.archives import Overlay
 from pytikv.backup.folder.log_reader import Log
+from pytikv.backup.folder.overlays import Overlay
 from pytikv.backup.follow import log_writer
 from pytikv.backup.follow.steps import FollowStep
 from pytikv.backup.format import logs, manifests, parts

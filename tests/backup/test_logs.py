@@ -26,9 +26,9 @@ from pytikv.backup import (
     unfinished,
     verify,
 )
-from pytikv.backup.folder.archives import Overlay
 from pytikv.backup.folder.claims import is_backup_file
 from pytikv.backup.folder.log_reader import Log
+from pytikv.backup.folder.overlays import Overlay
 from pytikv.backup.follow import following, log_writer
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.model import Table
@@ -111,7 +111,7 @@ def test_a_moment_outside_the_log_is_refused_with_the_span(data, folder, tmp_pat
     with pytest.raises(pytikv.InvalidArgument, match="'latest'"):
         restored(folder, "now")
 
-    assert "--to latest would add its log" in command("restore", folder, "--url", target).stderr
+    command("restore", folder, "--url", target, "--to", "backup")
     assert b"round" not in data.txn(target)
     command("restore", folder, "--url", target, "--to", "latest", "--replace", "--yes")
     assert [data.txn(target)] == list(states.values())
@@ -232,7 +232,7 @@ def test_a_log_without_its_head_is_damaged_but_the_full_backup_restores(data, fo
     logged(data, folder, rounds=1)
     next(folder.glob("log-*.json")).unlink()
     assert "log-*.json is missing" in command("verify", folder, code=1).stdout
-    assert len(restored(folder, None)) == 22
+    assert len(restored(folder, "backup")) == 22
 
 
 @pytest.mark.long(on_tikv=True)

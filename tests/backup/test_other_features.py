@@ -50,7 +50,7 @@ def test_a_watch_from_before_raises_and_one_from_a_new_snapshot_works(data, db, 
 def test_an_unfinished_run_stops_watches_too(data, move):
     url = data.new()
     with pytest.raises(KeyboardInterrupt):
-        move(url, on_progress=data.stop_after(1))
+        move(url, prefix=b"key_", on_progress=data.stop_after(1))
     assert run("watch", "--from", "1", "--url", url).stderr.endswith("leave out --from to watch from now\n")
 
 

@@ -12,6 +12,7 @@ import pytikv
 from pytikv.backup import RangeChanged, TakenOver, backup, copy, restore, unfinished
 from pytikv.backup.store import marking, writer
 from pytikv.backup.store.marking import Markers
+from pytikv.client.handover import connect_for_admin
 from tests.support.older_tikv import OWN_REGIONS
 from tests.support.rivals import as_rival
 
@@ -21,7 +22,7 @@ pytestmark = pytest.mark.usefixtures("small_parts")
 def write(data, url, kind, key, value):
     if kind == "txn":
         return data.put(url, {key: value})
-    with pytikv.RawClient.connect(url) as kv:
+    with connect_for_admin(pytikv.RawClient, url) as kv:
         return kv.delete(key) if value is None else kv.put(key, value)
 
 

@@ -94,12 +94,12 @@ class Case:
     def ts(self):
         if self.to == "latest":
             return MIDDLE if self.continues else END
-        return self.to or START
+        return START if self.to == "backup" else self.to
 
     def refusal_of_the_backup(self):
-        if self.to and self.log == "none":
+        if self.to != "backup" and self.log == "none":
             return "has no log"
-        if self.to and self.log == "gap" and self.ts > MIDDLE and not self.skip_damaged:
+        if self.to != "backup" and self.log == "gap" and self.ts > MIDDLE and not self.skip_damaged:
             return f"go only --to {MIDDLE}"
         if self.damaged and (self.damaged == "second" or not self.table) and not self.skip_damaged:
             return "is missing"
@@ -136,7 +136,7 @@ def cases(table, to):
     for rest in itertools.product(both, both, both, LOGS, [None, "second", "third"], KEYS, markers, both):
         case = Case(table, to, *rest)
         # The state of the log matters only with --to, and the identity of the store only with --to latest.
-        if (not to and case.log != "sound") or (to != "latest" and not case.is_source):
+        if (to == "backup" and case.log != "sound") or (to != "latest" and not case.is_source):
             continue
         # A backup that is refused, or has damage of two kinds, meets only the target with the most to lose.
         is_bad = case.refusal_of_the_backup() or (case.damaged and case.log != "sound")
@@ -144,7 +144,7 @@ def cases(table, to):
             yield case
 
 
-@pytest.mark.parametrize("to", [None, "latest", pytest.param(MIDDLE, marks=pytest.mark.long)])
+@pytest.mark.parametrize("to", ["backup", "latest", pytest.param(MIDDLE, marks=pytest.mark.long)])
 @pytest.mark.parametrize("table", ["", "--table", "--table --as"])
 def test_every_combination_gives_the_documented_refusal_or_a_safe_plan(table, to):
     planned = 0

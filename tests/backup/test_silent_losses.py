@@ -8,6 +8,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupError, backup, copy, restore, verify
+from pytikv.client.handover import connect_for_admin
 from tests.backup.conftest import in_family
 from tests.support.older_tikv import KEYSPACES
 
@@ -34,7 +35,7 @@ def test_a_run_does_not_continue_after_its_data_was_changed(data, folder, small_
     run, origin = (restore, folder) if operation == "restore" else (copy, source)
     with pytest.raises(KeyboardInterrupt):
         run(origin, target, jobs=1, on_progress=data.stop_after(40))
-    with pytikv.TransactionClient.connect(target) as db, pytikv.RawClient.connect(target) as kv:
+    with connect_for_admin(pytikv.TransactionClient, target) as db, connect_for_admin(pytikv.RawClient, target) as kv:
         if change == "add txn":
             data.put(target, {b"key_0001+": b""})
         elif change == "delete one raw":
@@ -54,7 +55,7 @@ def test_a_restore_continues_although_some_of_its_keys_have_expired(data, folder
     backup(source, folder)
     with pytest.raises(KeyboardInterrupt):
         restore(folder, target, on_progress=data.stop_after(30))
-    with pytikv.RawClient.connect(target) as kv:
+    with connect_for_admin(pytikv.RawClient, target) as kv:
         kv.delete(b"a")
     assert restore(folder, target).continued
 
@@ -109,7 +110,7 @@ def test_a_value_is_saved_with_its_own_expiry(data, monkeypatch, query, before, 
         kv.put(b"lock", b"old", ttl=1000)
         monkeypatch.setattr(pytikv.RawClient, "batch_get_ttl", disturbed)
         copy(kv, target)
-    with pytikv.RawClient.connect(target) as kv:
+    with connect_for_admin(pytikv.RawClient, target) as kv:
         assert (kv.get(b"lock"), kv.get_ttl(b"lock") or 0) == (after, pytest.approx(ttl, abs=60))
 
 
@@ -130,7 +131,7 @@ def test_a_lock_that_is_free_while_its_ttl_is_read_keeps_its_expiry(data, monkey
         kv.put(b"a_lock", b"1", ttl=500)
         monkeypatch.setattr(pytikv.RawClient, "batch_get_ttl", disturbed)
         copy(kv, target)
-    with pytikv.RawClient.connect(target) as kv:
+    with connect_for_admin(pytikv.RawClient, target) as kv:
         assert kv.get_ttl(b"a_lock") == pytest.approx(500, abs=60)
 
 

@@ -7,6 +7,7 @@ import pytest
 import pytikv
 from pytikv.backup import BackupError, TakenOver, backup, copy, restore, unfinished
 from pytikv.backup.store import writer
+from pytikv.client.handover import connect_for_admin
 from tests.backup.following import at_once, now, restored, running, unwitnessed
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")
@@ -26,7 +27,7 @@ def interrupt_restore(data, folder, store, **options):
 
 def is_refused(store, prefix, position):
     """Return whether a position has ended. An open watch asks the same before it delivers a change of a run."""
-    with pytikv.TransactionClient.connect(store) as db:
+    with connect_for_admin(pytikv.TransactionClient, store) as db:
         try:
             unwitnessed(db.watch(prefix=prefix, start_ts=position)).close()
         except pytikv.SnapshotTooOld:

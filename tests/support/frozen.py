@@ -15,7 +15,7 @@ import pytest
 import time_machine
 
 import pytikv
-from pytikv.client.txn.reads.restores import RESERVED_PREFIX
+from pytikv.client.unfinished import RESERVED_PREFIX
 from pytikv.embedded.store import EmbeddedView
 
 WRITTEN = datetime.datetime(2020, 1, 2, tzinfo=datetime.UTC)

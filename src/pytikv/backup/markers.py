@@ -61,7 +61,7 @@ from msgspec.structs import replace
 
 from pytikv.backup.spans import KINDS, Span
 from pytikv.client.arguments import prefix_end
-from pytikv.client.txn.reads.restores import RESERVED_PREFIX
+from pytikv.client.unfinished import RESERVED_PREFIX
 
 MARKER_PREFIX: Final = RESERVED_PREFIX
 RESERVED: Final = [Span(kind, MARKER_PREFIX, prefix_end(MARKER_PREFIX)) for kind in KINDS]

@@ -9,7 +9,7 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.types import Timestamp
 
 Moment = int | datetime.datetime
-LogMoment = Moment | Literal["latest"]
+LogMoment = Moment | Literal["latest", "backup"]
 
 _EPOCH: Final = datetime.datetime.fromtimestamp(0, datetime.UTC)
 _EARLIEST: Final = Timestamp.compose(946_684_800_000)
@@ -39,8 +39,8 @@ def show(ts: int) -> str:
 
 def check_log_moment(to: LogMoment | None) -> None:
     """Check the argument `to`. Raises like `to_timestamp`."""
-    if to is None or to == "latest":
+    if to in (None, "latest", "backup"):
         return
     if isinstance(to, str):
-        raise InvalidArgument(f"to must be a timestamp, a datetime or 'latest', not {to!r}")
+        raise InvalidArgument(f"to must be a timestamp, a datetime, 'latest' or 'backup', not {to!r}")
     to_timestamp(to)

@@ -16,6 +16,7 @@ from pytikv.calls.service_classes import Sla
 from pytikv.client.arguments import check_range
 from pytikv.client.connecting import Connecting
 from pytikv.client.lifetime import Backend, Closed, Connection
+from pytikv.client.unfinished import refuse_unfinished
 from pytikv.errors import ConfigError, WrongType
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.forks import notice_fork
@@ -100,6 +101,7 @@ class AsyncBase(Generic[BackendT]):
     __slots__ = ("__weakref__", "_backend", "_connection", "is_owner")
 
     _VIEW_OPTIONS: ClassVar[frozenset[str]]
+    _IS_RAW: ClassVar[bool] = False
 
     def __init__(self, connection: Connection, backend: BackendT | None = None, *, is_owner: bool = False) -> None:
         """For internal use: call `connect` instead."""
@@ -127,17 +129,22 @@ class AsyncBase(Generic[BackendT]):
         options, but its own connections and no `gc_interval`.
 
         Raises ConfigError, ConnectionFailed, DeadlineExceeded, and StorageError if an embedded store cannot be opened.
+        Raises `jobs.RestoreUnfinished` while a restore or the first copy of the whole keyspace is unfinished.
         """
-        return Connecting(cls._connect(target, options))
+        return Connecting(cls._connect(target, options, needs_all_data=True))
 
     @classmethod
-    async def _connect(cls: type[SelfT], target: ConnectTarget, options: Mapping[str, Any]) -> SelfT:
+    async def _connect(
+        cls: type[SelfT], target: ConnectTarget, options: Mapping[str, Any], *, needs_all_data: bool
+    ) -> SelfT:
         # The import is here so that blocking programs do not load asyncio.
         from pytikv.rt.aio import AioRuntime
 
         rt = AioRuntime()
         try:
             client = await cls._open(rt, target, options)
+            if needs_all_data:
+                await client._refuse_unfinished()
             client._connection.close_runtime = rt.close
             return client
         except BaseException:
@@ -169,6 +176,16 @@ class AsyncBase(Generic[BackendT]):
         client = cls(connection, backend, is_owner=True)
         client._begin_work(backend)
         return client
+
+    async def _refuse_unfinished(self) -> None:
+        """Close this new client and raise RestoreUnfinished if its keyspace has only a part of its data."""
+        if self._connection.place.is_private:
+            return
+        try:
+            await refuse_unfinished(self._backend, self.url, is_raw=self._IS_RAW)
+        except BaseException:
+            await self.close()
+            raise
 
     async def close(self) -> None:
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client

@@ -160,6 +160,19 @@ class BlockingBase(Generic[CoreT]):
             self._rt.close()
 
     @classmethod
+    def _connect(cls: type[SelfT], target: ConnectTarget, options: Mapping[str, Any], *, needs_all_data: bool) -> SelfT:
+        rt = CallerRuntime()
+        try:
+            core = rt.run(cls._CORE._open(rt, target, options))
+            if needs_all_data:
+                rt.run(core._refuse_unfinished())
+            core._connection.drop_runtime = rt.close
+            return cls(core, rt)
+        except BaseException:
+            rt.close()
+            raise
+
+    @classmethod
     def connect(cls: type[SelfT], target: ConnectTarget, **options: Unpack[ConnectOptions]) -> SelfT:
         """Connect to `target`, a URL or a list of PD addresses. `options` are the fields of `ClientConfig`.
 
@@ -167,16 +180,10 @@ class BlockingBase(Generic[CoreT]):
         options, but its own connections and no `gc_interval`.
 
         Raises ConfigError, ConnectionFailed, DeadlineExceeded, and StorageError if an embedded store cannot be opened.
+        Raises `jobs.RestoreUnfinished` while a restore or the first copy of the whole keyspace is unfinished.
         """
         # By hand: a blocking client has its own kind of runtime.
-        rt = CallerRuntime()
-        try:
-            core = rt.run(cls._CORE._open(rt, target, options))
-            core._connection.drop_runtime = rt.close
-            return cls(core, rt)
-        except BaseException:
-            rt.close()
-            raise
+        return cls._connect(target, options, needs_all_data=True)
 
     def close(self) -> None:
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client

@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, Required, TypedDict, Unpack
+from typing import Any, NamedTuple, Required, TypedDict, TypeVar, Unpack
 
-from pytikv.client.base import AsyncBase
+from pytikv.client.base import AsyncBase, ConnectTarget
 from pytikv.client.blocking_base import BlockingBase
+from pytikv.client.connecting import Connecting
 from pytikv.client.pages import BatchSize, Pair
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
@@ -28,6 +29,8 @@ from pytikv.settings.url import Target
 from pytikv.types import KeyRange
 
 Client = AsyncBase[Any] | BlockingBase[Any]
+AsyncT = TypeVar("AsyncT", bound=AsyncBase[Any])
+BlockingT = TypeVar("BlockingT", bound=BlockingBase[Any])
 
 
 class Address(NamedTuple):
@@ -55,6 +58,16 @@ class Address(NamedTuple):
             client.close()
             raise ConfigError(f"{self.place} is another cluster here: connect with an address that all machines share")
         return client
+
+
+def connect_for_admin(client_type: type[BlockingT], target: ConnectTarget, **options: Any) -> BlockingT:
+    """Like `connect`, but also during an unfinished restore. For tools that serve no data to an application."""
+    return client_type._connect(target, options, needs_all_data=False)
+
+
+def connect_async_for_admin(client_type: type[AsyncT], target: ConnectTarget, **options: Any) -> Connecting[AsyncT]:
+    """Like `connect_for_admin`, for an asyncio client."""
+    return Connecting(client_type._connect(target, options, needs_all_data=False))
 
 
 def _core(client: Client) -> AsyncBase[Any]:

@@ -18,7 +18,7 @@ from __future__ import annotations
 import dataclasses
 import warnings
 import weakref
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from pytikv.errors import ClientClosed
@@ -59,6 +59,13 @@ class Backend(Protocol):
 
     async def confirm_version(self) -> None:
         """Wait until a store has confirmed `config.api_version`, if it was only assumed. Raises ConfigError."""
+        ...
+
+    async def peek(self, keys: Sequence[bytes], *, is_raw: bool) -> list[bytes]:
+        """Return the latest values of those raw or transactional keys that exist, whatever the client's own kind.
+
+        It ignores locks, takes no timestamp, and gives up soon with a TikvError.
+        """
         ...
 
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:

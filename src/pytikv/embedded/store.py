@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from pytikv._support.interrupts import pass_interrupt
@@ -38,6 +38,7 @@ from pytikv.codec.api import KeyCodec
 from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, Outcome, StorageError
 from pytikv.introspection.memory import keep_for_ever
 from pytikv.observe.state import ClusterStats
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.rt.forks import FORKED, is_same_process, notice_fork
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
@@ -53,6 +54,7 @@ from pytikv.server.storage.raw import open_raw as open_raw_storage
 from pytikv.server.storage.raw_cleaning import RawCleaning
 from pytikv.settings.client_config import ClientConfig, check_config
 from pytikv.settings.url import Target
+from pytikv.types import MAX_TIMESTAMP
 
 if TYPE_CHECKING:
     from pytikv.client.watch.stores import Stores
@@ -112,6 +114,15 @@ class EmbeddedStore:
                     )
                     self._txn.reads.max_scan_bytes = MAX_SCAN_BYTES
         return self._txn
+
+    def latest_values(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Return the committed values of those transactional keys that exist, ignoring locks."""
+        if self._txn is None and not self.engine.path:
+            # No transaction has used this store, and a raw client need not load their code.
+            return []
+        request = kvrpcpb.BatchGetRequest(keys=keys, version=MAX_TIMESTAMP)
+        request.context.isolation_level = kvrpcpb.RC
+        return [pair.value for pair in self.txn.reads.kv_batch_get(request).pairs]
 
     def open_feed(self, rt: Runtime, client: object, *, sync: bool) -> FeedStream:
         """See `EmbeddedFeeds.open`. Raises ClientClosed."""
@@ -261,6 +272,14 @@ class EmbeddedView:
 
     async def confirm_version(self) -> None:
         """Do nothing: the version is that of the store."""
+
+    async def peek(self, keys: Sequence[bytes], *, is_raw: bool) -> list[bytes]:
+        """Return the latest values of those raw or transactional keys that exist."""
+        if is_raw:
+            values = [self._store.raw.get(self.codec.encode_key(key), self.config.cf) for key in keys]
+            return [value for value in values if value is not None]
+        codec = self.codec.for_transactions()
+        return self._store.latest_values([codec.encode_key(key) for key in keys])
 
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
         """Return no borders: there is only one region."""

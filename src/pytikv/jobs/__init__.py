@@ -35,6 +35,7 @@ need no channel besides the executor.
 | `detached` | bookkeeping after a call's deadline |
 """
 
-from pytikv.jobs.errors import JobCancelled, RestoreUnfinished, WorkerFailed
+from pytikv.client.unfinished import RestoreUnfinished
+from pytikv.jobs.errors import JobCancelled, WorkerFailed
 
 __all__ = ["JobCancelled", "RestoreUnfinished", "WorkerFailed"]

@@ -11,12 +11,6 @@ class JobCancelled(TikvError):
     _quotes_values = False
 
 
-class RestoreUnfinished(TikvError):
-    """A job has not begun or has stopped, because a restore or a copy into its table is unfinished."""
-
-    _quotes_values = False
-
-
 class WorkerFailed(TikvError):
     """A worker has died or does not respond, or its error cannot be sent. If `retryable`, call again."""
 

@@ -18,9 +18,10 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of, conditions_of, snapshot_at
 from pytikv.client.txn.reads.restores import TABLE_NOTE_PREFIX, encode_record, restore_state
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.errors import TransactionAborted
 from pytikv.jobs.continuing import changed_life
-from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
+from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.parts import Life
 from pytikv.jobs.slots import Directory, change, decode
 from pytikv.types import Timestamp

@@ -54,8 +54,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
-from pytikv.client.txn.reads.restores import RESERVED_PREFIX
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.unfinished import RESERVED_PREFIX
 from pytikv.errors import CommitUndetermined, StorageError, format_key
 from pytikv.jobs.errors import JobCancelled, JobFinished
 from pytikv.jobs.parts import JobPart, Record

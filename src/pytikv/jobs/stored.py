@@ -17,10 +17,10 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of, run_own, snapshot_at, write_all
 from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError
 from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.continuing import Restart, reason_to_restart
-from pytikv.jobs.errors import RestoreUnfinished
 from pytikv.jobs.fence import NO_FENCE, Fence, noted_directories
 from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
 from pytikv.jobs.parts import JobPart, Label, Record, totals

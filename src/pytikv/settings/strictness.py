@@ -47,6 +47,10 @@ class Hazard(enum.Enum):
         "`check` finds that the indexes of two tables have the same text keys.",
         "One of the tables was moved to another prefix, and `check` must now repair the other.",
     )
+    UNFINISHED_RESTORE = (
+        "`connect` finds that a restore or the first copy of the whole keyspace is unfinished.",
+        "A program opens the client with which it continues or inspects the restore.",
+    )
 
     def __init__(self, finding: str, correct_use: str) -> None:
         self.finding = finding

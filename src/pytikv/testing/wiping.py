@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 
 import pytikv
+from pytikv.client.handover import connect_for_admin
 from pytikv.client.txn.admin.ranges import delete_everything
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 
@@ -15,9 +16,12 @@ def wipe(url: str, api_version: str) -> None:
     # A store in v1ttl mode does not support transactions.
     if api_version != "1ttl":
         # Nor does a store with API v1 that was split at a raw key. If it has such data, the raw delete below says so.
-        with pytikv.TransactionClient.connect(url, api_version=number) as db, contextlib.suppress(pytikv.ConfigError):
+        with (
+            connect_for_admin(pytikv.TransactionClient, url, api_version=number) as db,
+            contextlib.suppress(pytikv.ConfigError),
+        ):
             _wipe_transactions(db)
-    with pytikv.RawClient.connect(url, api_version=number) as client:
+    with connect_for_admin(pytikv.RawClient, url, api_version=number) as client:
         client.delete_range(b"", b"")
 
 

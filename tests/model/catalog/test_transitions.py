@@ -8,7 +8,7 @@ import pytest
 
 from pytikv import deadline
 from pytikv.client.txn.for_tables.access import backend_of, conditions_of, core_of, now_ts
-from pytikv.client.txn.reads.restores import RESERVED_PREFIX
+from pytikv.client.unfinished import RESERVED_PREFIX
 from pytikv.errors import CommitUndetermined, DeadlineExceeded, TransactionAborted, WriteConflict
 from pytikv.model import SchemaError
 from pytikv.model.catalog.followed import is_followed

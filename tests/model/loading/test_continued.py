@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.client.txn.reads.restores import RESERVED_PREFIX
+from pytikv.client.unfinished import RESERVED_PREFIX
 from pytikv.errors import IncompleteWrite, InvalidArgument
 from pytikv.jobs.stored import cancel_job, limit_job
 from pytikv.model import Sequence, Table

@@ -14,7 +14,7 @@ from pytikv.backup.errors import BackupError, ChangesLost
 from pytikv.backup.follow.following import Follower
 from pytikv.backup.follow.mirror import Mirror
 from pytikv.backup.follow_options import Follow, follow_options
-from pytikv.backup.job import Job, OnProgress, Piece, Report, logger, warn
+from pytikv.backup.job import Job, OnProgress, Piece, Report, warn
 from pytikv.backup.markers import State, Unfinished, state_of
 from pytikv.backup.moments import show
 from pytikv.backup.plan.entry import Entry, judge_age, plan_copy
@@ -61,6 +61,7 @@ def copy(
     Later writes are copied only with `follow`. The call then applies whole transactions in order, so that the target is
     always a past state of the source. It returns after `Follow.stop`, when the target is ready for use. Raises
     ChangesLost if it cannot go on without a gap, and RangeChanged if it finds writes of others in the target.
+    If it sees a commit in the source after the stop, it raises BackupError, and the same call continues the copy.
     """
     scope = Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs)
     options = follow_options(follow)
@@ -69,6 +70,7 @@ def copy(
     job = Job(jobs, rate, on_progress, executor)
     with contextlib.ExitStack() as stack:
         origin = stack.enter_context(open_store(source, must_exist=True))
+        origin.refuse_unread_raw_keys(scope.kind, scope.keys)
         follower = None if options is None else Follower(origin, scope, options, job)
         spans = [follower.span] if follower else origin.spans_to_read(scope.kind, scope.keys)
         refuse_cut_tables(origin.scan, spans, "copy a wider range, or restore a backup with --table {name}")
@@ -143,6 +145,11 @@ def _follow(origin: Store, store: Store, marker: Unfinished, follower: Follower,
             follower.follow(mirror, _follower_id(store, marker), job.report.ts)
             for other in Markers(origin, marker.spans).find(mirror.position):
                 raise BackupError(f"{origin} holds {other}: {other.advice}. Then run this copy again")
+            if mirror.last_commit > follower.stopped_at:
+                raise BackupError(
+                    f"a program was still writing to {origin} after the stop, so {mirror} is unfinished and lacks "
+                    f"any commits after {show(mirror.position)}: stop that program, and run this copy again"
+                )
             wait_for_clock(store, Timestamp(mirror.position))
             mirror.finish(origin, job)
         except TikvError as error:
@@ -150,9 +157,3 @@ def _follow(origin: Store, store: Store, marker: Unfinished, follower: Follower,
                 error.add_note(f"{mirror} is unfinished; run it again to continue")
             raise
     follower.note.release()
-    if mirror.last_commit > follower.stopped_at:
-        logger.warning(
-            "a program was still writing to %s after the stop. Its commits after %s are not in the copy",
-            origin,
-            show(mirror.position),
-        )

@@ -12,7 +12,8 @@ from pytikv.backup.errors import BackupDamaged, PartsLost
 from pytikv.backup.folder.archives import Source
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.job import BlockOutcome, Job, OnProgress, Piece, Report, warn
-from pytikv.backup.moments import Moment
+from pytikv.backup.markers import Unfinished
+from pytikv.backup.moments import Moment, show
 from pytikv.backup.plan import restore_plan
 from pytikv.backup.plan.requests import JOBS, Location, RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import (
@@ -32,10 +33,10 @@ from pytikv.backup.store.marking import unfinished
 from pytikv.backup.store.occupancy import observe_target
 from pytikv.backup.store.passes import Steps, run_pass, try_workers
 from pytikv.backup.store.references import References
-from pytikv.backup.store.stores import LARGE_AT_ONCE, Store, open_store
+from pytikv.backup.store.stores import LARGE_AT_ONCE, Store, identity_of, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, Writer
-from pytikv.backup.waves import waves
+from pytikv.backup.waves import reiterable, waves
 from pytikv.client.base import ConnectTarget
 from pytikv.model.upkeep.footprint import Footprint, Place
 
@@ -44,6 +45,7 @@ _FOR_CUT_TABLE: Final = (
 )
 _STRIPES: Final = 64
 """An executor's workers write at this many places of the key range at once, to spread the load over all stores."""
+_FOR_HEAD: Final = f"{FOR_DAMAGE}. --to backup restores the full backup without its log"
 _FOR_SEGMENT: Final = "add --skip-damaged to restore the later changes without those of this file"
 
 
@@ -66,12 +68,13 @@ def restore(
     skip_damaged: bool = False,
     identity: Location | None = None,
     allow_partial: bool = False,
-    to: Moment | Literal["latest"] | None = None,
+    to: Moment | Literal["latest", "backup"] | None = None,
     executor: Executor | None = None,
 ) -> Report:
     """Write a backup into a store that has no data in the backup's range. No program may use that range meanwhile.
 
     A restore is not atomic. The function `unfinished` reports an incomplete one, and the same call continues it.
+    While a restore of a whole keyspace is incomplete, `connect` raises RestoreUnfinished, so pass a URL to continue.
 
     Args:
         source: The folder of the backup: a path, or a URL of fsspec.
@@ -92,7 +95,9 @@ def restore(
         skip_damaged: Restore what the sound files hold, and raise PartsLost at the end if anything is or may be lost.
         identity: For an encrypted backup: the path of an age identity file, or the secret key itself.
         allow_partial: Restore a range although it has only a part of a table. That table then needs a repair.
-        to: Restore this moment of the backup's log: a timestamp, a datetime with a zone, or "latest" for its end.
+        to: The moment, if the backup has a log: a timestamp, a datetime with a zone, "latest" for the end of the log,
+            or "backup" for the full backup alone. The default is the moment of the unfinished restore that this call
+            continues, or else the end of the log. A new restore into the logged keyspace itself has no default.
         executor: Its workers write, in place of `jobs` threads. They must reach the store, the folder and `identity`.
 
     Raises:
@@ -100,7 +105,7 @@ def restore(
         RangeChanged: Another program has written into the range. The restore overwrites none of that.
         TakenOver: Another run has continued or discarded this one.
         BackupError: The range has data, the store cannot hold the backup's data, its clock is behind the backup, or
-            the log does not cover `to`.
+            `to` is missing or outside the log.
     """
     request = RestoreRequest(
         source=source,
@@ -136,6 +141,8 @@ def _restore_from(folder: Folder, request: RestoreRequest, job: Job) -> Report:
             selection = _fit(selection, store, source)
             target = observe_target(store, selection.spans, [move.restored for move in selection.moves])
             plan = restore_plan.plan_restore(request, backup, selection, target)
+            if job.executor is not None and source.overlay is not None:
+                plan = _with_small_shares(plan, source)
             try_workers(job, [store], [source, folder])
             writer = Writer(store, plan.entry, job)
             with _advising_on_damage(request):
@@ -165,12 +172,13 @@ def _advising_on_damage(request: RestoreRequest, advice: str = FOR_DAMAGE) -> It
 def _select(request: RestoreRequest, source: Source) -> tuple[BackupFacts, Selection]:
     """Return the backup at the requested moment, and what the request takes from it."""
     log, moment = None, Choice()
-    if request.to is None:
-        source.warn_of_unused_log("restores")
-    else:
-        with _advising_on_damage(request):
+    markers = unfinished(request.store, kind="txn") if source.has_log and looks_for_begun(request) else []
+    if not restore_plan.leaves_out_log(request, source.plan.id, markers):
+        with _advising_on_damage(request, _FOR_HEAD):
             log = source.log_facts()
-        moment = _go_to_moment(request, source, log)
+        moment = _go_to_moment(request, source, log, markers)
+    elif request.to is None:
+        warn(f"continuing an unfinished restore of the full backup of {show(source.ts or 0)}, without its log")
     with _advising_on_damage(request):
         tables = [_find_table(source, name, request.scope.prefix) for name in sorted(request.names)]
         damage = {part: problem for part in source.parts if (problem := source.damage(part))}
@@ -187,12 +195,16 @@ def _find_table(source: Source, name: str, prefix: bytes | None) -> Footprint:
     return with_jobs(source.scan_sound, find_table(source.scan_sound, catalogs, name, prefix))
 
 
-def _go_to_moment(request: RestoreRequest, source: Source, log: LogFacts | None) -> Choice:
-    markers = unfinished(request.store, kind="txn") if looks_for_begun(request) else []
+def _go_to_moment(request: RestoreRequest, source: Source, log: LogFacts | None, markers: list[Unfinished]) -> Choice:
     with _advising_on_damage(request, _FOR_SEGMENT):
         moment = choose_moment(request, str(source.folder), log, markers)
+        if moment.ts is None:
+            return moment
+        if request.to is None:
+            is_logged = identity_of(request.store) == source.plan.origin.identity
+            restore_plan.require_moment(request, moment, log, is_logged=is_logged)
         warn(moment.warning)
-        source.move_to(moment.ts or 0)
+        source.move_to(moment.ts)
     if log is not None and moment.unknown:
         source.problems.append(log.doubt)
         source.unknown.append(moment.unknown)
@@ -205,6 +217,13 @@ def _fit(selection: Selection, store: Store, source: Source) -> Selection:
         store.spans_to_write(selection.spans[:1], bool)
         return selection
     return Selection([Route(span) for span in store.spans_to_write(selection.spans, source.has_data)])
+
+
+def _with_small_shares(plan: RestorePlan, source: Source) -> RestorePlan:
+    # Both are divided at the same keys, so a damaged part is skipped in the same spans by either pass.
+    checks = reiterable(lambda: source.divided(plan.checks))
+    tasks = reiterable(lambda: source.divided(plan.tasks))
+    return plan._replace(checks=checks, tasks=tasks)
 
 
 def _check(plan: RestorePlan, source: Source, store: Store, writer: Writer, job: Job) -> None:
@@ -261,7 +280,8 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, references: Refere
     if not has_log:
         job.expect((task.part, task.source) for task in plan.tasks)
     stripes = job.jobs if job.executor is None else _STRIPES
-    pieces = ((task.span, task) for wave in waves(plan.tasks) for task in restore_plan.spread(wave, stripes))
+    tasks = (task for wave in waves(plan.tasks) for task in restore_plan.spread(wave, stripes))
+    pieces = ((task.span, (task, None if job.executor is None else source.share_of(task))) for task in tasks)
     size = sum(part.payload for wave in waves(plan.tasks) for part in {task.part for task in wave})
     steps = partial(_write_steps, source)
     writer.write(steps, pieces, source.skipped.update, opened=[source, source.folder], size=size)
@@ -273,8 +293,9 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, references: Refere
 
 
 def _write_steps(source: Source, blocks: BlockWriter, stores: Sequence[Store], piece: Piece) -> Steps:
-    task: Task = piece.detail._replace(span=piece.span)
-    yield from blocks.steps(stores[0], piece, source.read_task(task, piece.fetched))
+    whole, share = piece.detail
+    task: Task = whole._replace(span=piece.span)
+    yield from blocks.steps(stores[0], piece, source.read_task(task, piece.fetched, share))
     if (skipped := _skipped(source, task)) is not None:
         yield BlockOutcome(task.span.kind, 0, 0, result=skipped)
 

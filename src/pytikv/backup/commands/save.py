@@ -80,7 +80,7 @@ def backup(
         end: End of the range (exclusive).
         kind: "txn" or "raw". None: both. API v1 cannot tell them apart, so a URL needs the kind there, and an open
             client stands for its own kind. "auto" is None, except that it takes "txn" there if transactions have
-            written to the store, and otherwise "raw". It refuses such a store if the range has raw keys too.
+            written to the store, and otherwise "raw". Only an explicit "txn" may leave out raw keys in the range.
         rate: Limit in bytes of keys and values per second.
         jobs: Number of regions that are read at once, 1 to 64.
         start_over: Discard an unfinished backup in the folder instead of continuing that backup.
@@ -110,6 +110,8 @@ def backup(
         source = stack.enter_context(open_store(store, must_exist=True))
         if kind == "auto":
             scope = dataclasses.replace(scope, kind=source.apparent_kind(scope.keys))
+        if ts is None:
+            source.refuse_unread_raw_keys(scope.kind, scope.keys)
         follower = None if options is None else Follower(source, scope, options, job)
         sizes = {} if follower is None else folder.files()
         job.report.continued = MANIFEST in sizes and (PLAN in sizes or logs.has_log(sizes))

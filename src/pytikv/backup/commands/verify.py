@@ -47,7 +47,7 @@ def verify(
     storage_options: Mapping[str, Any] | None = None,
     on_progress: OnProgress | None = None,
     identity: Location | None = None,
-    to: Moment | Literal["latest"] | None = None,
+    to: Moment | Literal["latest", "backup"] | None = None,
 ) -> Report:
     """Read a whole backup with its log, and check its hashes, counts and ranges. Return only if all is well.
 
@@ -56,9 +56,10 @@ def verify(
     Args:
         source: The folder of the backup: a path, or a URL of fsspec. Or a store, to compare its copy `against` with it.
             While the copy follows, the source is read at the copy's position.
-        against: A URL or an open client. Its present keys, values and expiry times must equal the backup's.
-        same_ts: Compare transactional data as of the backup's timestamp, or of `to`. `against` must be the store that
-            was saved.
+        against: A URL or an open client. Its present keys, values and expiry times must equal the backup's, by
+            default at the end of the backup's log.
+        same_ts: Read the store's transactional data as of the compared moment. `against` must be the store that was
+            saved.
         identity: The file with the secret key of an encrypted backup. Without it, only the hashes of the whole backup
             can be checked, and the report has `hashes_only`.
 
@@ -83,8 +84,20 @@ def verify(
             if is_encrypted(found := find_manifest(folder, sizes)):
                 return _verify_hashes(folder, sizes, outline_of(folder, found), check)
         with contextlib.closing(Archive(folder, identity, job)) as archive:
-            _verify_contents(archive, scope, against, to, check, same_ts=same_ts)
+            if to is None and against is not None and archive.has_log:
+                _verify_end_of_log(archive, scope, against, check, same_ts=same_ts)
+            else:
+                _verify_contents(archive, scope, against, None if to == "backup" else to, check, same_ts=same_ts)
     return check.conclude()
+
+
+def _verify_end_of_log(archive: Archive, scope: Scope, against: ConnectTarget, check: _Check, *, same_ts: bool) -> None:
+    try:
+        _verify_contents(archive, scope, against, "latest", check, same_ts=same_ts)
+    except BackupDamaged as error:
+        check.note([str(error)])
+    else:
+        check.job.report.position = check.job.report.ts
 
 
 def _verify_contents(
@@ -111,8 +124,6 @@ def _verify_contents(
             archive.move_to(ts or 0)
         else:
             check.examine_log(lambda: archive.log, archive.count_changes)
-            if against is not None:
-                archive.warn_of_unused_log("compares")
         _examine_parts(archive, spans, check)
 
 

@@ -3,15 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import heapq
 import itertools
-import sqlite3
-import threading
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import groupby
-from operator import itemgetter
-from typing import Any, Final
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -21,9 +16,10 @@ from pytikv.backup.folder.documents import Paged, find_manifest, read_page, read
 from pytikv.backup.folder.encryption import Identity
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.log_reader import Log
+from pytikv.backup.folder.overlays import LastChange, Overlay, Share, changed_blocks
 from pytikv.backup.folder.volumes import FileSizes, files_in_volumes
 from pytikv.backup.format import logs, manifests, parts
-from pytikv.backup.format.logs import Extent, Write
+from pytikv.backup.format.logs import Extent
 from pytikv.backup.format.manifests import (
     MANIFEST,
     PLAN,
@@ -38,7 +34,6 @@ from pytikv.backup.format.manifests import (
     is_encrypted,
 )
 from pytikv.backup.format.parts import (
-    CATALOG_START,
     MAX_PART_BYTES,
     PART_NAME,
     BackupPart,
@@ -108,10 +103,15 @@ class Archive:
 
     # --- the log ------------------------------------------------------------------------------------------------------
 
+    @property
+    def has_log(self) -> bool:
+        """Whether the folder has files of a log, sound or not."""
+        return logs.has_log(self._sizes)
+
     @cached_property
     def log(self) -> Log | None:
         """The log, if there is one. Raises BackupDamaged."""
-        if not logs.has_log(self._sizes):
+        if not self.has_log:
             return None
         return Log(self.folder, self._sizes, self.plan.id, self.plan.ts or 0, may_guess=self.skip_damaged)
 
@@ -123,16 +123,6 @@ class Archive:
         return LogFacts(
             self.plan.id, log.start, log.end, head.position, log.problem, head.ended, log.doubt, head.before_restore
         )
-
-    def warn_of_unused_log(self, verb: str) -> None:
-        """Tell a user who has named no moment that there is a log, even if it cannot be read."""
-        try:
-            if (log := self.log) is None:
-                return
-            remark = f"--to latest would add its log up to {show(log.end)}"
-        except BackupError as error:
-            remark = f"its log is left out, and {error}"
-        logger.warning("this %s the full backup of %s; %s", verb, show(self.plan.ts or 0), remark)
 
     def count_changes(self, segment: Extent, data: bytes) -> int:
         """Check a segment, as `OnSegment`."""
@@ -277,13 +267,34 @@ class Source(Archive):
         self._last: tuple[BackupPart, list[Block] | str] | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
-        moment = None if self.overlay is None else self.ts
-        return _open_again, (self.folder, self._identity, self.skip_damaged, self.plan.id, moment)
+        return _open_again, (self.folder, self._identity, self.skip_damaged, self.plan.id)
 
-    def read_task(self, task: Task, fetched: Fetched | None = None) -> Iterator[Block]:
-        """Iterate over the blocks of a task. Raises BackupDamaged before the first one."""
+    def divided(self, tasks: Iterable[Task]) -> Iterator[Task]:
+        """Divide tasks so that each one's share of the log is small enough to be sent to a worker."""
+        for task in tasks:
+            spans = [task.source] if self.overlay is None else self.overlay.divide(task.source)
+            for span in spans:
+                yield task._replace(span=task.route.forward(span))
+
+    def share_of(self, task: Task) -> Share | None:
+        """Return the changes of the log that a worker needs for a task, or None if no log is restored."""
+        return None if self.overlay is None else Share(self.overlay, task.source)
+
+    def read_task(
+        self, task: Task, fetched: Fetched | None = None, share: Iterable[LastChange] | None = None
+    ) -> Iterator[Block]:
+        """Iterate over the blocks of a task. Raises BackupDamaged before the first one.
+
+        In a worker, `share` stands for the log. It may begin before a task that is partly done.
+        """
+        span = task.source
+        if share is None:
+            blocks = self.read(task.part, span, fetched)
+        else:
+            changes = (change for change in share if span.contains(change[0]))
+            blocks = changed_blocks(span, self._read_saved(task.part, span, fetched), changes)
         try:
-            yield from map(task.route.moved, self.read(task.part, task.source, fetched))
+            yield from map(task.route.moved, blocks)
         except BackupDamaged as error:
             if not self.skip_damaged:
                 raise
@@ -344,115 +355,15 @@ class Source(Archive):
         return self._last[1]
 
 
-def _open_again(
-    folder: Folder, identity: Location | None, skip_damaged: bool, backup_id: str, ts: int | None
-) -> Source:
-    """Open the backup of a restore in a worker, which reads the log up to `ts` for itself."""
+def _open_again(folder: Folder, identity: Location | None, skip_damaged: bool, backup_id: str) -> Source:
+    """Open the backup of a restore in a worker. The worker does not read the log, because tasks bring their shares."""
     with contextlib.ExitStack() as undo:
         undo.callback(folder.close)
         source = Source(folder, identity, Job(JOBS, None, None), skip_damaged=skip_damaged, is_checked=not skip_damaged)
-        undo.callback(source.close)
-        if source.plan.id != backup_id or (ts is not None and (source.log is None or source.log.end < ts)):
+        if source.plan.id != backup_id:
             raise BackupError(f"{folder} does not hold the backup that is being restored")
-        if ts is not None:
-            source.move_to(ts)
         undo.pop_all()
     return source
-
-
-# --- overlays ---------------------------------------------------------------------------------------------------------
-# Turns the pairs of a backup into those of a later moment, with the changes of its log.
-#
-# The last change of each key is kept in a temporary SQLite database, which sorts any number of them in little memory.
-
-_CACHE_KIB: Final = 32 << 10
-_key: Final = itemgetter(0)
-
-
-class Overlay:
-    """The last change of each key. Threads may share it. Raises BackupError if its file cannot be written."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        # A database without a name is a file that no other process sees, and that is gone when it is closed.
-        self._db = sqlite3.connect("", check_same_thread=False)
-        with self._using() as db:
-            db.execute("PRAGMA journal_mode = OFF")
-            db.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
-            # WITHOUT ROWID would put the values into the tree of keys, and comparisons would read large ones.
-            db.execute("CREATE TABLE change (key BLOB PRIMARY KEY, ts INTEGER, value BLOB)")
-
-    def close(self) -> None:
-        """Delete the file."""
-        self._db.close()
-
-    @contextlib.contextmanager
-    def _using(self) -> Iterator[sqlite3.Connection]:
-        try:
-            # Nothing is ever committed: nobody else reads the file, and a commit for each small segment would be slow.
-            with self._lock:
-                yield self._db
-        except sqlite3.Error as error:
-            raise BackupError(f"cannot sort the log in a temporary file ({error}): make room in TMPDIR") from None
-
-    def add(self, changes: Iterable[Write], ts: int) -> int:
-        """Add those of some changes that were committed up to `ts`, and return their number. Any order will do."""
-        wanted = [change for change in changes if change[0] <= ts]
-        last = {change[1]: change for change in wanted}
-        with self._using() as db:
-            db.executemany(
-                "INSERT INTO change (ts, key, value) VALUES (?, ?, ?) "
-                "ON CONFLICT (key) DO UPDATE SET ts = excluded.ts, value = excluded.value WHERE excluded.ts > ts",
-                [last[key] for key in sorted(last)],
-            )
-        return len(wanted)
-
-    def catalogs(self, saved: Iterable[bytes]) -> list[bytes]:
-        """Return the keys of the catalog rows, given those of the backup."""
-        with self._using() as db:
-            kept = [key for key in saved if not db.execute("SELECT 1 FROM change WHERE key = ?", [key]).fetchone()]
-            query = "SELECT key FROM change WHERE substr(value, 1, ?) = ?"
-            written = db.execute(query, [len(CATALOG_START), CATALOG_START]).fetchall()
-        return sorted([*kept, *map(_key, written)])
-
-    def _changes(self, span: Span) -> Iterator[tuple[bytes, bytes | None]]:
-        start = span.start
-        while page := self._page(start, span.end):
-            yield from page
-            start = page[-1][0] + b"\0"
-
-    def _page(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes | None]]:
-        query = f"SELECT key, value FROM change WHERE key >= ? {'AND key < ?' if end else ''} ORDER BY key"
-        page, size = [], 0
-        with self._using() as db, contextlib.closing(db.execute(query, [start, end] if end else [start])) as rows:
-            for row in rows:
-                page.append(row)
-                size += len(row[1] or b"")
-                if len(page) >= parts.BLOCK_PAIRS or size >= parts.BLOCK_BYTES:
-                    break
-        return page
-
-    def pairs(self, span: Span, saved: Iterable[Pair]) -> Iterator[Pair]:
-        """Iterate over the pairs of `span`, given those of the backup."""
-        # Of two equal keys, `merge` returns the change first.
-        for key, versions in groupby(heapq.merge(self._changes(span), saved, key=_key), _key):
-            if (value := next(versions)[1]) is not None:
-                yield key, value
-
-    def blocks(self, span: Span, saved: Iterable[Block]) -> Iterator[Block]:
-        """Iterate over the blocks of `span`, given those of the backup."""
-        if next(self._changes(span), None) is None:
-            yield from saved
-            return
-        block, size = Block(span.end, [], [], []), 0
-        for key, value in self.pairs(span, (pair for one in saved for pair in zip(one.keys, one.values, strict=True))):
-            if len(block.keys) >= parts.BLOCK_PAIRS or size >= parts.BLOCK_BYTES:
-                yield Block(key, block.keys, block.values, [])
-                block, size = Block(span.end, [], [], []), 0
-            block.keys.append(key)
-            block.values.append(value)
-            size += len(key) + len(value)
-        yield block
 
 
 # --- salvage ----------------------------------------------------------------------------------------------------------

@@ -117,7 +117,7 @@ def plan_restore(
     clears = _clears(request, selection, target)
     entry = plan_entry(_marker(request, backup, selection), clears, target, start_over=request.start_over)
     if moment.begun is not None and not entry.continues:
-        advice = "finish it first, or give --to a time instead of latest"
+        advice = "finish it first, or give --to a time"
         raise BackupError(f"{target.name} holds {moment.begun}: {advice}")
     index = PartIndex(manifest.parts)
     tasks = reiterable(lambda: _tasks_left(index, selection, entry))
@@ -167,7 +167,8 @@ def _marker(request: RestoreRequest, backup: BackupFacts, selection: Selection) 
     for saved, restored in selection.moves:
         identity += f" {saved.place.name}:{restored.place.name}"
     names = [move.restored.place.name for move in selection.moves]
-    return Unfinished("restore", source, selection.spans, identity, tables=names, is_latest=request.to == "latest")
+    is_latest = request.to in (None, "latest") and ts is not None
+    return Unfinished("restore", source, selection.spans, identity, tables=names, is_latest=is_latest)
 
 
 def _borders(tasks: Iterable[Task], regions: Sequence[Span]) -> list[Span]:
@@ -232,25 +233,45 @@ class Choice(NamedTuple):
 
 def looks_for_begun(request: RestoreRequest) -> bool:
     """Return whether the moment depends on the markers of the store. The end of a log moves between two runs."""
-    return request.to == "latest" and not request.start_over
+    return request.to in (None, "latest") and not request.start_over
+
+
+def leaves_out_log(request: RestoreRequest, backup_id: str, markers: Sequence[Unfinished]) -> bool:
+    """Return True if the full backup alone is restored: on request, or because an unfinished restore has begun so."""
+    if request.to is not None or not looks_for_begun(request):
+        return request.to == "backup"
+    return any(marker.identity.partition(" ")[0] == backup_id and _has_keys_of(marker, request) for marker in markers)
+
+
+def require_moment(request: RestoreRequest, moment: Choice, log: LogFacts | None, *, is_logged: bool) -> None:
+    """Raise BackupError if a new restore into the logged keyspace has no `to`. The log's end has the accident."""
+    if is_logged and log is not None and request.to is None and moment.begun is None:
+        raise BackupError(
+            f"the backup has a log of this keyspace from {show(log.start)} to {show(log.end)}, whose end includes "
+            "any accident: choose the moment with --to, which takes a time, backup or latest"
+        )
 
 
 def choose_moment(request: RestoreRequest, folder: str, log: LogFacts | None, markers: Sequence[Unfinished]) -> Choice:
     """Return the moment of a restore. Raises BackupError."""
-    if request.to is None:
+    if request.to == "backup" or (request.to is None and log is None):
         return Choice()
     begun = None
     if log is not None and looks_for_begun(request):
         begun = next((marker for marker in markers if _is_begun(marker, request, log)), None)
-    to = request.to if begun is None else begun.ts or 0
+    to = (request.to or "latest") if begun is None else begun.ts or 0
     return moment_in(to, folder, log, skip_damaged=request.skip_damaged)._replace(begun=begun)
 
 
 def _is_begun(marker: Unfinished, request: RestoreRequest, log: LogFacts) -> bool:
     # Earlier releases did not store `is_latest`, and their restores must still continue.
-    if marker.is_latest is False or not _is_in_range(marker, request):
+    if request.to == "latest" and marker.is_latest is False:
         return False
-    return marker.identity.startswith(f"{log.backup_id}@") and set(marker.tables) == set(request.names.values())
+    return marker.identity.startswith(f"{log.backup_id}@") and _has_keys_of(marker, request)
+
+
+def _has_keys_of(marker: Unfinished, request: RestoreRequest) -> bool:
+    return _is_in_range(marker, request) and set(marker.tables) == set(request.names.values())
 
 
 def _is_in_range(marker: Unfinished, request: RestoreRequest) -> bool:

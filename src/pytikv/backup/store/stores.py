@@ -16,7 +16,7 @@ from pytikv.backup.markers import RESERVED
 from pytikv.backup.moments import show
 from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span
 from pytikv.client.base import ConnectTarget
-from pytikv.client.handover import confirm_version, use_large_requests
+from pytikv.client.handover import confirm_version, connect_for_admin, use_large_requests
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
@@ -114,7 +114,7 @@ class Store:
             self.first = target
         else:
             options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_MARKER_OPTIONS, **_without_haste(target)}
-            self.first = stack.enter_context(RawClient.connect(target, **options))
+            self.first = stack.enter_context(connect_for_admin(RawClient, target, **options))
         self._clients["raw" if isinstance(self.first, RawClient) else "txn"] = self.first
         patiently(lambda: confirm_version(self.first))
         config = self.first.config
@@ -150,8 +150,8 @@ class Store:
         """Return the client for a kind. The first use connects."""
         with self._connecting:
             if kind not in self._clients:
-                connect: Any = TransactionClient.connect if kind == "txn" else RawClient.connect
-                client = connect(self.first, max_message_bytes=_MAX_RESPONSE_BYTES)
+                client_type: Any = TransactionClient if kind == "txn" else RawClient
+                client = connect_for_admin(client_type, self.first, max_message_bytes=_MAX_RESPONSE_BYTES)
                 self._clients[kind] = self._stack.enter_context(client)
                 if isinstance(client, TransactionClient):
                     use_large_requests(client)
@@ -189,14 +189,30 @@ class Store:
         may_have_txn = not self.raw.config.cf and not self.has_ttl()
         if not may_have_txn or not self._family_has("write", Span("raw", b"", b"")):
             return "raw"
+        if (key := self._first_raw_key(keys)) is not None:
+            raise BackupError(
+                f"{self} has API v1, records of transactions, and raw keys such as {format_key(key)}: name the "
+                "kind txn, or for the raw data add cf=default to the URL"
+            )
+        return "txn"
+
+    def refuse_unread_raw_keys(self, named: Kind | None, keys: KeyRange) -> None:
+        """Raise BackupError if the caller has named no kind, and the class of its client would leave out raw keys."""
+        if named is not None or self._only != "txn" or self.holds_both or self.origin.url == _PRIVATE:
+            return
+        if (key := self._first_raw_key(keys)) is not None:
+            raise BackupError(
+                f"{self} has API v1 and raw keys such as {format_key(key)}, which a client for transactions leaves "
+                'out: pass kind="txn" to take only the transactional data'
+            )
+
+    def _first_raw_key(self, keys: KeyRange) -> bytes | None:
+        """With API v1, raw keys share their column family with the long values of transactions."""
         for span in Span("raw", *keys).without(RESERVED):
             for key, _ in self.view("raw").scan(span.start, span.end, keys_only=True):
                 if not _is_version(key):
-                    raise BackupError(
-                        f"{self} has API v1, records of transactions, and raw keys such as {format_key(key)}: name the "
-                        "kind txn, or for the raw data add cf=default to the URL"
-                    )
-        return "txn"
+                    return key
+        return None
 
     def spans_to_write(self, spans: Sequence[Span], has_data: Callable[[Span], bool]) -> list[Span]:
         """Return those of a source's spans that go into this store.
@@ -292,6 +308,14 @@ def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
             raise InvalidArgument(f"there is no store at {place.path}")
     with contextlib.ExitStack() as stack:
         yield Store(target, stack)
+
+
+def identity_of(target: ConnectTarget) -> str | None:
+    """Return the identity of a keyspace, or None for an embedded store that does not exist yet."""
+    if isinstance(target, str) and is_missing(target):
+        return None
+    with open_store(target, must_exist=True) as store:
+        return store.origin.identity
 
 
 # --- clocks -----------------------------------------------------------------------------------------------------------

@@ -198,6 +198,16 @@ class Writer:
         self._forget_job(marker)
         self._markers.remove(marker, Event.WITHDRAW)
 
+    def give_up(self) -> None:
+        """Stop the run that has the entry's marker, and remove that marker. What the run has written stays."""
+        marker = self._take_over(self.marker, Event.DISCARD, replace(self.marker, run=uuid.uuid4().hex))
+        # Applications may connect once the marker is gone, so the last raw writes of the run must come before.
+        time.sleep(max(self._alone_at - monotonic(), 0))
+        self._markers.record(marker)
+        delete_receipts(self._store, self._markers, marker)
+        self._forget_job(marker)
+        self._markers.remove(marker, Event.WITHDRAW)
+
     def _forget_job(self, marker: Unfinished) -> None:
         if self._markers.are_transactional:
             forget_summary(self._store.txn, job_name(marker))

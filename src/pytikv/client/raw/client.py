@@ -71,6 +71,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
 
     __slots__ = ()
     _VIEW_OPTIONS = view_options("all", "raw")
+    _IS_RAW = True
     _PAGING = Paging(growth=1)
     _open_backend = staticmethod(open_backend)
 

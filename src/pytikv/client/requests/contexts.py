@@ -59,35 +59,36 @@ def rpc_timeout_s(config: ClientConfig) -> float:
     return min(config.rpc_timeout, config.timeout)
 
 
+def encode_options(config: ClientConfig, codec: KeyCodec, cluster_id: int) -> bytes:
+    """Return the serialized fields of a context that follow from a client's options."""
+    context = kvrpcpb.Context(
+        api_version=kvrpcpb.V2 if codec.api_version == 2 else kvrpcpb.V1,
+        cluster_id=cluster_id,
+        keyspace_id=codec.keyspace_id,
+        priority=PRIORITIES[config.priority],
+        request_source=config.request_source or DEFAULT_REQUEST_SOURCE,
+        resource_group_tag=config.resource_group_tag,
+    )
+    if codec.api_version == 2 and config.keyspace:
+        context.keyspace_name = config.keyspace
+    if config.disk_full == "almost_full":
+        context.disk_full_opt = kvrpcpb.AllowedOnAlmostFull
+    if config.resource_group:
+        context.resource_control_context.resource_group_name = config.resource_group
+    return context.SerializeToString()
+
+
 class ContextMaker:
     """Makes the contexts for one set of options. Thread-safe."""
 
     def __init__(self, config: ClientConfig, codec: KeyCodec, cluster_id: int, usual_s: float | None = None) -> None:
         self.usual_s = rpc_timeout_s(config) if usual_s is None else usual_s
         """The time limit in the cached contexts."""
-        self._options = self._encode_options(config, codec, cluster_id)
+        self._options = encode_options(config, codec, cluster_id)
         self._head_key = b"head" + self._options
         self._usual = _MAX_EXECUTION_MS + varint(max(1, int(self.usual_s * 1000)))
         self.key = self._options + self._usual
         """The key of these options in the caches of routes, for requests to the leader."""
-
-    @staticmethod
-    def _encode_options(config: ClientConfig, codec: KeyCodec, cluster_id: int) -> bytes:
-        context = kvrpcpb.Context(
-            api_version=kvrpcpb.V2 if codec.api_version == 2 else kvrpcpb.V1,
-            cluster_id=cluster_id,
-            keyspace_id=codec.keyspace_id,
-            priority=PRIORITIES[config.priority],
-            request_source=config.request_source or DEFAULT_REQUEST_SOURCE,
-            resource_group_tag=config.resource_group_tag,
-        )
-        if codec.api_version == 2 and config.keyspace:
-            context.keyspace_name = config.keyspace
-        if config.disk_full == "almost_full":
-            context.disk_full_opt = kvrpcpb.AllowedOnAlmostFull
-        if config.resource_group:
-            context.resource_control_context.resource_group_name = config.resource_group
-        return context.SerializeToString()
 
     def kept(self, region: Region, route: Route, extra: bytes = b"") -> bytes:
         """Return the context field of a normal request to the leader, from the route's cache if possible."""

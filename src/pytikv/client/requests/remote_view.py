@@ -13,7 +13,7 @@ own request with metadata.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, TypeVar, overload
 
 from pytikv._support.interrupts import pass_interrupt
@@ -28,6 +28,7 @@ from pytikv.client.requests.by_region import RegionMap
 from pytikv.client.requests.call import Call, FailedAttempt, RegionStale, RpcResult, response_in
 from pytikv.client.requests.cluster import Cluster
 from pytikv.client.requests.contexts import NO_EXTRA, ContextMaker, Extra
+from pytikv.client.requests.peek import peek
 from pytikv.client.requests.sender import Patience, RequestSender
 from pytikv.client.resilience.admission import StillQueued
 from pytikv.codec import memcomparable
@@ -93,6 +94,10 @@ class RemoteView:
                 return await assumed.confirm_with_any(backoffer.deadline)
             except ConnectionFailed as error:
                 await backoffer.backoff(TIKV_RPC, error)
+
+    async def peek(self, keys: Sequence[bytes], *, is_raw: bool) -> list[bytes]:
+        codec = self.codec if is_raw else self.codec.for_transactions()
+        return await peek(self._cluster, self.config, codec, keys, is_raw=is_raw)
 
     async def region_borders(self, start: bytes, end: bytes) -> list[bytes]:
         pieces = await self._map.pieces(*self.codec.encode_range(start, end), self._call())

@@ -23,9 +23,10 @@ from pytikv.client.txn.admin.deletion_notes import is_deleted_since
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
+from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
 from pytikv.jobs.continuing import Restart
-from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
+from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.fence import Fence, read_fence
 from pytikv.jobs.ledgers import FileLedger, State
 from pytikv.jobs.parts import JobPart, Label, Record, totals

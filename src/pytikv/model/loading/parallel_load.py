@@ -15,12 +15,13 @@ from typing import Any, Final, cast
 
 from pytikv.calls.outcome import settle
 from pytikv.client.txn.for_tables.access import Reader, backend_of
+from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.errors import InvalidArgument, TikvError
 from pytikv.jobs.continuing import Restart
 from pytikv.jobs.crews import check_workers
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
-from pytikv.jobs.errors import JobCancelled, RestoreUnfinished
+from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
 from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.slots import RESERVED

@@ -15,7 +15,7 @@ from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.duty_flags import LifeTimeOption
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
-from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.session import admin_client
 
 if TYPE_CHECKING:
     from pytikv import GcReport, Progress, TransactionClient
@@ -46,7 +46,7 @@ def gc(
     """
     if delete_barrier is not None and every is not None:
         raise Failure("--delete-barrier cannot be combined with --every", code=USAGE)
-    with transaction_client(url, reads=True) as client:
+    with admin_client(url) as client:
         if delete_barrier is not None:
             _delete_barrier(client, delete_barrier, url, yes=yes)
             output.result({"deleted": delete_barrier}, f"the barrier {delete_barrier!r} is deleted", as_json=as_json)

@@ -14,7 +14,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
-from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.session import admin_client
 
 if TYPE_CHECKING:
     from pytikv import TransactionClient
@@ -110,7 +110,7 @@ class _StoreJobs:
 @contextlib.contextmanager
 def _opened(url: str, folder: str | None, table: str | None = None) -> Iterator[_Jobs]:
     if folder is None:
-        with transaction_client(url, reads=True) as db:
+        with admin_client(url) as db:
             yield _StoreJobs(db, table)
         return
     from pytikv.backup.folder.folders import Folder
@@ -193,7 +193,7 @@ def forget(
     The next call with that name is a new job, which changes all matching rows again. This also deletes the record of
     an export that was cancelled while no program ran it.
     """
-    with transaction_client(url, reads=True) as db:
+    with admin_client(url) as db:
         place = _StoreJobs(db, table)
         status = _find(place, name, has_ended=True)
         if not yes:

@@ -10,7 +10,7 @@ from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, RawOption, UrlOption, command
 from pytikv.tools.cli.pairs import PairFlags
-from pytikv.tools.cli.session import transaction_client
+from pytikv.tools.cli.session import admin_client
 from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def mvcc(
     if (key is not None) + (start_ts is not None) + check != 1:
         raise Failure("specify exactly one of KEY, --start-ts and --check", code=USAGE)
     flags = PairFlags(raw=raw, as_json=as_json)
-    with transaction_client(url, reads=True) as client:
+    with admin_client(url) as client:
         if check:
             _show_check(client.check_consistency(), as_json=as_json)
             return

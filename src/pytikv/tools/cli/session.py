@@ -23,6 +23,14 @@ def transaction_client(url: str, *, reads: bool = False, **options: Any) -> pyti
     return pytikv.TransactionClient.connect(url, **options)
 
 
+def admin_client(url: str) -> pytikv.TransactionClient:
+    """Connect a transactional client for a command that must also work during an unfinished restore."""
+    from pytikv.client.handover import connect_for_admin
+
+    refuse_missing(url)
+    return connect_for_admin(pytikv.TransactionClient, url)
+
+
 def refuse_missing(url: str) -> None:
     """Raise Failure if an embedded store does not exist, so that reading does not create an empty store."""
     from pytikv.settings.url import parse_target

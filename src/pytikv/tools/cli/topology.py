@@ -11,7 +11,6 @@ from pytikv._version import __version__
 from pytikv.settings.url import parse_target
 from pytikv.tools.cli import output
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
-from pytikv.tools.cli.session import raw_client
 from pytikv.transfer.escape import escape, unescape
 from pytikv.types import Peer, Region, Store
 
@@ -114,11 +113,13 @@ def _find_regions(url: str, start: bytes, limit: int) -> list[Region]:
 
 def _ask(url: str, of_pd: Callable[[PdClient, float], Awaitable[T]], of_embedded: T) -> T:
     """Call `of_pd` with a cluster's PD and a deadline, or return `of_embedded` for an embedded store."""
+    from pytikv.client.handover import connect_for_admin
     from pytikv.client.keyspaces import with_cluster
+    from pytikv.client.raw.blocking import RawClient
 
     if parse_target(url).scheme == "embedded":
         # Connecting raises an error if the store cannot be opened.
-        with raw_client(url):
+        with connect_for_admin(RawClient, url):
             return of_embedded
     # The time for connecting does not count, because a route through Kubernetes may take most of it.
     return with_cluster(url, {}, lambda cluster, config, _: of_pd(cluster.pd, cluster.rt.now() + config.timeout))

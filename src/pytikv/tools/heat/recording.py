@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from pytikv import AsyncRawClient, AsyncTransactionClient
 from pytikv.client.base import client_config
+from pytikv.client.handover import connect_async_for_admin
 from pytikv.client.keyspaces import keyspaces_of
 from pytikv.client.kubernetes import plain_target
 from pytikv.client.pd.keyspaces import load_keyspace
@@ -383,14 +384,14 @@ class Namer:
     async def _search(self, name: str, busiest: Sequence[Span]) -> list[NamedRange]:
         options: dict[str, Any] = {"keyspace": name} if name else {}
         codec = api.v2(self._ids[name], is_raw=False) if name else api.txn_v1()
-        async with AsyncTransactionClient.connect(self._url, **options) as db:
+        async with connect_async_for_admin(AsyncTransactionClient, self._url, **options) as db:
             places, is_complete = await _places(db, _user_keys(codec, busiest))
             parts = await _parts(await db.snapshot(), places)
         if not is_complete:
             self.problems[name] = "the search ended after many keys of no table"
         found = [_with_borders(part, codec)._replace(keyspace=name) for part in parts]
         if name:
-            async with AsyncRawClient.connect(self._url, **options) as raw:
+            async with connect_async_for_admin(AsyncRawClient, self._url, **options) as raw:
                 if await _first_key(raw.scan(limit=1, keys_only=True)) is not None:
                     found.append(self._whole[name][0])
         return found

@@ -11,9 +11,9 @@ import json
 from collections.abc import AsyncIterable, Iterable, Sequence
 from typing import Final, Protocol
 
+from pytikv.client.unfinished import RESERVED_PREFIX
 from pytikv.errors import StorageError, format_key
 
-RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
 RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
 TABLE_NOTE_PREFIX: Final = RECORD_PREFIX + b"~table/"
 """The keys of `jobs.fence`. They sort after the records, and scans hide them likewise."""

@@ -10,7 +10,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.client.txn.reads.restores import restore_state
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.jobs.errors import RestoreUnfinished
+from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.model.catalog.closed_tables import CREATING, TOMBSTONE
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases

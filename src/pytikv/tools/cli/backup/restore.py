@@ -14,7 +14,6 @@ from pytikv.tools.cli.backup.runs import (
     IdentityOption,
     RangeCommand,
     ScopeFlags,
-    SourceArgument,
     StartOverOption,
     ToOption,
     carry_out,
@@ -42,7 +41,9 @@ ReplaceOption = Annotated[
     cls=RangeCommand,
 )
 def restore(
-    source: SourceArgument,
+    source: Annotated[
+        str | None, typer.Argument(help="Folder of the backup: a path or a URL. --give-up needs none.")
+    ] = None,
     tables: Annotated[
         list[str] | None,
         typer.Option("--table", metavar="NAME", help="Only this table, with its indexes. May be repeated."),
@@ -64,16 +65,28 @@ def restore(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
     to: ToOption = None,
+    give_up: Annotated[
+        bool, typer.Option("--give-up", help="End an unfinished restore or copy, and keep what it has written.")
+    ] = False,
     workers: WorkerFlags = WorkerFlags(),
 ) -> None:
     """Write a backup, or one of its tables, into a store that has no data there.
 
+    A backup with a log is restored to the end of the log, unless --to names another moment.
     The same command continues an interrupted restore. With --table, --prefix is the prefix of the table.
     """
     from pytikv.backup import PartsLost
     from pytikv.backup.commands.restore import run_restore
     from pytikv.backup.plan.requests import RestoreRequest, Scope
 
+    if give_up:
+        if replace or start_over or to is not None:
+            raise Failure("--give-up restores nothing, so leave out --replace, --start-over and --to", code=USAGE)
+        renaming = _renaming(tables, new_name) or {}
+        _give_up(source, url, scope, [renaming.get(name, name) for name in tables or ()], as_json=as_json)
+        return
+    if source is None:
+        raise Failure("the folder of the backup is missing", advice="run `pytikv restore FOLDER`", code=USAGE)
     request = RestoreRequest(
         source=source,
         store=url,
@@ -105,6 +118,20 @@ def _refuse_empty(prefix: str | None) -> None:
     if prefix == "":
         advice = "leave --prefix out if you mean that"
         raise Failure("the prefix is empty, so all keys would be replaced", advice=advice, code=USAGE)
+
+
+def _give_up(source: str | None, url: str, scope: ScopeFlags, tables: list[str], *, as_json: bool) -> None:
+    from pytikv.backup.commands.give_up import give_up
+    from pytikv.backup.plan.requests import Scope
+
+    given_up = [str(marker) for marker in give_up(url, Scope(**scope.arguments()), tables, source)]
+    if as_json:
+        output.print_json({"given_up": given_up})
+    elif given_up:
+        output.line("\n".join(f"gave up {run}" for run in given_up))
+        output.note("the data is incomplete: check the tables with `pytikv table check --tables MODULE`")
+    else:
+        output.line("there is no unfinished restore or copy to give up")
 
 
 def _table_text(name: str, prefix: bytes | None) -> str:

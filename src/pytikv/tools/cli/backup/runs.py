@@ -42,7 +42,9 @@ IdentityOption = Annotated[
 ]
 ToOption = Annotated[
     str | None,
-    typer.Option(metavar="TIME", help="A moment of the log: a time with a zone, a timestamp, 5m, or latest."),
+    typer.Option(
+        metavar="TIME", help="A time with a zone, a timestamp, 5m, latest (the default), or backup for no log."
+    ),
 ]
 StartOverOption = Annotated[
     bool, typer.Option("--start-over", help="Delete what an interrupted run wrote, instead of continuing it.")
@@ -184,12 +186,14 @@ def moment(option: str, text: str) -> int | datetime.datetime:
         raise Failure(f"{option} must be {forms}, not {text!r}", code=USAGE) from None
 
 
-def log_moment(text: str | None) -> int | datetime.datetime | Literal["latest"] | None:
+def log_moment(text: str | None) -> int | datetime.datetime | Literal["latest", "backup"] | None:
     """Read the value of --to."""
     if text is None:
         return None
     if text == "latest":
         return "latest"
+    if text == "backup":
+        return "backup"
     if _LISTED_TIME.fullmatch(text):
         # A time without a zone is refused in any other form. This one may be a local time too, so say how it is read.
         output.warn(f"--to {text} is read as UTC, as `pytikv backups` prints it")

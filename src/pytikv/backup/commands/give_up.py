@@ -1,0 +1,48 @@
+"""`restore --give-up`: ends unfinished restores and copies, and keeps what they have written."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pytikv.backup.errors import BackupError
+from pytikv.backup.folder.folders import Folder
+from pytikv.backup.job import Job
+from pytikv.backup.markers import State, Unfinished, state_of
+from pytikv.backup.plan.entry import Entry
+from pytikv.backup.plan.requests import Scope
+from pytikv.backup.store.marking import unfinished
+from pytikv.backup.store.stores import open_store
+from pytikv.backup.store.writer import Writer
+
+
+def give_up(url: str, scope: Scope, tables: Sequence[str] = (), source: str | None = None) -> list[Unfinished]:
+    """End the runs that write to `scope` or to `tables`, and return their markers. Raises BackupError.
+
+    With `source`, end only the restores from that folder.
+    """
+    markers = [marker for marker in unfinished(url, kind=scope.kind) if _is_selected(marker, scope, tables)]
+    if not markers:
+        return []
+    if source is not None:
+        markers = _from_folder(markers, source)
+    with open_store(url, must_exist=True) as store:
+        for marker in markers:
+            if state_of(marker) is State.FOLLOWING:
+                raise BackupError(f"{store} is a standby, which has all data: finish its copy, or do a failover")
+        for marker in markers:
+            Writer(store, Entry(marker, continues=True), Job(scope.jobs, None, None)).give_up()
+    return markers
+
+
+def _from_folder(markers: Sequence[Unfinished], source: str) -> list[Unfinished]:
+    with Folder(source, None) as folder:
+        found = [marker for marker in markers if marker.source.partition(" with --to ")[0] == str(folder)]
+    if not found:
+        raise BackupError(f"there is only {markers[0]}: leave out the folder to give that up")
+    return found
+
+
+def _is_selected(marker: Unfinished, scope: Scope, tables: Sequence[str]) -> bool:
+    if tables:
+        return not set(tables).isdisjoint(marker.tables)
+    return any(span.within(*scope.keys) for span in marker.spans)
