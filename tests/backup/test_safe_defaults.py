@@ -6,6 +6,7 @@ import asyncio
 import json
 import pickle
 import random
+import re
 
 import pytest
 
@@ -198,3 +199,14 @@ def test_a_standby_connects_and_is_not_given_up(data):
         assert not refused_kinds(standby)
     assert "is a standby" in command("restore", "--give-up", "--url", standby, code=1).stderr
     assert unfinished(standby)
+
+
+def test_a_log_that_ends_during_a_restore_needs_a_moment(data, folder, logged, tmp_path):
+    saved, target = data.txn(logged), data.new()
+    backup(logged, tmp_path / "other")
+    interrupt(data, restore, tmp_path / "other", logged, prefix=b"key", replace=True)
+    backup(logged, folder, follow=at_once())
+    with pytest.raises(BackupError, match="ends in the middle of a restore") as caught:
+        restore(folder, target)
+    restore(folder, target, to=int(re.search(r"--to (\d+)", str(caught.value))[1]))
+    assert data.txn(target) == saved

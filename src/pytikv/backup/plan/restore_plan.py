@@ -244,8 +244,15 @@ def leaves_out_log(request: RestoreRequest, backup_id: str, markers: Sequence[Un
 
 
 def require_moment(request: RestoreRequest, moment: Choice, log: LogFacts | None, *, is_logged: bool) -> None:
-    """Raise BackupError if a new restore into the logged keyspace has no `to`. The log's end has the accident."""
-    if is_logged and log is not None and request.to is None and moment.begun is None:
+    """Raise BackupError if a new restore has no `to`, and the end of the log is no safe default."""
+    if log is None or request.to is not None or moment.begun is not None:
+        return
+    if 0 < log.before_restore < (moment.ts or 0):
+        raise BackupError(
+            "the log ends in the middle of a restore or copy into its source, so its end may have only a part of that "
+            f"data: choose --to {log.before_restore}, which is before it, or accept the end with --to latest"
+        )
+    if is_logged:
         raise BackupError(
             f"the backup has a log of this keyspace from {show(log.start)} to {show(log.end)}, whose end includes "
             "any accident: choose the moment with --to, which takes a time, backup or latest"
