@@ -23,10 +23,13 @@ class SftpServer(paramiko.ServerInterface):
         self.can_rename = True
         self.transports = []
         self.handlers = []
-        self._key = paramiko.ECDSAKey.generate()
+        self.has_modes = True
+        self.logins = 0
+        self.keys = [paramiko.ECDSAKey.generate()]
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._is_closing = False
         self.url = f"sftp://127.0.0.1:{self._listener.getsockname()[1]}"
+        self.name = f"[127.0.0.1]:{self._listener.getsockname()[1]}"
         self._thread = threading.Thread(target=self._accept)
         self._thread.start()
 
@@ -38,12 +41,14 @@ class SftpServer(paramiko.ServerInterface):
                 return
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             transport = paramiko.Transport(connection)
-            transport.add_server_key(self._key)
+            for key in self.keys:
+                transport.add_server_key(key)
             transport.set_subsystem_handler("sftp", paramiko.SFTPServer, _Files)
             self.transports.append(transport)
             transport.start_server(threading.Event(), self)
 
     def check_auth_password(self, username, password):
+        self.logins += 1
         return paramiko.AUTH_SUCCESSFUL if password == OPTIONS["password"] else paramiko.AUTH_FAILED
 
     def check_channel_request(self, kind, chanid):
@@ -98,6 +103,10 @@ class _Files(paramiko.SFTPServerInterface):
         handle = paramiko.SFTPHandle(flags)
         if flags & os.O_WRONLY:
             path.write_bytes(b"")
+            path.chmod(0o664)
+            if self.server.has_modes:
+                handle.stat = lambda: SFTPAttributes.from_stat(path.stat())
+                handle.chattr = lambda attributes: path.chmod(attributes.st_mode) or SFTP_OK
             self.server.before("write", path.name)
             handle.writefile = path.open("wb")
         else:

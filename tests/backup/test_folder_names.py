@@ -96,3 +96,30 @@ def test_new_folders_are_private_and_others_keep_their_mode(data, tmp_path, form
         os.umask(before)
     modes = [stat.S_IMODE(path.stat().st_mode) for path in (shared, shared / "shop", shared / "shop" / "night")]
     assert modes == [0o775, 0o700, 0o700]
+
+
+@pytest.mark.parametrize(("umask", "mode"), [(0o000, 0o660), (0o022, 0o640), (0o077, 0o600)])
+def test_others_cannot_read_new_files_in_a_folder_that_exists(data, tmp_path, umask, mode):
+    before = os.umask(umask)
+    try:
+        backup(data.filled(txn=1, raw=0), tmp_path)
+    finally:
+        assert os.umask(before) == umask
+    assert {stat.S_IMODE(path.stat().st_mode) for path in tmp_path.iterdir()} == {mode}
+
+
+@pytest.mark.parametrize("name", ["my backups", "größe", "50%20", "a#b?c"])
+@pytest.mark.parametrize("host", ["", "localhost"])
+def test_a_file_url_is_decoded(data, tmp_path, name, host):
+    backup(data.filled(txn=1, raw=0), (tmp_path / name).as_uri().replace("//", f"//{host}", 1))
+    assert [path.name for path in tmp_path.iterdir()] == [name]
+    [info] = list_backups(tmp_path.as_uri())
+    assert list_backups(tmp_path)[0].state == "complete"
+    if "?" not in name:
+        assert verify(info.folder).pairs == 3
+
+
+def test_a_file_url_with_a_host_is_refused(data, tmp_path):
+    with pytest.raises(pytikv.InvalidArgument, match="three slashes"):
+        backup(data.new(), "file://nas/backups")
+    assert not list(tmp_path.iterdir())

@@ -33,12 +33,11 @@ sys.stdin.read()
 COMMANDS = """
 import functools, gc, json, sys
 gc.disable()
-import botocore.session, s3fs
+import botocore.session
 from typer.testing import CliRunner
 from pytikv.tools.cli.commands import make_app
 botocore.session.create_loader = functools.cache(botocore.session.create_loader)
 for words, variables in map(json.loads, sys.stdin):
-    s3fs.S3FileSystem.clear_instance_cache()
     done = CliRunner().invoke(make_app(words[0]), words, env=variables, catch_exceptions=False)
     print(json.dumps([done.exit_code, done.stdout, done.stderr]), flush=True)
 """
@@ -140,7 +139,7 @@ def test_an_empty_shell_variable_is_refused(s3, keyspaces):
 def test_a_missing_bucket_is_not_created(s3, keyspaces):
     done = s3.run_alone("backup", "s3://typo/night", "--url", keyspaces())
     assert done.returncode == 1
-    assert done.stderr == "error: cannot write s3://typo/night/backup-plan.json: The specified bucket does not exist\n"
+    assert done.stderr == "error: cannot list s3://typo/night: The specified bucket does not exist (HTTP 404)\n"
 
 
 @pytest.mark.long

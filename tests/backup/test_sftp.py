@@ -6,12 +6,14 @@ import contextlib
 import itertools
 import threading
 
+import paramiko
 import pytest
 from fsspec.implementations.sftp import SFTPFileSystem
 
 from pytikv.backup import BackupError, backup, list_backups, prune_backups, restore, verify
 from pytikv.backup.folder import connections
 from pytikv.backup.folder.folders import Folder
+from pytikv.backup.folder.known_hosts import trusted_keys
 from tests.backup.following import restored, running
 from tests.backup.sftp_server import OPTIONS, SftpServer
 from tests.backup.written_logs import KEY, diary
@@ -20,8 +22,16 @@ __all__ = ["diary"]
 
 
 @pytest.fixture
-def server(tmp_path):
+def known_hosts(tmp_path, monkeypatch):
+    path = tmp_path / "known_hosts"
+    monkeypatch.setattr("pytikv.backup.folder.known_hosts.FILES", [str(path)])
+    return path
+
+
+@pytest.fixture
+def server(tmp_path, known_hosts):
     with contextlib.closing(SftpServer(tmp_path)) as made:
+        known_hosts.write_text(f"{made.name} {made.keys[0].get_name()} {made.keys[0].get_base64()}\n")
         yield made
 
 
@@ -111,3 +121,46 @@ def test_a_write_that_is_cut_off_leaves_a_log_that_restores_and_continues(server
     diary.write(2)
     assert verify(diary.path, identity=diary.identity).changes >= 3
     assert not list(diary.path.glob(".*"))
+
+
+@pytest.mark.parametrize("chain", ["", "simplecache::"])
+@pytest.mark.parametrize("problem", ["is not in", "differs from"])
+def test_a_host_without_a_known_key_gets_no_password(server, known_hosts, chain, problem):
+    other = paramiko.ECDSAKey.generate()
+    known_hosts.write_text("" if problem == "is not in" else f"{server.name} {other.get_name()} {other.get_base64()}")
+    with pytest.raises(BackupError, match=f"the host key of .*SHA256:.* {problem}"):
+        verify(f"{chain}{server.url}/night", storage_options={"sftp": OPTIONS} if chain else OPTIONS)
+    assert server.logins == 0
+
+
+def test_any_known_key_of_a_host_is_enough(server, known_hosts):
+    second = paramiko.ECDSAKey.generate(bits=384)
+    server.keys.append(second)
+    known_hosts.write_text(f"{server.name} {second.get_name()} {second.get_base64()}")
+    assert list_backups(f"{server.url}/night", storage_options=OPTIONS) == []
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_trusted"),
+    [
+        (["[a.example]:2222 type key comment"], True),
+        (["", "# note", "@cert-authority *.example type ca", "other,[*.EXAMPLE]:2222 type key"], True),
+        ([f"{paramiko.HostKeys.hash_host('[a.example]:2222')} type key"], True),
+        ([f"{paramiko.HostKeys.hash_host('other')} type key", "|1|broken type key"], False),
+        (["a.example type key"], False),
+        (["#,* type key", "@cert-authority * type key"], False),
+        (["*,![a.example]:2222 type key"], False),
+        (["* type key", "@revoked * type key"], False),
+    ],
+)
+def test_the_forms_of_known_hosts(lines, is_trusted):
+    assert trusted_keys(lines, "[a.example]:2222") == ({("type", "key")} if is_trusted else set())
+
+
+@pytest.mark.parametrize("has_modes", [True, False])
+def test_others_cannot_read_new_files_if_the_server_has_modes(server, remote, folder, has_modes):
+    server.has_modes = has_modes
+    remote.create()
+    remote.write("replaced", b"1")
+    assert [remote.write_new("new", data) for data in (b"1", b"2")] == [True, False]
+    assert [path.stat().st_mode & 0o777 for path in folder.iterdir()] == [0o660 if has_modes else 0o664] * 2

@@ -156,16 +156,18 @@ def exported_file(path: Path) -> Iterator[BinaryIO]:
 
 
 @contextlib.contextmanager
-def replace_atomically(path: Path, publish: Callable[[Path, Path], object] = Path.replace) -> Iterator[BinaryIO]:
+def replace_atomically(
+    path: Path, publish: Callable[[Path, Path], object] = Path.replace, *, mode: int = 0o666
+) -> Iterator[BinaryIO]:
     """Open a temporary file that replaces `path` at the end of the block, synced. If the block raises, delete it.
 
-    `publish` gives the temporary file its final name.
+    `publish` gives the temporary file its final name. The umask applies to `mode`.
     """
     # The process id is not unique: threads share it, and a container that starts again after a kill has the same one.
     # All releases know the temporary files in a backup's folder by this name.
     temporary = path.with_name(f".{path.name}.{secrets.randbits(32)}.part")
     try:
-        with temporary.open("xb") as out:
+        with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as out:
             yield out
             out.flush()
             os.fsync(out.fileno())

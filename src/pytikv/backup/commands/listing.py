@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import collections
+import contextlib
 import dataclasses
 import datetime
 import math
@@ -9,6 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+from pytikv._support.daemon_threads import map_in_daemons
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.claims import VOLUME_FILES, is_backup_file, remove_volumes
 from pytikv.backup.folder.documents import lost_manifest, read_manifest, read_outline, read_plan, size_problem
@@ -98,18 +101,29 @@ def _age_order(found: _Found) -> tuple[datetime.datetime, int, str, str]:
 
 
 def _walk(folder: Folder, entries: dict[str, Entry], depth: int) -> Iterator[_Found]:
-    if PLAN in entries or (MANIFEST in entries and _is_a_manifest(folder, entries)):
+    if _is_backup(folder, entries):
         yield _examine(folder, entries)
         entries = _without_volumes(entries)
-    for name, entry in entries.items():
-        if depth and entry.is_folder and name and name not in VOLUME_FILES:
-            child = folder.child(name)
-            try:
-                inside = child.entries()
-            except BackupError as error:
-                yield _Found(BackupInfo(child.name, "unreadable", problem=str(error)), child, {})
-            else:
-                yield from _walk(child, inside, depth - 1)
+    for child in _children(folder, entries) if depth else ():
+        try:
+            inside = child.entries()
+        except BackupError as error:
+            yield _unreadable(child, error)
+        else:
+            yield from _walk(child, inside, depth - 1)
+
+
+def _is_backup(folder: Folder, entries: dict[str, Entry]) -> bool:
+    return PLAN in entries or (MANIFEST in entries and _is_a_manifest(folder, entries))
+
+
+def _children(folder: Folder, entries: dict[str, Entry]) -> list[Folder]:
+    names = [name for name, entry in entries.items() if entry.is_folder and name and name not in VOLUME_FILES]
+    return [folder.child(name) for name in names]
+
+
+def _unreadable(folder: Folder, error: BackupError) -> _Found:
+    return _Found(BackupInfo(folder.name, "unreadable", problem=str(error)), folder, {})
 
 
 def _without_volumes(entries: dict[str, Entry]) -> dict[str, Entry]:
@@ -127,25 +141,30 @@ def _is_a_manifest(folder: Folder, names: Iterable[str]) -> bool:
     return True
 
 
-def _examine(folder: Folder, entries: dict[str, Entry]) -> _Found:
+def _examine(folder: Folder, entries: dict[str, Entry], *, checks_parts: bool = True) -> _Found:
     sizes = {name: entry.size for name, entry in entries.items() if is_backup_file(name) and not entry.is_folder}
     info = BackupInfo(folder.name, "unfinished", stored_bytes=sum(sizes.values()))
     try:
-        in_volumes = sum(size for _, size in files_in_volumes(folder, entries))
+        in_volumes = sum(size for _, size in files_in_volumes(folder, entries if checks_parts else ()))
         info = dataclasses.replace(info, stored_bytes=info.stored_bytes + in_volumes)
         if MANIFEST not in entries:
-            plan = read_plan(folder)
-            label = manifests.label(plan, []) if isinstance(plan, BackupPlan) else plan
+            label = _label_of_plan(folder)
             info = _with_problem(info, lost_manifest(folder, sizes))
             found = _Found(_labelled(info, label), folder, entries, label)
         else:
             outline = read_outline(folder)
             label = outline.label
-            info = _judged(_labelled(info, label), outline, folder, sizes)
+            info = _labelled(info, label)
+            info = _judged(info, outline, folder, sizes) if checks_parts else _as_stated(info, outline)
             found = _Found(info, folder, entries, label, outline.finished)
         return _with_log(found, label, sizes) if has_log(sizes) else found
     except (BackupError, ValueError) as error:
         return _Found(dataclasses.replace(info, state="unreadable", problem=str(error)), folder, entries)
+
+
+def _label_of_plan(folder: Folder) -> Label:
+    plan = read_plan(folder)
+    return manifests.label(plan, []) if isinstance(plan, BackupPlan) else plan
 
 
 def _with_log(found: _Found, label: Label, sizes: Mapping[str, int]) -> _Found:
@@ -202,6 +221,10 @@ def _judged(info: BackupInfo, outline: Outline, folder: Folder, sizes: Mapping[s
     return _with_problem(dataclasses.replace(info, state=state, pairs=pairs), problem)
 
 
+def _as_stated(info: BackupInfo, outline: Outline) -> BackupInfo:
+    return dataclasses.replace(info, state="complete" if any(file.pairs for file in outline.files) else "empty")
+
+
 def _expired(found: list[_Found], keep: int) -> list[_Found]:
     known = [each for each in found if each.label is not None]
     facts = [retention.Candidate(one.info, one.label, one.is_followed, _changed(one)) for one in known if one.label]
@@ -225,3 +248,83 @@ def _delete(found: _Found) -> bool:
         found.folder.remove(name)
     found.folder.remove_if_empty()
     return True
+
+
+# --- the survey -------------------------------------------------------------------------------------------------------
+# What `doctor` and `maintain` need to know, at a cost that does not grow with the size of the backups.
+
+MAX_CHECKED_PARTS: Final = 1000
+"""One request lists so many files on S3."""
+_AT_ONCE: Final = 8
+
+
+class Survey(NamedTuple):
+    """The number of all backups below a folder, and the `latest` ones, whose `pairs` and `stored_bytes` may be missing.
+
+    Those are the backups with a log, and the two newest complete ones of each store, kind and range.
+    """
+
+    total: int
+    latest: list[BackupInfo]
+
+
+def survey_backups(root: Location, *, storage_options: Mapping[str, Any] | None = None) -> Survey:
+    """Search like `list_backups`, but notice a missing part only in a backup of at most `MAX_CHECKED_PARTS` parts."""
+    with Folder(root, storage_options) as folder:
+        folder.check_name()
+        found = _skim_all(folder)
+        groups: dict[object, list[_Found]] = collections.defaultdict(list)
+        for one in sorted(found, key=_age_order, reverse=True):
+            if has_log(one.entries) or (MANIFEST in one.entries and one.label is None):
+                groups[one.folder.name].append(one)
+            elif MANIFEST in one.entries:
+                groups[one.info.store_id, one.info.kinds, one.info.range_id].append(one)
+        examined = map_in_daemons(_examine_newest, groups.values(), _AT_ONCE)
+    return Survey(len(found), [info for infos in examined for info in infos])
+
+
+def _skim_all(root: Folder) -> list[_Found]:
+    first, level = _skim(root)
+    found = [first]
+    for _ in range(DEPTH):
+        skimmed = map_in_daemons(_skim_child, level, _AT_ONCE)
+        found += [one for one, _ in skimmed]
+        level = [child for _, children in skimmed for child in children]
+    return [one for one in found if one is not None]
+
+
+def _skim_child(folder: Folder) -> tuple[_Found | None, list[Folder]]:
+    try:
+        return _skim(folder)
+    except BackupError as error:
+        return _unreadable(folder, error), []
+
+
+def _skim(folder: Folder) -> tuple[_Found | None, list[Folder]]:
+    """Return the backup in `folder` as its plan describes it, if there is one, and the subfolders to search."""
+    entries = folder.entries_without_parts()
+    if not _is_backup(folder, entries):
+        return None, _children(folder, entries)
+    found = _Found(BackupInfo(folder.name, "unfinished"), folder, entries)
+    # The manifest stands in for a lost plan, but it is much larger.
+    with contextlib.suppress(BackupError, ValueError):
+        label = _label_of_plan(folder)
+        found = _Found(_labelled(found.info, label), folder, entries, label)
+    return found, _children(folder, _without_volumes(entries))
+
+
+def _examine_newest(newest_first: list[_Found]) -> list[BackupInfo]:
+    """Examine backups until two are complete, which shows that they are made regularly."""
+    infos: list[BackupInfo] = []
+    for found in newest_first:
+        infos.append(_examine_briefly(found).info)
+        if sum(info.state == "complete" for info in infos) == 2:
+            break
+    return infos
+
+
+def _examine_briefly(found: _Found) -> _Found:
+    with contextlib.suppress(BackupError):
+        if len(read_outline(found.folder).files) <= MAX_CHECKED_PARTS:
+            return _examine(found.folder, found.folder.entries())
+    return _examine(found.folder, found.entries, checks_parts=False)

@@ -17,13 +17,18 @@ from typing import Any, Final
 
 import fsspec  # type: ignore[import-untyped]  # it has no annotations
 
+from pytikv.backup.folder.s3 import S3FileSystem
+
 TIMEOUT_S: Final = 60.0
 """The time for one request, apart from that for its data."""
 _LISTING_S: Final = 240.0
 """The time for the data of a listing, whose size is not known."""
 _SLOWEST_BYTES_PER_S: Final = 16 << 10
 _CLOSING_S: Final = 5.0
-_TRUSTED: Final = ("file://", "local://", "memory://", "s3://", "s3a://")
+_TRUSTED: Final = ("file://", "local://", "memory://")
+_S3: Final = ("s3://", "s3a://")
+_SFTP: Final = ("sftp://", "ssh://")
+_WITHOUT_OTHERS: Final = 0o770
 _OBJECT_STORES: Final = ("gs://", "gcs://", "abfs://", "az://")
 """An object appears there only when it is complete, and renaming it would copy it."""
 
@@ -35,6 +40,9 @@ def open_file_system(url: str, options: Mapping[str, Any]) -> tuple[Any, str]:
     if url.startswith(_TRUSTED):
         fs, root = fsspec.core.url_to_fs(url, **options)
         return fs, root
+    if url.startswith(_S3):
+        s3 = S3FileSystem(url, options)
+        return s3, s3.root
     guarded = GuardedFileSystem(url, options)
     return guarded, guarded.root
 
@@ -90,7 +98,7 @@ class GuardedFileSystem:
         """Write a file. If that is cut off, the contents that it replaces or the new ones can still be read."""
         data_s = len(data) / _SLOWEST_BYTES_PER_S
         if options.get("mode") == "create" or self._url.startswith(_OBJECT_STORES):
-            self._run(lambda connection: connection.fs.pipe_file(path, data, **options), data_s)
+            self._run(lambda connection: _write(connection.fs, path, data, **options), data_s)
         else:
             self._run(lambda connection: connection.staging.write(connection.fs, path, data), data_s)
 
@@ -115,7 +123,7 @@ class _Connection:
         self.root = ""
         self.staging = Staging()
         self._url = url
-        self._options = _uncached(url, options)
+        self._options = _with_host_checks(url, _uncached(url, options))
         self._requests: queue.SimpleQueue[tuple[_Request, Future[Any]] | None] = queue.SimpleQueue()
         # A request that hangs must not keep the program from ending.
         self._thread = threading.Thread(target=self._serve, name="pytikv-backup-folder", daemon=True)
@@ -168,9 +176,42 @@ def _uncached(url: str, options: Mapping[str, Any]) -> dict[str, Any]:
     return fresh
 
 
+def _with_host_checks(url: str, options: dict[str, Any]) -> dict[str, Any]:
+    """Return options that make SFTP check its server, also in a chain."""
+    for link in url.split("::"):
+        if not link.startswith(_SFTP):
+            continue
+        # The import is here because only SFTP needs paramiko.
+        from pytikv.backup.folder.known_hosts import with_host_check
+
+        if link == url:
+            return with_host_check(link, options)
+        protocol = link.partition("://")[0]
+        options = {**options, protocol: with_host_check(link, options.get(protocol, {}))}
+    return options
+
+
+def _is_sftp(fs: Any) -> bool:
+    return "sftp" in getattr(fs, "protocol", ())
+
+
+def _write(fs: Any, path: str, data: bytes, **options: str) -> None:
+    """Like `pipe_file`. On an SFTP server, other users lose their access before the file has any data."""
+    if not _is_sftp(fs):
+        fs.pipe_file(path, data, **options)
+        return
+    if options.get("mode") == "create" and fs.exists(path):
+        raise FileExistsError(path)
+    with fs.open(path, "wb") as file:
+        # Some servers have no modes.
+        with contextlib.suppress(OSError, TypeError):
+            file.chmod(file.stat().st_mode & _WITHOUT_OTHERS)
+        file.write(data)
+
+
 def _hang_up(fs: Any) -> None:
     """Close the SSH client of SFTP. fsspec has no call for that, and others close when they are no longer used."""
-    if "sftp" in getattr(fs, "protocol", ()):
+    if _is_sftp(fs):
         with contextlib.suppress(OSError, EOFError, AttributeError):
             fs.client.close()
 
@@ -190,14 +231,14 @@ class Staging:
         folder, name = posixpath.split(path)
         # Only documents are replaced. The names of the other files have hashes, which show an incomplete write.
         if not self._can_rename and not name.endswith(".json"):
-            fs.pipe_file(path, data)
+            _write(fs, path, data)
             return
         temporary = posixpath.join(folder, f".{name}.{self._number}.part")
-        fs.pipe_file(temporary, data)
+        _write(fs, temporary, data)
         if self._can_rename and self._rename(fs, temporary, path):
             return
         # If this is cut off, the reader of a head takes the temporary file.
-        fs.pipe_file(path, data)
+        _write(fs, path, data)
         # A backup need not have the right to delete.
         with contextlib.suppress(Exception):
             fs.rm_file(temporary)

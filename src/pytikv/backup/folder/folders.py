@@ -11,7 +11,7 @@ import errno
 import os
 import re
 import urllib.parse
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
@@ -21,6 +21,8 @@ from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.connections import GuardedFileSystem, open_file_system
+from pytikv.backup.folder.s3 import S3FileSystem
+from pytikv.backup.format.parts import PART_NAME
 from pytikv.backup.plan.requests import Location
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
 from pytikv.transfer.dumper import replace_atomically, sync_directory
@@ -28,6 +30,8 @@ from pytikv.transfer.dumper import replace_atomically, sync_directory
 TEMPORARY: Final = re.compile(r"\.(.+)\.[0-9]+\.part")
 """The name of a file while it is written. The group is its final name."""
 
+_FILE_MODE: Final = 0o660
+_FILE_URL: Final = "file://"
 _NO_LINKS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL})
 _LOST_SLASH = re.compile(r"[a-z][a-z0-9]+:/(?!/)")
 _UNREADABLE = frozenset(getattr(errno, name, errno.EIO) for name in ("EIO", "EREMOTEIO", "EBADMSG", "EUCLEAN"))
@@ -114,7 +118,7 @@ class Folder:
 
     def _connect(self, url: str, options: Mapping[str, Any] | None) -> tuple[Any, str]:
         try:
-            fs, root = open_file_system(url, options or {})
+            fs, root = open_file_system(decoded(url), options or {})
         except Exception as error:
             pass_interrupt()
             if isinstance(error, ImportError) and url.startswith("s3"):
@@ -129,6 +133,8 @@ class Folder:
 
     def path(self, name: str) -> str:
         """Return a file's name for messages."""
+        if self.name.startswith(_FILE_URL):
+            name = name.replace("%", "%25")
         return f"{self.name.rstrip('/')}/{name}"
 
     def split(self) -> tuple[str, str]:
@@ -152,11 +158,33 @@ class Folder:
 
     def entries(self) -> dict[str, Entry]:
         """Return what the folder holds, by name. A folder that does not exist is empty."""
+        return self._entries(lambda: self._fs.ls(self._root, detail=True))
+
+    def entries_without_parts(self) -> dict[str, Entry]:
+        """Like `entries`, but leave out the parts of a backup. Locally and on S3, this is much faster."""
+        if self._is_local:
+            found = self._entries(self._ls_local_without_parts)
+        elif isinstance(self._fs, S3FileSystem):
+            found = self._entries(lambda: self._fs.ls_without_parts(self._root))
+        else:
+            found = self.entries()
+        return {name: entry for name, entry in found.items() if not PART_NAME.match(name)}
+
+    def _ls_local_without_parts(self) -> list[Mapping[str, Any]]:
+        listed = []
+        for name in os.listdir(self._root):
+            # A follower may delete a file meanwhile.
+            with contextlib.suppress(FileNotFoundError):
+                if not PART_NAME.match(name):
+                    listed.append(self._fs.info(f"{self._root}/{name}"))
+        return listed
+
+    def _entries(self, list_folder: Callable[[], list[Any]]) -> dict[str, Entry]:
         with self._reporting("list", self.name):
             # fsspec shares file systems within a process, and their listings may be old.
             self._fs.invalidate_cache()
             try:
-                listed = self._fs.ls(self._root, detail=True)
+                listed = list_folder()
             except FileNotFoundError:
                 return {}
             finally:
@@ -261,7 +289,7 @@ class Folder:
     def _put(self, name: str, data: bytes, *, exclusive: bool) -> None:
         path = f"{self._root}/{name}"
         if self._is_local:
-            with replace_atomically(Path(path), _link if exclusive else Path.replace) as out:
+            with replace_atomically(Path(path), _link if exclusive else Path.replace, mode=_FILE_MODE) as out:
                 out.write(data)
             return
         if exclusive:
@@ -327,7 +355,7 @@ def _link(temporary: Path, path: Path) -> None:
         if error.errno not in _NO_LINKS:
             raise
         # Without hard links, as on FAT and some network shares, an empty file reserves the name for a moment.
-        path.touch(exist_ok=False)
+        path.touch(_FILE_MODE, exist_ok=False)
         temporary.replace(path)
 
 
@@ -337,6 +365,7 @@ def _link(temporary: Path, path: Path) -> None:
 _USER: Final = re.compile(r"(?<=://)(.*)@", re.DOTALL)
 _REMOTE_PATH: Final = re.compile(r"[^/]*@[^/]*:|[^/:]{2,}:[/~]")
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9]+)(?::|//)")
+_FILE_HOST: Final = re.compile(r"file://(?!localhost/)[^/.~]")
 _IF_LOCAL: Final = "begin with ./ for a local folder of that name"
 
 
@@ -351,6 +380,14 @@ def path_mistake(path: str, protocols: Collection[str]) -> str | None:
     return None
 
 
+def decoded(url: str) -> str:
+    """Return a URL as fsspec must get it, which takes all that follows `file://` literally for a path."""
+    if not url.startswith(_FILE_URL):
+        return url
+    path = re.sub(r"\Alocalhost/", "/", url.removeprefix(_FILE_URL))
+    return _FILE_URL + os.fsdecode(urllib.parse.unquote_to_bytes(path))
+
+
 def url_mistake(url: str, *, is_object_store: bool) -> str | None:
     """Return why the files under `url` would not get the names that its author expects."""
     if "?" in url:
@@ -358,6 +395,8 @@ def url_mistake(url: str, *, is_object_store: bool) -> str | None:
             "the URL of a folder cannot have a query, which would become part of the files' names: "
             "give credentials in the environment, or as storage_options in Python"
         )
+    if _FILE_HOST.match(url):
+        return "a file URL cannot reach another host: write file:///PATH with three slashes, or give a plain path"
     names = url.rpartition("://")[2].removesuffix("/").split("/")
     if is_object_store and {"", ".", ".."}.intersection(names):
         return f"{without_secrets(url)[0]} has an empty name, . or .. in its path: is a shell variable empty?"

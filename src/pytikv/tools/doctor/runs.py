@@ -159,13 +159,13 @@ async def backups(site: Site, deadline: float) -> ev.Backups:
     found = ev.Backups(folder.name, folder.max_age_s)
     try:
         # A folder that hangs must become a finding, so stop waiting shortly before the check's own deadline.
-        listed = await site.rt.with_deadline(folder.backups(site.rt), deadline - _SPARE_S)
+        survey = await site.rt.with_deadline(folder.backups(site.rt), deadline - _SPARE_S)
     except (TikvError, OSError, ValueError) as error:
         return found._replace(problem=" ".join(str(error).split()) or "the listing took too long")
 
     store_id, now = _store_id(site), site.rt.time()
-    own = [info for info in listed if info.store_id == store_id]
-    found = found._replace(others=len(listed), series=tuple(series_ends(own, now)))
+    own = [info for info in survey.latest if info.store_id == store_id]
+    found = found._replace(others=survey.total, series=tuple(series_ends(own, now)))
     whole = [info for info in own if info.state == "complete" and not info.partial]
     if await _has_transactional_key(site):
         whole = [info for info in whole if "txn" in info.kinds]

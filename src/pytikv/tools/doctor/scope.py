@@ -12,7 +12,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
 if TYPE_CHECKING:
-    from pytikv.backup import BackupInfo
+    from pytikv.backup.commands.listing import Survey
     from pytikv.model import Table
 
 
@@ -21,15 +21,15 @@ class BackupFolder:
 
     def __init__(self, root: str, max_age_s: float) -> None:
         # The import is here because backups need an extra.
-        from pytikv.backup import list_backups
+        from pytikv.backup.commands.listing import survey_backups
         from pytikv.backup.folder.folders import without_secrets
 
         self.name = without_secrets(root)[0] if "://" in root else root
         self.max_age_s = max_age_s
-        self._list = functools.partial(list_backups, root)
-        self._listing: SharedFuture[list[BackupInfo]] | None = None
+        self._list = functools.partial(survey_backups, root)
+        self._listing: SharedFuture[Survey] | None = None
 
-    async def backups(self, rt: Runtime) -> list[BackupInfo]:
+    async def backups(self, rt: Runtime) -> Survey:
         """List the backups. If an earlier caller has given up waiting, this one gets the result of that listing."""
         if self._listing is None:
             self._listing = SharedFuture()
@@ -42,7 +42,7 @@ class BackupFolder:
             if listing.done():
                 self._listing = None
 
-    def _settle(self, listing: SharedFuture[list[BackupInfo]]) -> None:
+    def _settle(self, listing: SharedFuture[Survey]) -> None:
         try:
             listing.set_result(self._list())
         except Exception as error:
