@@ -29,7 +29,9 @@ def test_commands_do_not_replace_everything_for_an_empty_prefix(data, folder):
     options = ["--prefix", "", "--replace", "--yes"]
     for words in (["restore", folder, "--url", target], ["copy", source, target]):
         assert "the prefix is empty" in command(*words, *options, code=2).stderr
-    command("restore", folder, "--url", target, "--table", "invoice", *options)
+        assert "the end is empty" in command(*words, "--start", "a", "--end", *options[1:], code=2).stderr
+    command("restore", folder, "--url", target, "--table", "invoice", *options, code=2)
+    command("restore", folder, "--url", target, "--table", "invoice", "--replace", "--yes")
     assert data.txn(target) == before | data.txn(source)
     restore(folder, target, prefix=b"", replace=True)
     assert data.txn(target) == data.txn(source)

@@ -161,7 +161,7 @@ def test_a_tsv_file_gets_tabs_unless_a_separator_is_given(run, fill, url, tmp_pa
     run("table", "export", "post", f"{path}.gz")
     assert gzip.decompress((tmp_path / "out.tsv.gz").read_bytes()).startswith(b"id\ttitle\tat\tscore\n1\ta,b\t")
     run("export", str(path))
-    assert path.read_text() == "key\tvalue\n"
+    assert path.read_text() == "key\tvalue\tkey_expires\n"
     with pytikv.TransactionClient.connect(url) as db:
         export(db, posts, path)
         assert path.read_text().startswith("id\t")

@@ -30,9 +30,9 @@ def keys_at(url, ts=None):
     ("words", "left"),
     [
         (["delete-prefix", "b"], [b"a", b"c", b"\xff\xff"]),
-        (["delete-prefix", ""], []),
+        (["delete-prefix", "", "--all"], []),
         (["delete-range", "b2", "c"], [b"a", b"b1", b"c", b"\xff\xff"]),
-        (["delete-range", "b2", ""], [b"a", b"b1"]),
+        (["delete-range", "b2", "", "--all"], [b"a", b"b1"]),
     ],
 )
 def test_the_keys_are_deleted_and_their_history_stays(url, words, left):
@@ -80,7 +80,7 @@ def test_a_failure_half_way_says_so(url, monkeypatch):
         return commit(*args, **options)
 
     monkeypatch.setattr(pytikv.TransactionClient, "run", fail_second)
-    done = run("txn", "delete-prefix", "", "--yes", "--url", url)
+    done = run("txn", "delete-prefix", "--all", "--yes", "--url", url)
     assert (done.exit_code, done.stderr) == (
         4,
         "error: too late; at least 2 keys are deleted; run the command again for the rest\n",

@@ -48,7 +48,7 @@ def test_export_and_import_again(run: Run, tmp_path: Path, name: str) -> None:
     target = str(tmp_path / name)
     done = run("export", target, "--prefix", "p/")
     assert (done.code, done.err) == (0, f"3 pairs written to {target}\n")
-    run("delete", "--prefix", "", "--yes")
+    run("delete", "--all", "--yes")
     assert run("import", target, "--json").json()["rows"] == 3
     assert run("scan").out == before
     assert done.out == ""

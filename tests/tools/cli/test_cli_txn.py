@@ -207,13 +207,6 @@ def test_an_unclosed_quote_is_reported_with_its_line(run):
     assert (done.code, "line 2" in done.err) == (2, True)
 
 
-@pytest.mark.parametrize("count", [100, 101])
-def test_scan_says_if_there_are_more_pairs(run, count):
-    run("txn", "-", stdin="".join(f"put k{n} v\n" for n in range(count)))
-    done = run("txn", "scan", "k")
-    assert (len(done.out.splitlines()), "stopped after 100 pairs" in done.err) == (100, count > 100)
-
-
 @pytest.mark.long
 @given(st.lists(st.text("ab \"'#{}:", max_size=5), min_size=1, max_size=3), st.sampled_from(["'", '"']))
 @example(['{"a":1}'], '"')

@@ -269,7 +269,10 @@ def _show(found: Report, as_json: bool) -> None:
 @command("pytikv cluster logs 2 -n 50")
 def logs(
     server: Annotated[str | None, typer.Argument(metavar="STORE|pd", help="The server. Default: all.")] = None,
-    lines: Annotated[int, typer.Option("--lines", "-n", min=1, help="Number of lines.")] = 20,
+    lines: Annotated[
+        int | None,
+        typer.Option("--lines", "-n", min=1, help="Number of lines. Default: 20 on a terminal, otherwise all."),
+    ] = None,
     flags: ClusterFlags = ClusterFlags(),
 ) -> None:
     """Print the last lines of the servers' logs."""
@@ -291,7 +294,7 @@ def logs(
         path = home.path / name / "log.txt"
         if len(wanted) > 1 and not flags.as_json:
             output.styled(f"==> {path}", "bold")
-        for line in path.read_text("utf-8", "replace").splitlines()[-lines:]:
+        for line in path.read_text("utf-8", "replace").splitlines()[-output.limit_of(lines, 20) :]:
             output.result({"server": name, "line": line}, line, as_json=flags.as_json)
 
 

@@ -10,6 +10,14 @@ import typer
 from pytikv.tools.cli.failures import USAGE, Failure
 
 YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Delete without confirmation.")]
+AllOption = Annotated[bool, typer.Option("--all", help="Confirm that a deletion is meant to have no prefix or bound.")]
+
+
+def refuse_empty(advice: str, **arguments: str | None) -> None:
+    """Raise Failure if an argument that limits a destructive action is empty, as from a variable that is not set."""
+    for name, text in arguments.items():
+        if text == "":
+            raise Failure(f"the {name} is empty, which could destroy more than you mean", advice=advice, code=USAGE)
 
 
 def _is_interactive() -> bool:

@@ -54,6 +54,7 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"pass decimal='comma'", "add --decimal comma"),
     (r"pass date_format='([DMY/]+)' or '([DMY/]+)'", r"add --date-format \1 or \2"),
     (r"as in types=\{'(\w+)': '([^']+)'\}", r"as in --type '\1=\2'"),
+    (r"pass cf='default'", "add ?cf=default to the URL"),
     (r"pass api_v1=True", "add --api-v1"),
     (r"Raise buffer_bytes", "Raise --buffer-bytes"),
     (r"pass ordered=False", "add --unordered"),

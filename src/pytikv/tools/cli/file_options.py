@@ -65,10 +65,7 @@ class CsvFlags:
 
 def print_loaded(rows: int, seconds: float, per_second: float, skipped: int, bad: Sequence[str]) -> None:
     """Print what is wrong with the first `bad` rows of a file, and the counts of its load."""
-    for problem in bad[:_BAD_SHOWN]:
-        output.note(problem)
-    if len(bad) > _BAD_SHOWN:
-        output.note(f"... and {len(bad) - _BAD_SHOWN} more bad rows")
+    output.notes(bad, _BAD_SHOWN, "bad rows")
     refused = f", {output.amount(len(bad), 'bad row')}" if bad else ""
     passed = f", {skipped:,} skipped" if skipped else ""
     output.line(f"{output.amount(rows, 'row')} in {seconds:.1f} s ({per_second:,.0f} a second){refused}{passed}")

@@ -93,6 +93,22 @@ def amount(number: int, what: str) -> str:
     return f"{number:,} {what}" if number == 1 else f"{number:,} {what}s"
 
 
+def limit_of(given: int | None, default: int = 100) -> int:
+    """Return how many results to print, 0 for all. A program that reads them must get all, unless a limit is given."""
+    if given is not None:
+        return given
+    return default if sys.stdout.isatty() else 0
+
+
+def notes(texts: Sequence[str], most: int, what: str) -> None:
+    """Print remarks, on a terminal only the first `most`. `what` names them in the plural."""
+    shown = texts[:most] if sys.stderr.isatty() else texts
+    for text in shown:
+        note(text)
+    if len(shown) < len(texts):
+        note(f"... and {len(texts) - len(shown)} more {what}")
+
+
 def number(value: int) -> str:
     """Format a number for a cell: with separators on a terminal, and plain for other programs."""
     return f"{value:,}" if sys.stdout.isatty() else str(value)

@@ -12,7 +12,7 @@ import typer
 
 from pytikv.errors import ConfigError, UnsupportedByServer
 from pytikv.tools.cli import output
-from pytikv.tools.cli.confirmation import confirm_deletion, keys_text
+from pytikv.tools.cli.confirmation import confirm_deletion, keys_text, refuse_empty
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import PairFlags, has_transactional_data, note_transactional_data, scan_selected
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from pytikv import RawClient
 
 _KEY_HELP = r"Key, escaped: \xNN for a byte, \\ for a backslash."
-_DEFAULT_LIMIT = 100
 _DELETE_BATCH = 512
 
 
@@ -78,7 +77,7 @@ def put(
     raw: Annotated[bool, typer.Option("--raw", help="Take the value unchanged, not escaped.")] = False,
     ttl: Annotated[
         int | None,
-        typer.Option(metavar="SECONDS", help="Seconds until the key expires. Default or 0: never."),
+        typer.Option(metavar="SECONDS", min=1, help="Seconds until the key expires. Default: never."),
     ] = None,
     if_absent: Annotated[
         bool, typer.Option("--if-absent", help="Write only if the key does not exist. Otherwise exit with code 1.")
@@ -120,13 +119,20 @@ def delete(
     prefix: Annotated[
         str | None, typer.Option(metavar="PREFIX", help="Delete all keys with this prefix (escaped).")
     ] = None,
+    all_: Annotated[bool, typer.Option("--all", help="Delete all raw keys of the keyspace.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete a prefix without confirmation.")] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
     """Delete raw keys, or all with a prefix. Missing keys are ignored. `txn` deletes transactional keys."""
-    if bool(keys) == (prefix is not None):
+    if all_ and (keys or prefix):
+        raise Failure("--all cannot be combined with keys or a prefix", code=USAGE)
+    if all_:
+        prefix = ""
+    elif bool(keys) == (prefix is not None):
         raise Failure("specify either keys or --prefix", code=USAGE)
+    else:
+        refuse_empty("use --all to delete all raw keys", prefix=prefix)
     wanted = [unescape(key) for key in keys or []]
     if prefix is not None and not yes:
         confirm_deletion(keys_text(prefix), url, briefly="a prefix")
@@ -150,7 +156,10 @@ def scan(
     prefix: Annotated[str, typer.Argument(help="Prefix of the keys (escaped). Default: all.", show_default=False)] = "",
     start: Annotated[str | None, typer.Option(metavar="KEY", help="First key (escaped), instead of PREFIX.")] = None,
     end: Annotated[str | None, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).")] = None,
-    limit: Annotated[int, typer.Option(min=0, help="Maximum number of pairs. 0: all.")] = _DEFAULT_LIMIT,
+    limit: Annotated[
+        int | None,
+        typer.Option(min=0, help="Maximum number of pairs. 0: all. Default: 100 on a terminal, otherwise all."),
+    ] = None,
     reverse: Annotated[bool, typer.Option("--reverse", help="Print in descending order.")] = False,
     keys_only: Annotated[bool, typer.Option("--keys-only", help="Print only keys.")] = False,
     flags: PairFlags = PairFlags(),
@@ -158,6 +167,7 @@ def scan(
     """Print the pairs with a prefix or in a range [start, end), ordered by key."""
     if prefix and (start is not None or end is not None):
         raise Failure("use either PREFIX, or --start and --end", code=USAGE)
+    limit = output.limit_of(limit)
     # One more pair shows whether the output is complete.
     ask = limit + 1 if limit else None
     selected = prefix, start or "", end or ""

@@ -20,7 +20,7 @@ import typer
 from pytikv.client.arguments import prefix_end
 from pytikv.errors import Outcome, TikvError
 from pytikv.tools.cli import output
-from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, keys_text
+from pytikv.tools.cli.confirmation import AllOption, YesOption, confirm_deletion, keys_text, refuse_empty
 from pytikv.tools.cli.failures import FAILED, UNDETERMINED, USAGE, Failure
 from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.pairs import PairFlags
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from pytikv import Snapshot, Transaction
 
 
-_SCAN_LIMIT = 100
 # Quotes work as in a shell, but a backslash escapes only a quote: the others belong to the escapes of keys and values.
 _QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*+"|\\[\\'"]""")
 _WORD = re.compile(rf"""#.*|(?P<word>(?:{_QUOTED.pattern}|[^ \t\r\n'"])++)|(?P<open>['"])""")
@@ -78,16 +77,18 @@ def txn(
         int | None,
         typer.Option(metavar="TIMESTAMP", help="Read at this timestamp, without a transaction."),
     ] = None,
+    all_: AllOption = False,
     yes: YesOption = False,
     flags: PairFlags = PairFlags(),
 ) -> None:
     """Read and write in one transaction: all changes are applied, or none.
 
     Keys and values are escaped. `insert` fails if the key exists. `lock` reads a key and prevents others from changing
-    it until the end. `scan` prints the first 100 pairs with a prefix ('' for all). The exit code is 1 if a key does not
-    exist.
+    it until the end. `scan` prints the pairs with a prefix ('' for all), on a terminal only the first 100. The exit
+    code is 1 if a key does not exist.
 
-    `delete-prefix` and `delete-range` ask first, and take a transaction for each 1,024 keys. An empty END is no limit.
+    `delete-prefix` and `delete-range` ask first, and take a transaction for each 1,024 keys. An empty PREFIX, START or
+    END is no limit, and needs --all.
     """
     deletes_range = operations[0] in _RANGE_VERBS
     program = [] if deletes_range else _parse(_words(operations))
@@ -95,12 +96,14 @@ def txn(
     end: dict[str, Any]
     if at is not None and (deletes_range or writes):
         raise Failure("--at only works with get and scan", code=USAGE)
+    if all_ and not deletes_range:
+        raise Failure("--all only works with delete-prefix and delete-range", code=USAGE)
     check_at(at)
     options: dict[str, Any] = {"attempts": attempts, "pessimistic": pessimistic}
     if isolation is not None:
         options["isolation"] = isolation
     if deletes_range:
-        start, stop = _range(operations, flags.url, yes=yes)
+        start, stop = _range(operations, flags.url, yes=yes, is_open=all_)
         # A step writes every key that it reads. A serializable check would only fail steps beside steady inserts.
         deleted = _delete_range(flags.url, start, stop, {"isolation": "SI", **options})
         output.result({"deleted": deleted}, f"deleted {output.amount(deleted, 'key')}", as_json=flags.as_json)
@@ -122,11 +125,19 @@ def txn(
         raise typer.Exit(FAILED)
 
 
-def _range(words: list[str], url: str, *, yes: bool) -> tuple[bytes, bytes]:
-    """Return the range of `delete-prefix` or `delete-range`, after the user has confirmed it."""
+def _range(words: list[str], url: str, *, yes: bool, is_open: bool) -> tuple[bytes, bytes]:
+    """Return the range of `delete-prefix` or `delete-range`, after the user has confirmed it.
+
+    `is_open`: the user has said that an empty or missing prefix or bound is meant.
+    """
     name, *arguments = words
+    if is_open and not arguments:
+        arguments = [""] * len(_RANGE_VERBS[name])
     if len(arguments) != len(_RANGE_VERBS[name]):
         raise Failure(f"{name} needs {' and '.join(_RANGE_VERBS[name])}, and no other operation", code=USAGE)
+    if not is_open:
+        named = dict(zip(map(str.lower, _RANGE_VERBS[name]), arguments, strict=True))
+        refuse_empty("add --all if you mean no limit", **named)
     start = unescape(arguments[0])
     if name == "delete-prefix":
         end, what = prefix_end(start), keys_text(arguments[0])
@@ -215,7 +226,10 @@ def _run(txn: Any, program: list[_Operation]) -> list[Pair]:
 
 
 def _scan(txn: Transaction | Snapshot, prefix: bytes) -> list[Pair]:
-    pairs: list[Pair] = list(islice(txn.scan_prefix(prefix) if prefix else txn.scan(), _SCAN_LIMIT + 1))
-    if len(pairs) > _SCAN_LIMIT:
-        output.note(f"the scan of '{escape(prefix)}' stopped after {_SCAN_LIMIT} pairs; a longer prefix shows others")
-    return pairs[:_SCAN_LIMIT]
+    limit = output.limit_of(None)
+    # One more pair shows whether the output is complete.
+    pairs: list[Pair] = list(txn.scan_prefix(prefix, limit=limit + 1 if limit else None))
+    if limit and len(pairs) > limit:
+        output.note(f"the scan of '{escape(prefix)}' stopped after {limit} pairs; a pipe or a file gets all")
+        pairs.pop()
+    return pairs

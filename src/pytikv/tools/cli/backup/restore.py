@@ -19,7 +19,7 @@ from pytikv.tools.cli.backup.runs import (
     carry_out,
     log_moment,
 )
-from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
+from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, refuse_empty
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.workers import WorkerFlags
@@ -100,8 +100,8 @@ def restore(
         allow_partial=allow_partial,
         to=log_moment(to),
     )
-    if replace and not request.names:
-        _refuse_empty(scope.prefix)
+    if replace:
+        _refuse_empty(scope)
     if replace and not yes:
         names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
         confirm_deletion(" and ".join(names) or f"{scope.keys_text()} in the backup's range", url)
@@ -113,11 +113,8 @@ def restore(
         raise typer.Exit(FAILED) from None
 
 
-def _refuse_empty(prefix: str | None) -> None:
-    """An empty prefix usually comes from a variable that is not set."""
-    if prefix == "":
-        advice = "leave --prefix out if you mean that"
-        raise Failure("the prefix is empty, so all keys would be replaced", advice=advice, code=USAGE)
+def _refuse_empty(scope: ScopeFlags) -> None:
+    refuse_empty("leave the option out if you mean that", prefix=scope.prefix, start=scope.start, end=scope.end)
 
 
 def _give_up(source: str | None, url: str, scope: ScopeFlags, tables: list[str], *, as_json: bool) -> None:
@@ -199,7 +196,7 @@ def copy(
     from pytikv.backup import copy
 
     if replace:
-        _refuse_empty(scope.prefix)
+        _refuse_empty(scope)
     if replace and not yes:
         confirm_deletion(scope.keys_text(), to_url)
     with workers.executor() as executor, following(follower) as how:

@@ -12,7 +12,7 @@ import typer
 
 from pytikv.errors import InvalidArgument
 from pytikv.tools.cli import output
-from pytikv.tools.cli.confirmation import YesOption, confirm_deletion
+from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, refuse_empty
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure, fail
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.session import transaction_client
@@ -234,6 +234,7 @@ def drop(
     from pytikv.model.storage.dispatch import on_whole_table
     from pytikv.model.upkeep.dropping import drop_table
 
+    refuse_empty("leave --prefix out for a table that has none", prefix=prefix)
     table = _table_to_drop(flags.tables, name, flags.url, prefix)
     if not yes:
         confirm_deletion(f"table {name!r} with all its rows", flags.url)

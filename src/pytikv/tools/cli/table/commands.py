@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import warnings
 from collections.abc import Iterable, Sequence
 from itertools import islice
@@ -77,7 +78,10 @@ def query(
             "be omitted), field==text (never a range), field^=prefix, field~=part or element.",
         ),
     ] = None,
-    limit: Annotated[int, typer.Option(min=0, help="Maximum number of rows. 0: all.")] = 100,
+    limit: Annotated[
+        int | None,
+        typer.Option(min=0, help="Maximum number of rows. 0: all. Default: 100 on a terminal, otherwise all."),
+    ] = None,
     order_by: Annotated[
         list[str] | None, typer.Option(metavar="FIELD", help="Order by FIELD or FIELD:desc. Can be repeated.")
     ] = None,
@@ -101,6 +105,7 @@ def query(
 
     table = flags.table(name)
     _check_chosen(table, field)
+    limit = output.limit_of(limit)
     texts, queries = texts_of(table), table.queries
     wanted = query_of(table, conditions or [], order_by or [], reverse=reverse)._replace(named=index, scan=scan)
     # The warnings give advice for Python programs.
@@ -141,7 +146,13 @@ def _show_rows(
         for row in rows:
             output.print_json(row)
         return
-    found, fields = list(rows), chosen or list(table.rows.records.fields)
+    fields = chosen or list(table.rows.records.fields)
+    if not sys.stdout.isatty() and not (_is_open(table) and table.rows.records.has_extras):
+        # The columns are known and need no widths, so the rows need not fit into memory.
+        for row in rows:
+            output.table(fields, [[cell(row.get(name)) for name in fields]])
+        return
+    found = list(rows)
     if _is_open(table):
         fields = list(dict.fromkeys([*fields, *(name for row in found for name in row)]))
     output.table(fields, [[cell(row.get(name)) for name in fields] for row in found], records=True)

@@ -44,7 +44,7 @@ class _Term(NamedTuple):
 def query_of(table: Table[Any], words: Sequence[str], order_by: Sequence[str], *, reverse: bool) -> Query:
     """Return the query for conditions, the values of `--order-by` and `--reverse`. Raises Failure and RowError.
 
-    `select` refuses a limit if the index would choose the rows. The command always has a limit, and only shows rows, so
+    `select` refuses a limit if the index would choose the rows. The command only shows rows, so
     it accepts the order of the index without `--order-by`, and otherwise any order of ties.
     """
     types = table.queries.types

@@ -109,8 +109,8 @@ def _show_report(table: str, report: CheckReport, *, is_named: bool, as_json: bo
         result = {"sound": report.is_sound, "problems": [_described(one) for one in report.problems]}
         output.print_json(({"table": table} if is_named else {}) | counts | result)
         return
-    for one in report.problems[:_PROBLEMS_SHOWN]:
-        output.note(one.reason or f"{one.kind} entry of index {one.index}: {escape(one.key)}")
+    problems = [one.reason or f"{one.kind} entry of index {one.index}: {escape(one.key)}" for one in report.problems]
+    output.notes(problems, _PROBLEMS_SHOWN, "problems")
     output.line(
         f"{f'{table}: ' if is_named else ''}{output.amount(report.rows, 'row')}, {report.entries:,} entries, "
         f"{report.found:,} wrong, {report.repaired:,} repaired"

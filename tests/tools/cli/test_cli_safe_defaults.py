@@ -1,0 +1,85 @@
+"""An unset variable deletes nothing, and a program that reads a command's output gets all of it."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import pytest
+import typer.testing
+
+import pytikv
+from pytikv.model import Table
+
+
+@dataclasses.dataclass
+class Note:
+    id: int
+
+
+notes = Table("note", Note, key="id")
+
+
+def fill(url, count):
+    pairs = {b"k%03d" % number: b"v" for number in range(count)}
+    with pytikv.RawClient.connect(url) as kv, pytikv.connect(url) as db:
+        kv.batch_put(pairs)
+        db.run(lambda txn: txn.batch_put(pairs))
+        notes.put_many(db, map(Note, range(count)))
+
+
+def stored(url):
+    with pytikv.RawClient.connect(url) as kv, pytikv.connect(url) as db:
+        return list(kv.scan()), list(db.snapshot().scan())
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["delete", "--prefix", ""],
+        ["txn", "delete-prefix", ""],
+        ["txn", "delete-range", "", ""],
+        ["txn", "delete-range", "k", ""],
+        ["txn", "delete-range", "", "z"],
+        ["table", "drop", "note", "--prefix", ""],
+    ],
+    ids=" ".join,
+)
+def test_an_empty_prefix_or_bound_deletes_nothing(run, url, words):
+    fill(url, 2)
+    before = stored(url)
+    done = run(*words, "--yes")
+    assert (done.code, " is empty" in done.err, stored(url)) == (2, True, before)
+
+
+@pytest.mark.parametrize("words", ["delete k000", "delete --prefix k", "txn delete k000"])
+def test_all_is_refused_beside_keys(run, words):
+    assert run(*words.split(), "--all", "--yes").code == 2
+
+
+def test_all_deletes_everything_after_a_confirmation(run, url):
+    fill(url, 2)
+    for words in (["delete"], ["txn", "delete-prefix"]):
+        assert "needs a confirmation" in run(*words, "--all").err
+        assert run(*words, "--all", "--yes").code == 0
+    assert stored(url) == ([], [])
+
+
+def test_put_refuses_a_ttl_of_zero(run):
+    assert (run("put", "k", "v", "--ttl", "0").code, run("get", "k").code) == (2, 1)
+
+
+@pytest.mark.parametrize("words", ["scan k", "txn scan k", "table query note"])
+@pytest.mark.parametrize("count", [100, 101])
+def test_a_default_limit_applies_only_on_a_terminal(run, url, monkeypatch, words, count):
+    fill(url, count)
+    piped = run(*words.split())
+    assert (len(piped.out.splitlines()), "stopped" in piped.err) == (count, False)
+    monkeypatch.setattr(typer.testing._NamedTextIOWrapper, "isatty", lambda _: True, raising=False)
+    shown = run(*words.split(), "--json")
+    results = [line for line in shown.json_lines() if "start_ts" not in line]
+    assert (len(results), "stopped after 100" in shown.err) == (100, count > 100)
+
+
+def test_a_log_gets_every_bad_row(run):
+    done = run("import", "-", "--format", "jsonl", "--on-bad", "skip", stdin="{}\n" * 30)
+    assert done.err.count("no member") == 30
