@@ -63,7 +63,7 @@ from pytikv.settings.policies import (
     RetryBudgetPolicy,
     RetryPolicy,
 )
-from pytikv.types import KEEP, Checksum, CompareAndSwap, Consistency, KeyRange, Timestamp, Versioned
+from pytikv.types import KEEP, NO_EXPIRY, Checksum, CompareAndSwap, Consistency, KeyRange, Timestamp, Versioned
 
 if TYPE_CHECKING:
     from pytikv import backup as backup
@@ -98,6 +98,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "KEEP",
+    "NO_EXPIRY",
     "TLS",
     "AssertionFailed",
     "AsyncRawClient",

@@ -59,6 +59,19 @@ KEEP: Final = Keep.KEEP
 """As the `ttl` of a compare-and-swap: read the key's present TTL first and set it again (two steps, not atomic)."""
 
 
+class NoExpiry(enum.Enum):
+    """The type of `NO_EXPIRY`."""
+
+    NO_EXPIRY = "no expiry"
+
+
+NO_EXPIRY: Final = NoExpiry.NO_EXPIRY
+"""As a `ttl`: the key never expires. A compare-and-swap needs this to remove an expiry; elsewhere None is the same."""
+
+TimeToLive = int | NoExpiry | None
+"""The argument `ttl` of a raw write: at least 1 second, or no expiry."""
+
+
 class KeyRange(NamedTuple):
     """A range of keys. The end is excluded; `b""` means no limit."""
 

@@ -126,7 +126,7 @@ def test_with_a_rate_each_job_reads_a_quarter_of_a_second_at_a_time(store):
     assert max(len(block.keys) for block in blocks) == 10
 
 
-@pytest.mark.parametrize(("keys", "ttl", "rounds"), [(1, 1000, 1), (64, 0, 4), (65, 0, 2)])
+@pytest.mark.parametrize(("keys", "ttl", "rounds"), [(1, 1000, 1), (64, None, 4), (65, None, 2)])
 def test_only_a_missing_expiry_is_confirmed_and_less_often_for_many_keys(store, monkeypatch, keys, ttl, rounds):
     store.raw.batch_put([(bytes([number]), b"v", ttl) for number in range(keys)])
     asked, ask = [], pytikv.RawClient.batch_get_ttl
@@ -135,7 +135,7 @@ def test_only_a_missing_expiry_is_confirmed_and_less_often_for_many_keys(store, 
     assert (asked, len(block.expires)) == ([keys] * rounds, keys if ttl else 0)
 
 
-@pytest.mark.parametrize("ttl", [0, 1000])
+@pytest.mark.parametrize("ttl", [None, 1000])
 def test_a_key_that_changes_all_the_time_is_saved_with_its_last_value_and_expiry(store, monkeypatch, ttl):
     ask = pytikv.RawClient.batch_get_ttl
 

@@ -60,15 +60,15 @@ def test_results(start, kind, place):
         ]
 
 
-def test_a_reverse_scan_warns_of_swapped_bounds(start, kind, caplog):
+def test_a_reverse_scan_refuses_swapped_bounds(start, kind):
     with connect(kind, start("embedded"), {b"b": b"1"}) as client:
         for low, high, count in [(b"a", b"c", 1), (b"b", b"b", 0), (b"a", None, 1), (None, b"c", 1)]:
             assert len(list(reader(client).scan(low, high, reverse=True))) == count
         assert not list(reader(client).scan(b"c", b"a"))
-        assert not caplog.text
-
-        assert not list(reader(client).scan(b"c", b"a", reverse=True))
-        assert "pass the lower key first" in caplog.text
+        with pytest.raises(pytikv.InvalidArgument, match="pass the lower key first"):
+            reader(client).scan(b"c", b"a", reverse=True)
+        with pytest.warns(UserWarning, match="pass the lower key first"):
+            assert not list(reader(client.with_options(strict=False)).scan(b"c", b"a", reverse=True))
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -32,7 +32,7 @@ def test_ttl(version: int, ttl: bool | None) -> None:
         assert kv.get_ttl(b"none") is None
         kv.compare_and_swap(b"k", b"v", b"w", ttl=pytikv.KEEP)
         assert kv.get_ttl(b"k") in (98, 99, 100)
-        kv.compare_and_swap(b"k", b"w", b"x", ttl=0)
+        kv.compare_and_swap(b"k", b"w", b"x", ttl=pytikv.NO_EXPIRY)
         assert kv.get_ttl(b"k") is None
 
 
@@ -42,7 +42,7 @@ def test_no_ttl_in_plain_v1() -> None:
             kv.put(b"k", b"v", ttl=1)
         with pytest.raises(UnsupportedByServer):
             kv.get_ttl(b"k")
-        kv.put(b"k", b"v", ttl=0)
+        kv.put(b"k", b"v", ttl=pytikv.NO_EXPIRY)
 
 
 def test_column_families() -> None:

@@ -68,7 +68,7 @@ def test_patterns_and_jobs_work(place):
             lease.renew(db)
             counter.add(txn, 2)
             # The same counter could choose the key that the transaction has written.
-            Counter("visits").add_now(db)
+            db.run(Counter("visits").add)
             parts.put_many(txn, [Part(sequence.next(db), str(number)) for number in range(5)])
         lease.release(db)
         assert (counter.value(db), Counter("visits").value(db)) == (2, 1)

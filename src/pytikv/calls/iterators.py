@@ -6,7 +6,8 @@ each iterator gave. A later attempt is refused if it gets none of them. It goes 
 that it has executed again, or if a write beside the transaction has committed them (`note_committed`).
 
 An iterator that the program has wrapped or read itself cannot be recognized. If it is an argument of `run`, it is
-judged before the retry. Only a generator is refused then, because it shows that it was advanced and cannot be rewound.
+judged before the retry. It is refused then only if it shows that the failed attempt has taken items: a generator by its
+state, and other iterators by their positions before and after (`iterator_positions`).
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ import functools
 import inspect
 import io
 import logging
-import operator
 import warnings
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
+from pytikv.calls.iterator_positions import Position, has_position, position_of, was_read
 from pytikv.errors import InvalidArgument
 
 T = TypeVar("T")
@@ -52,10 +53,10 @@ class _Items(list[T]):
 class UsedIterators:
     """The iterators that the attempts of one call have used."""
 
-    __slots__ = ("_begun", "_earlier", "_may_be_empty", "_present", "_report", "_reported", "committed")
+    __slots__ = ("_begun", "_earlier", "_may_be_empty", "_present", "_report", "_reported", "_starts", "committed")
 
     def __init__(self, report: Callable[..., None]) -> None:
-        """`report(error, text=...)` gets a partly read generator's error. It raises that, or warns with the text."""
+        """`report(error, text=...)` gets the error for a partly read iterator, and raises it or warns."""
         # An iterator may have no hash, so the keys are ids.
         self._earlier: dict[int, _Use] = {}
         self._present: dict[int, _Use] = {}
@@ -66,6 +67,12 @@ class UsedIterators:
         self._report = report
         self._may_be_empty = False
         self._reported: set[type] = set()
+        self._starts: dict[int, Position] = {}
+        """The positions of the arguments before the first attempt."""
+
+    def note_start(self, iterator: object) -> None:
+        """Note the position of an argument before the first attempt."""
+        self._starts.setdefault(id(iterator), position_of(iterator))
 
     def begin_use(self, iterator: object) -> None:
         """Note an iterator before it is read. Raises InvalidArgument if an earlier attempt may have read a part."""
@@ -99,9 +106,7 @@ class UsedIterators:
         """Prepare the retry of `fn(txn, *args)`. Raises InvalidArgument if an argument is known to be used up."""
         self._earlier |= self._present
         self._present = {}
-        if isinstance(fn, functools.partial):
-            args = [*args, *fn.args, *fn.keywords.values()]
-        for given in filter(_is_source, args):
+        for given in filter(_is_source, _all_arguments(fn, args)):
             if id(given) not in self.committed:
                 self._check_argument(given)
             elif id(given) in self._begun:
@@ -112,10 +117,14 @@ class UsedIterators:
         if _is_finished_generator(given) and (use is None or use.items != 0):
             raise _used_up(given)
         # What a call has read is judged when the retry reads it again.
-        if use is None and not _is_new_generator(given):
-            self._report_reuse(given)
+        if use is not None or _is_new_generator(given):
+            return
+        start = self._starts.get(id(given))
+        is_read = None if start is None else was_read(start, position_of(given))
+        if is_read is not False:
+            self._report_reuse(given, is_read=bool(is_read))
 
-    def _report_reuse(self, iterator: object) -> None:
+    def _report_reuse(self, iterator: object, *, is_read: bool = False) -> None:
         if type(iterator) in self._reported:
             return
         self._reported.add(type(iterator))
@@ -127,14 +136,23 @@ class UsedIterators:
         )
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
         is_generator = inspect.isgenerator(iterator) or inspect.isasyncgen(iterator)
-        if is_generator and id(iterator) not in self.committed:
-            self._report(error, text=text)
-        else:
-            # A right program may rewind the iterator, skip a header, or only take new ids from it.
+        if not is_read and (not is_generator or id(iterator) in self.committed):
+            # A correct program may rewind the iterator, or only take new ids from it.
             warnings.warn(text, stacklevel=1)
-            # Python shows a warning only once, but each such call may have lost rows.
-            if _looks_spent(iterator):
-                logger.warning(text)
+            return
+        self._report(error, text=text)
+        # Python shows a warning only once, but each such call may have lost rows.
+        if is_read:
+            logger.warning(text)
+
+
+def arguments_with_position(fn: object, args: Iterable[object]) -> list[object]:
+    """Return the arguments of `fn(txn, *args)` whose positions must be noted before the first attempt."""
+    return [given for given in _all_arguments(fn, args) if has_position(type(given))]
+
+
+def _all_arguments(fn: object, args: Iterable[object]) -> Iterable[object]:
+    return [*args, *fn.args, *fn.keywords.values()] if isinstance(fn, functools.partial) else args
 
 
 def take_all(values: Iterable[T]) -> list[T]:
@@ -178,13 +196,6 @@ def _is_source(given: object) -> bool:
         # A file is an iterator even if it is open only for writing.
         return not given.closed and given.readable()
     return isinstance(given, (Iterator, AsyncIterator))
-
-
-def _looks_spent(iterator: object) -> bool:
-    """Tell whether an iterator is an advanced CSV reader, or a built-in one that is exhausted."""
-    if type(iterator).__module__ in ("csv", "_csv"):
-        return bool(getattr(iterator, "line_num", 0))
-    return type(iterator).__module__ == "builtins" and operator.length_hint(iterator, 1) == 0
 
 
 def _is_new_generator(iterator: object) -> bool:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from pytikv.calls.iterators import take_all
 from pytikv.codec.api import prefix_end as prefix_end
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.types import Timestamp
+from pytikv.types import NO_EXPIRY, Timestamp
 
 MAX_SCAN_PAGE: Final = 10_240
 MAX_BARRIER_TTL_S: Final = (1 << 62) - 1
@@ -54,13 +54,19 @@ def check_value(value: object) -> None:
 
 
 def check_ttl(ttl: object) -> int:
-    """Return the TTL in seconds, 0 for None. Raises WrongType, InvalidArgument."""
-    if ttl is None:
+    """Return the TTL in seconds as the protocol has it, with 0 for no expiry. Raises WrongType, InvalidArgument."""
+    if ttl is None or ttl is NO_EXPIRY:
         return 0
     if isinstance(ttl, bool) or not isinstance(ttl, int):
         raise WrongType(f"ttl must be whole seconds as an int, or None, not {_kind(ttl)}")
-    if not 0 <= ttl <= _MAX_TTL:
-        raise InvalidArgument(f"ttl must be between 0 (no expiry) and 2**63 - 1 seconds, not {ttl}")
+    if ttl == 0:
+        # This is usually the computed time of a key that is about to expire, and the store would keep it for ever.
+        raise InvalidArgument(
+            "ttl must be at least 1 second, not 0. Nothing was written: skip or delete a key whose time is over, or "
+            "pass ttl=pytikv.NO_EXPIRY for a key that never expires"
+        )
+    if not 0 < ttl <= _MAX_TTL:
+        raise InvalidArgument(f"ttl must be between 1 and 2**63 - 1 seconds, not {ttl}")
     return ttl
 
 

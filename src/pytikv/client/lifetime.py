@@ -18,6 +18,7 @@ from __future__ import annotations
 import dataclasses
 import warnings
 import weakref
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -132,6 +133,8 @@ class Connection:
         """Orders the calls of all views that read a key and then swap it."""
         self.expiries: dict[bytes, int] = {}
         """The Unix times at which recently swapped keys expire (`client.raw.updates`)."""
+        self.lasting_counters: OrderedDict[bytes, None] = OrderedDict()
+        """Recent keys whose last write was an increment that left no expiry, oldest first (`client.raw.updates`)."""
         self.inheritance: ClientConfig | None = None
         """The options for a successor. Set in a forked child, until the owner is closed there."""
         self.successor: Connection | None = None

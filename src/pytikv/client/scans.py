@@ -4,20 +4,19 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncIterator, Iterator
-from typing import Final, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from pytikv.client import blocking_base
 from pytikv.client.arguments import check_bytes, check_count, check_range, prefix_end
 from pytikv.client.pages import DEFAULT_BATCH_SIZE, BatchSize, Pages, Paging, Pair, ScanSpec, iterate, paging_of
+from pytikv.errors import InvalidArgument
 from pytikv.rt.caller import CallerRuntime
-
-logger: Final = logging.getLogger("pytikv")
+from pytikv.settings.strictness import Hazard, report
 
 
 class AsyncScans:
-    """The asyncio methods. A subclass has `_pages`."""
+    """The asyncio methods. A subclass has `_pages` and `_is_strict`."""
 
     __slots__ = ()
     _PAGING = Paging()
@@ -25,6 +24,10 @@ class AsyncScans:
 
     def _pages(self, spec: ScanSpec) -> Pages:
         """Return the pages of a scan. Each subclass implements this."""
+        raise NotImplementedError
+
+    def _is_strict(self) -> bool:
+        """Return the option `strict`. Each subclass implements this."""
         raise NotImplementedError
 
     def _scan(
@@ -40,7 +43,9 @@ class AsyncScans:
         low, high = check_range(start, end)
         # client-go and TiKV's protocol take the upper key of a reverse scan first, so this mistake is easy to make.
         if reverse and high and low > high:
-            logger.warning("a reverse scan is empty because its start is above its end: pass the lower key first")
+            text = "a reverse scan is empty because its start is above its end: pass the lower key first"
+            error = InvalidArgument(f"{text}. With strict=False, this is a warning")
+            report(Hazard.SWAPPED_BOUNDS, error, strict=self._is_strict(), text=text)
         if limit is not None:
             check_count("limit", limit, low=0)
         paging = paging_of(batch_size, self._PAGING)
@@ -66,6 +71,9 @@ class AsyncScans:
         A raw scan is not a snapshot: a write is seen if its page is fetched later. A transaction's scan includes what
         the transaction wrote before the scan started, not what it writes later. A pipelined transaction cannot scan
         once it has sent writes.
+
+        The lower key comes first in a reverse scan too. With API v1, a raw scan raises InvalidArgument when it meets a
+        value of a transaction, unless the client has the option `cf`.
         """
         return iterate(self._scan(start, end, limit, reverse, keys_only, batch_size), self)
 
@@ -113,6 +121,9 @@ class Scans(Generic[CoreT]):
         A raw scan is not a snapshot: a write is seen if its page is fetched later. A transaction's scan includes what
         the transaction wrote before the scan started, not what it writes later. A pipelined transaction cannot scan
         once it has sent writes.
+
+        The lower key comes first in a reverse scan too. With API v1, a raw scan raises InvalidArgument when it meets a
+        value of a transaction, unless the client has the option `cf`.
         """
         # By hand: the runtime runs once for each page, not for each pair.
         pages = self._core._scan(start, end, limit, reverse, keys_only, batch_size)

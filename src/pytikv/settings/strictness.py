@@ -20,16 +20,28 @@ class Hazard(enum.Enum):
     """The checks under `strict`. Each value has what the check finds, and a correct program that triggers it."""
 
     READ_BESIDE_TRANSACTION = (
-        "A table gets the client for a read inside a transaction's block.",
+        "A table or a counter gets the client for a read inside a transaction's block.",
         "A helper reads settings that need not be consistent with the transaction.",
     )
     WRITE_BESIDE_TRANSACTION = (
-        "A table gets the client for a write inside a transaction's block.",
+        "A table or a counter gets the client for a write inside a transaction's block.",
         "A helper writes an audit row that must survive a rollback.",
     )
     REUSED_ITERATOR = (
-        "A retry gets a generator that has already yielded some of its items.",
-        "The generator is an endless source of ids.",
+        "A retry gets a generator, a CSV reader or a file from which the failed attempt has read.",
+        "The generator is an endless source of ids, or the function rewinds the file.",
+    )
+    SHADOWED_KEYWORD = (
+        "`run` takes a keyword as its option, while its function's parameter of that name gets only its default.",
+        "`priority=` is meant for the transaction, and the function's default is right.",
+    )
+    SWAPPED_BOUNDS = (
+        "The start of a reverse scan is above its end.",
+        "The bounds are computed, and may describe an empty range.",
+    )
+    EXPIRE_AFTER_INCREMENT = (
+        "`expire` follows an `increment` of the same client that has left the key without expiry.",
+        "No other client increments the key.",
     )
     IGNORED_DECLARATION = (
         "A class declares a constraint that its table does not enforce.",

@@ -1,10 +1,13 @@
-"""With API v1, a raw range delete refuses a range that has transactional data."""
+"""With API v1, raw scans and range deletes refuse a range that has transactional data."""
 
 from __future__ import annotations
+
+import random
 
 import pytest
 
 import pytikv
+from pytikv.codec import memcomparable
 
 KEY, VALUE = b"customers/1", b"x" * 400
 writes_other_families = pytest.mark.own_server("only an embedded store takes raw writes to the family write")
@@ -51,3 +54,51 @@ def test_a_client_that_names_its_family_may_wipe_it(clients):
     for cf in ("write", "default"):
         kv.with_options(cf=cf).delete_range(None, None)
     assert db.snapshot().get(KEY) is None
+
+
+# --- scans ------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("options", [{}, {"reverse": True}, {"keys_only": True}, {"batch_size": 1}], ids=str)
+def test_a_scan_refuses_the_value_of_a_transaction(clients, options):
+    kv, _ = clients
+    kv.batch_put({b"cache": b"", b"cups": b""})
+    with pytest.raises(pytikv.InvalidArgument, match="transactional data, such as b'customers/1'"):
+        list(kv.scan_prefix(b"c", **options))
+    assert len(list(kv.scan(None, b"cus", **options))) == 2
+    assert len(list(kv.with_options(cf="default").scan(**options))) == 3
+
+
+def test_a_batch_scan_refuses_it_too(clients):
+    with pytest.raises(pytikv.InvalidArgument, match="transactional data"):
+        clients[0].batch_scan([(b"a", b"b"), (b"c", b"d")], each_limit=5)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_raw_keys_in_the_form_of_versions_are_returned(clients, monkeypatch, seed):
+    monkeypatch.setattr("pytikv.client.raw.range_guard._KEYS_EXAMINED", 2)
+    kv, db = clients
+    rng = random.Random(seed)
+    names = list({b"k" + rng.randbytes(rng.randrange(1, 20)) for _ in range(40)})
+    raw = {memcomparable.encode(name) + rng.randbytes(8): b"raw" for name in names[:20]}
+    kv.batch_put(raw)
+    db.run(lambda txn: txn.batch_put(dict.fromkeys(names[21:], b"short")))
+    assert dict(kv.scan_prefix(b"k")) == raw
+    db.run(lambda txn: txn.put(names[20], VALUE))
+    with pytest.raises(pytikv.InvalidArgument, match="transactional data"):
+        list(kv.scan_prefix(b"k"))
+
+
+def test_other_scans_send_no_further_request(new_place):
+    sent = []
+
+    async def note(rpc, proceed):
+        sent.append(rpc.name)
+        return await proceed(rpc)
+
+    with pytikv.RawClient.connect(new_place("served v1").url, interceptors=(note,)) as kv:
+        kv.batch_put({b"\xff" * size: b"" for size in range(1, 40)})
+        sent.clear()
+        unchecked = list(kv.with_options(cf="default").scan()), sent.count("RawScan")
+        sent.clear()
+        assert (list(kv.scan()), sent.count("RawScan")) == unchecked

@@ -427,7 +427,11 @@ def test_against_a_dictionary(make_model, steps, is_v2: bool) -> None:
             case "check", low, high, size, reverse:
                 inside = sorted(k for k in twin if low <= k and (not high or k < high))
                 expected = [(k, twin[k]) for k in (inside[::-1] if reverse else inside)]
-                assert kv.scan(low, high, reverse=reverse, batch_size=size) == expected
+                if reverse and high and low > high:
+                    with pytest.raises(pytikv.InvalidArgument, match="lower key first"):
+                        kv.scan(low, high, reverse=True)
+                else:
+                    assert kv.scan(low, high, reverse=reverse, batch_size=size) == expected
                 assert kv.batch_get(inside) == dict(expected)
                 assert kv.get(low) == twin.get(low)
     assert dict(kv.scan()) == twin

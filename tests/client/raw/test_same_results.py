@@ -135,7 +135,7 @@ def test_ttl(kv, request) -> None:
             kv.put(b"k", b"v", ttl=1)
         with pytest.raises(UnsupportedByServer):
             kv.get_ttl(b"k")
-        kv.put(b"k", b"v", ttl=0)
+        kv.put(b"k", b"v", ttl=pytikv.NO_EXPIRY)
         return
     kv.put(b"k", b"v", ttl=100)
     kv.batch_put([(b"a", b"1", 50), (b"b", b"2")])
@@ -145,7 +145,7 @@ def test_ttl(kv, request) -> None:
     assert kv.get_ttl(b"none") is None
     kv.compare_and_swap(b"k", b"v", b"w", ttl=pytikv.KEEP)
     assert kv.get_ttl(b"k") in (97, 98, 99, 100)
-    kv.compare_and_swap(b"k", b"w", b"x", ttl=0)
+    kv.compare_and_swap(b"k", b"w", b"x", ttl=pytikv.NO_EXPIRY)
     assert kv.get_ttl(b"k") is None
     kv.batch_put({b"c": b"1", b"d": b"2"}, ttl=70)
     assert kv.get_ttl(b"d") in (68, 69, 70)

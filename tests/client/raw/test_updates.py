@@ -117,7 +117,7 @@ def test_the_calls_of_one_client_take_turns():
 
     async def scenario(rt, connect):
         kv = await connect(interceptors=(count,))
-        await kv.put(b"n", b"0")
+        await kv.put(b"n", b"0", ttl=100)
         calls = [kv.with_options(timeout=20).increment(b"n") for _ in range(40)]
         calls.insert(20, kv.expire(b"n", 500))
         await rt.gather(*calls)
@@ -338,3 +338,80 @@ def test_an_update_is_recorded_as_one_call(new_place):
         kv.expire(b"n", None)
     lines = [json.loads(line)["message"] for line in stream.getvalue().splitlines()]
     assert lines == ["raw_increment", "raw_increment", "raw_expire"]
+
+
+# --- expiry -----------------------------------------------------------------------------------------------------------
+
+
+def put_in_a_batch(kv, ttl):
+    with kv.batch() as batch:
+        batch.put(b"n", b"1", ttl)
+
+
+WRITES = {
+    "put": lambda kv, ttl: kv.put(b"n", b"1", ttl),
+    "batch_put": lambda kv, ttl: kv.batch_put({b"n": b"1"}, ttl),
+    "triple": lambda kv, ttl: kv.batch_put([(b"n", b"1", ttl)]),
+    "batch": put_in_a_batch,
+    "swap": lambda kv, ttl: kv.compare_and_swap(b"n", kv.get(b"n"), b"1", ttl),
+    "put_if_absent": lambda kv, ttl: kv.delete(b"n") or kv.put_if_absent(b"n", b"1", ttl),
+}
+UPDATES = {"increment": lambda kv, ttl: kv.increment(b"n", ttl=ttl), "expire": lambda kv, ttl: kv.expire(b"n", ttl)}
+
+
+@pytest.mark.parametrize("name", [*WRITES, *UPDATES])
+def test_a_ttl_of_zero_is_refused(kv, name):
+    with pytest.raises(InvalidArgument, match="NO_EXPIRY"):
+        (WRITES | UPDATES)[name](kv, 0)
+    assert kv.get(b"n") is None
+
+
+@pytest.mark.parametrize("name", [*WRITES, "expire"])
+def test_no_expiry_removes_an_expiry(kv, name):
+    kv.put(b"n", b"1", ttl=1000)
+    (WRITES | UPDATES)[name](kv, pytikv.NO_EXPIRY)
+    assert kv.batch_get_ttl([b"n"]) == {b"n": None}
+
+
+def test_expire_does_not_give_a_counter_its_first_expiry(kv):
+    kv.increment(b"n")
+    kv.increment(b"other")
+    for _ in range(2):
+        with pytest.raises(InvalidArgument, match=r"increment\(key, ttl="):
+            kv.with_options(timeout=20).expire(b"n", 1000)
+    assert kv.get_ttl(b"n") is None
+    with pytest.warns(UserWarning, match="would never expire"):
+        assert kv.with_options(strict=False).expire(b"n", 1000)
+    assert kv.get_ttl(b"n")
+
+
+def test_expire_renews_and_removes_the_expiry_of_a_counter(kv):
+    kv.increment(b"n")
+    assert kv.expire(b"n", None)
+    assert kv.increment(b"n", 0, ttl=100) == 1
+    kv.increment(b"n")
+    assert kv.expire(b"n", 5000)
+    assert kv.get_ttl(b"n") > 100
+
+
+def test_expire_renews_an_expiry_from_another_client(kv):
+    kv.increment(b"n")
+    with pytikv.RawClient.connect(kv) as other:
+        other.increment(b"n", ttl=100)
+    assert kv.expire(b"n", 5000)
+
+
+@pytest.mark.parametrize("name", WRITES)
+def test_expire_works_after_another_write_of_a_counter(kv, name):
+    kv.increment(b"n")
+    WRITES[name](kv, None)
+    assert kv.expire(b"n", 1000)
+
+
+def test_only_recent_counters_are_remembered(kv, monkeypatch):
+    monkeypatch.setattr("pytikv.client.raw.updates._REMEMBERED", 2)
+    for key in (b"a", b"b", b"a", b"c"):
+        kv.increment(key)
+    assert kv.expire(b"b", 1000)
+    with pytest.raises(InvalidArgument):
+        kv.expire(b"a", 1000)

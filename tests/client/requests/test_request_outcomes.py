@@ -8,6 +8,7 @@ import random
 import pytest
 
 from pytikv import (
+    NO_EXPIRY,
     BatchError,
     ConfigError,
     ConnectionFailed,
@@ -637,7 +638,7 @@ def test_responses_that_are_not_protobuf(model, kv, answer: bytes) -> None:
         lambda: kv.put(b"k", b"v"),
         lambda: kv.delete(b"k"),
         lambda: kv.delete_range(b"a", b"b"),
-        lambda: kv.compare_and_swap(b"k", b"v", b"w", ttl=0),
+        lambda: kv.compare_and_swap(b"k", b"v", b"w", ttl=NO_EXPIRY),
         lambda: kv.batch_put({b"k": b"v", b"l": b"w"}),
         lambda: kv.batch_delete([b"k", b"l"]),
         lambda: kv.coprocessor("name", "1", [(b"a", b"b")], b""),

@@ -90,8 +90,8 @@ def test_without_strict_a_write_warns_at_its_line_and_survives_the_rollback(db, 
 def test_patterns_and_reports_may_use_the_client(db):
     counter, lease = Counter("beside"), Lease("beside", ttl_s=600)
     with db.begin():
-        counter.add(db, 2)
-        assert counter.value(db) == 2
+        db.run(counter.add, 2)
+        assert counter.value(db.snapshot()) == 2
         assert Sequence("beside").next(db) == 1
         assert lease.acquire(db)
         lease.release(db)

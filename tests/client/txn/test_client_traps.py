@@ -121,7 +121,7 @@ def test_a_swap_drops_no_expiry_unasked(new_place):
             kv.compare_and_swap(b"k", b"1", b"2")
         assert kv.compare_and_swap(b"k", b"1", b"2", ttl=pytikv.KEEP).swapped
         assert kv.get_ttl(b"k")
-        assert kv.compare_and_swap(b"k", b"2", b"3", ttl=0).swapped
+        assert kv.compare_and_swap(b"k", b"2", b"3", ttl=pytikv.NO_EXPIRY).swapped
         assert kv.compare_and_swap(b"k", b"3", b"4").swapped
 
 

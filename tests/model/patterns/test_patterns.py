@@ -465,5 +465,17 @@ def test_a_transaction_that_has_not_added_sees_the_counter_as_of_its_start(db, o
     counter.add(db)
     with db.begin(**options) as txn:
         assert counter.value(txn) == 1
-        counter.add(db)
+        db.run(counter.add)
         assert counter.value(txn) == 1
+
+
+@pytest.mark.parametrize("method", ["add", "add_now", "value"])
+def test_a_counter_refuses_the_client_inside_a_transaction(db, method):
+    counter = Counter("c")
+    call = getattr(counter, method)
+    with pytest.raises(pytikv.InvalidArgument, match=r"counter.* was given the client inside a transaction"):
+        db.run(lambda _: call(db))
+    assert counter.value(db) == 0
+    with pytest.warns(UserWarning, match="was given the client"):
+        db.run(lambda _: call(db.with_options(strict=False)))
+    assert counter.value(db) == (method != "value")

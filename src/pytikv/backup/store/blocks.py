@@ -92,7 +92,7 @@ class BlockWriter(NamedTuple):
         now, live = int(time.time()), block
         if block.expires:
             live = block.select([at for at, expires in enumerate(block.expires) if not 0 < expires <= now])
-        ttls = [expires and expires - now for expires in live.expires] or [0] * len(live.keys)
+        ttls = [expires - now if expires else None for expires in live.expires] or [None] * len(live.keys)
         if block.keys:
             self.fence.guard(store, put)
         return live

@@ -165,7 +165,9 @@ class Store:
         """Return what reads a kind with low priority. `ts` (None: now) applies to transactional data."""
         client = self.client(kind)
         if isinstance(client, RawClient):
-            return client.with_options(priority="low")
+            # A client that names its family also gets the long values of transactions, which `other_kind` judges.
+            cf = client.config.cf or ("default" if self.origin.api_version == 1 else None)
+            return client.with_options(priority="low", cf=cf)
         return patiently(lambda: client.snapshot(ts, priority="low", not_fill_cache=True, cache=False))
 
     def spans_to_read(self, named: Kind | None, keys: KeyRange = EVERYTHING) -> list[Span]:

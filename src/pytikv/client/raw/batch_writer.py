@@ -35,6 +35,7 @@ from pytikv.client.raw.long_keys import key_too_long
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.errors import InvalidArgument, Outcome, TikvError
 from pytikv.rt.interface import Runtime
+from pytikv.types import TimeToLive
 
 _MAX_ATTEMPTS: Final = 4
 _WAIT_S: Final = 0.05
@@ -44,17 +45,24 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
     """Collects puts and deletes and sends them in batches. Made by `AsyncRawClient.batch`; for one task at a time."""
 
     def __init__(
-        self, rt: Runtime, backend: Callable[[], RawBackend], *, max_items: int | None, max_bytes: int
+        self,
+        rt: Runtime,
+        backend: Callable[[], RawBackend],
+        *,
+        max_items: int | None,
+        max_bytes: int,
+        on_puts: Callable[[list[Write]], None] = lambda _: None,
     ) -> None:
         super().__init__(max_items, max_bytes)
         self._rt = rt
+        self._on_puts = on_puts
         self._backend = backend
         self._config = backend().config
         self._longest_key = backend().longest_key
         self._waiting: dict[bytes, Write | None] = {}  # None: a deletion
         self._bytes = 0
 
-    async def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
+    async def put(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> None:
         """Add a pair that expires after `ttl` seconds (None: never). Sends the batch if it is full."""
         if self.add_put(key, value, ttl):
             await self.flush()
@@ -64,7 +72,7 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
         if self.add_delete(key):
             await self.flush()
 
-    def add_put(self, key: bytes, value: bytes, ttl: int | None = None) -> bool:
+    def add_put(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> bool:
         """Like `put`, but send nothing, and return whether the batch is full."""
         check_key(key)
         check_value(value)
@@ -138,6 +146,7 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
         return {**put, **deleted}
 
     async def _put(self, writes: list[Write]) -> dict[bytes, TikvError]:
+        self._on_puts(writes)
         try:
             return await self._backend().batch_put(writes)
         except TikvError as error:
@@ -153,7 +162,7 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
 class RawBatchWriter(Writer[AsyncRawBatchWriter, bytes]):
     """Collects puts and deletes and sends them in batches. Made by `RawClient.batch`; for one thread at a time."""
 
-    def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
+    def put(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> None:
         """Add a pair that expires after `ttl` seconds (None: never). Sends the batch if it is full."""
         # By hand: only a full batch needs the runtime.
         if self._core.add_put(key, value, ttl) or self._rt.is_closed:

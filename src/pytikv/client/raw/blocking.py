@@ -19,7 +19,7 @@ from pytikv.client.raw.client import AsyncRawClient, PairsArgument
 from pytikv.client.scans import Scans
 from pytikv.errors import ClientClosed
 from pytikv.rt.forks import is_same_process
-from pytikv.types import Checksum, CompareAndSwap, Keep, KeyRange
+from pytikv.types import Checksum, CompareAndSwap, Keep, KeyRange, TimeToLive
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -77,13 +77,14 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
                 pass
         return self._rt.run(self._core.get(key))
 
-    def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
-        """Write a pair that expires after `ttl` seconds (None or 0: never). This replaces an earlier expiry.
+    def put(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> None:
+        """Write a pair that expires after `ttl` seconds (None: never). This replaces an earlier expiry.
 
         With API v2, the space of replaced and expired values is freed only by `gc`.
 
-        Raises InvalidArgument if the key is longer than `max_key_size`, and UnsupportedByServer if the store has no
-        TTL. If the response is lost, the error's outcome is UNDETERMINED; see the option `retry_lost_writes`.
+        Raises InvalidArgument if `ttl` is 0 or the key is longer than `max_key_size`, and UnsupportedByServer if the
+        store has no TTL. If the response is lost, the error's outcome is UNDETERMINED; see the option
+        `retry_lost_writes`.
         """
         # By hand: one test for a fork is much cheaper than the two properties.
         if self._is_inherited or not is_same_process[0]:
@@ -107,28 +108,28 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         return self._rt.run(self._core.get_ttl(key))
 
     def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: int | Keep | None = None
+        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: TimeToLive | Keep = None
     ) -> CompareAndSwap:
         """Write `value` if the present value of `key` is `expected`. Return whether this was done, and the value found.
 
         `expected=None` requires that the key does not exist. `value=None` deletes the key; stores that cannot do this
         (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. A swap replaces the key's expiry. So
-        without `ttl`, the call reads the expiry first, and raises InvalidArgument if there is one. Pass a new `ttl`, 0
-        for no expiry, or `pytikv.KEEP`, which reads the expiry and sets it again (not atomically).
+        without `ttl`, the call reads the expiry first, and raises InvalidArgument if there is one. Pass a new `ttl`,
+        `pytikv.NO_EXPIRY`, or `pytikv.KEEP`, which reads the expiry and sets it again (not atomically).
 
         A swap can undo a concurrent write of a client with `atomic=False`. A swap is never repeated after a lost
         response: the outcome is then UNDETERMINED.
         """
         return self._rt.run(self._core.compare_and_swap(key, expected, value, ttl))
 
-    def put_if_absent(self, key: bytes, value: bytes, ttl: int | None = None) -> bytes | None:
+    def put_if_absent(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> bytes | None:
         """Write a pair if `key` does not exist. Return None if the pair was written, otherwise the present value.
 
         Plain writes and lost responses are treated as in `compare_and_swap`.
         """
         return self._rt.run(self._core.put_if_absent(key, value, ttl))
 
-    def increment(self, key: bytes, by: int = 1, *, ttl: int | None = None) -> int:
+    def increment(self, key: bytes, by: int = 1, *, ttl: TimeToLive = None) -> int:
         """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.
 
         The value is decimal text, such as `b"-12"`, within the signed 64-bit range; otherwise InvalidArgument is
@@ -141,12 +142,13 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         """
         return self._rt.run(self._core.increment(key, by, ttl=ttl))
 
-    def expire(self, key: bytes, ttl: int | None) -> bool:
+    def expire(self, key: bytes, ttl: TimeToLive) -> bool:
         """Let `key` expire after `ttl` seconds (at least 1; None: never). Return whether the key exists.
 
         The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Another
-        client's `increment` at the same time can restore the earlier expiry, so give a counter its expiry with
-        `increment(key, ttl=...)`.
+        client's `increment` at the same time can restore the earlier expiry, or none. So with `strict`, this raises
+        InvalidArgument if this client's last write of the key was an `increment` and the key has no expiry. Give a
+        counter its expiry with `increment(key, ttl=...)`.
         """
         return self._rt.run(self._core.expire(key, ttl))
 
@@ -177,7 +179,7 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         """
         return self._rt.run(self._core.batch_get_ttl(listed(keys)))
 
-    def batch_put(self, pairs: PairsArgument, ttl: int | None = None) -> None:
+    def batch_put(self, pairs: PairsArgument, ttl: TimeToLive = None) -> None:
         """Write pairs, given as a mapping or as an iterable of (key, value[, ttl]). This is not a transaction.
 
         `ttl` applies to all pairs; use either this or a TTL per pair. If a key occurs twice, the last pair counts.

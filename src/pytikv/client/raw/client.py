@@ -33,6 +33,7 @@ from pytikv.client.raw import updates
 from pytikv.client.raw.backend import RawBackend, Ttl, open_backend
 from pytikv.client.raw.batch_writer import AsyncRawBatchWriter
 from pytikv.client.raw.long_keys import key_too_long
+from pytikv.client.raw.range_guard import is_guarded, refuse_transactional_data, refuse_versions
 from pytikv.client.raw.updates import ttl_to_keep
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.scanning import Scan
@@ -42,7 +43,7 @@ from pytikv.observe.redaction import containing, quote_error
 from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import view_options
-from pytikv.types import KEEP, Checksum, CompareAndSwap, Keep, KeyRange
+from pytikv.types import KEEP, Checksum, CompareAndSwap, Keep, KeyRange, TimeToLive
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -54,7 +55,7 @@ if TYPE_CHECKING:
 PairsArgument = (
     Mapping[bytes, bytes]
     | Iterable[tuple[bytes, bytes]]
-    | Iterable[tuple[bytes, bytes] | tuple[bytes, bytes, int | None]]
+    | Iterable[tuple[bytes, bytes] | tuple[bytes, bytes, TimeToLive]]
 )
 """Pairs of a batch_put: a mapping, or an iterable of (key, value) and (key, value, ttl)."""
 
@@ -127,13 +128,14 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
             check_key(key)
         return await self._backend.get(key)
 
-    async def put(self, key: bytes, value: bytes, ttl: int | None = None) -> None:
-        """Write a pair that expires after `ttl` seconds (None or 0: never). This replaces an earlier expiry.
+    async def put(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> None:
+        """Write a pair that expires after `ttl` seconds (None: never). This replaces an earlier expiry.
 
         With API v2, the space of replaced and expired values is freed only by `gc`.
 
-        Raises InvalidArgument if the key is longer than `max_key_size`, and UnsupportedByServer if the store has no
-        TTL. If the response is lost, the error's outcome is UNDETERMINED; see the option `retry_lost_writes`.
+        Raises InvalidArgument if `ttl` is 0 or the key is longer than `max_key_size`, and UnsupportedByServer if the
+        store has no TTL. If the response is lost, the error's outcome is UNDETERMINED; see the option
+        `retry_lost_writes`.
         """
         if not isinstance(key, bytes):
             check_key(key)
@@ -142,7 +144,10 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         backend = self._backend
         if len(key) > backend.longest_key:
             raise key_too_long(len(key), backend)
-        await backend.put(key, value, 0 if ttl is None else check_ttl(ttl))
+        seconds = 0 if ttl is None else check_ttl(ttl)
+        if counters := self._connection.lasting_counters:
+            counters.pop(key, None)
+        await backend.put(key, value, seconds)
 
     async def delete(self, key: bytes) -> None:
         """Delete `key`. The key need not exist. Lost responses are treated as in `put`."""
@@ -167,14 +172,14 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         return await self._backend.get_ttl(key)
 
     async def compare_and_swap(
-        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: int | Keep | None = None
+        self, key: bytes, expected: bytes | None, value: bytes | None, ttl: TimeToLive | Keep = None
     ) -> CompareAndSwap:
         """Write `value` if the present value of `key` is `expected`. Return whether this was done, and the value found.
 
         `expected=None` requires that the key does not exist. `value=None` deletes the key; stores that cannot do this
         (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. A swap replaces the key's expiry. So
-        without `ttl`, the call reads the expiry first, and raises InvalidArgument if there is one. Pass a new `ttl`, 0
-        for no expiry, or `pytikv.KEEP`, which reads the expiry and sets it again (not atomically).
+        without `ttl`, the call reads the expiry first, and raises InvalidArgument if there is one. Pass a new `ttl`,
+        `pytikv.NO_EXPIRY`, or `pytikv.KEEP`, which reads the expiry and sets it again (not atomically).
 
         A swap can undo a concurrent write of a client with `atomic=False`. A swap is never repeated after a lost
         response: the outcome is then UNDETERMINED.
@@ -193,14 +198,20 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         if ttl is None and expected is not None and await self._present_ttl(key, value):
             raise InvalidArgument(
                 f"{format_key(key)} expires, and a swap without a ttl would end that. Nothing was written: pass "
-                "ttl=pytikv.KEEP, a new ttl, or ttl=0 for no expiry"
+                "ttl=pytikv.KEEP, a new ttl, or ttl=pytikv.NO_EXPIRY"
             )
-        return await self._backend.compare_and_swap(key, expected, value, seconds)
+        return await self._swap(key, expected, value, seconds)
+
+    async def _swap(self, key: bytes, expected: bytes | None, value: bytes | None, ttl: Ttl) -> CompareAndSwap:
+        done = await self._backend.compare_and_swap(key, expected, value, ttl)
+        if done.swapped:
+            self._connection.lasting_counters.pop(key, None)
+        return done
 
     async def _present_ttl(self, key: bytes, value: bytes | None) -> Ttl:
         return 0 if value is None else await ttl_to_keep(self._connection, self._backend, key) or 0
 
-    async def put_if_absent(self, key: bytes, value: bytes, ttl: int | None = None) -> bytes | None:
+    async def put_if_absent(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> bytes | None:
         """Write a pair if `key` does not exist. Return None if the pair was written, otherwise the present value.
 
         Plain writes and lost responses are treated as in `compare_and_swap`.
@@ -208,10 +219,10 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         check_key(key)
         check_value(value)
         self._check_key_size(len(key))
-        done = await self._backend.compare_and_swap(key, None, value, check_ttl(ttl))
+        done = await self._swap(key, None, value, check_ttl(ttl))
         return None if done.swapped else done.previous if done.previous is not None else b""
 
-    async def increment(self, key: bytes, by: int = 1, *, ttl: int | None = None) -> int:
+    async def increment(self, key: bytes, by: int = 1, *, ttl: TimeToLive = None) -> int:
         """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.
 
         The value is decimal text, such as `b"-12"`, within the signed 64-bit range; otherwise InvalidArgument is
@@ -227,17 +238,16 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         check_count("by", by, low=updates.MIN_INTEGER, high=updates.MAX_INTEGER)
         return await self._update("raw_increment", updates.increment, key, by, check_ttl(ttl))
 
-    async def expire(self, key: bytes, ttl: int | None) -> bool:
+    async def expire(self, key: bytes, ttl: TimeToLive) -> bool:
         """Let `key` expire after `ttl` seconds (at least 1; None: never). Return whether the key exists.
 
         The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Another
-        client's `increment` at the same time can restore the earlier expiry, so give a counter its expiry with
-        `increment(key, ttl=...)`.
+        client's `increment` at the same time can restore the earlier expiry, or none. So with `strict`, this raises
+        InvalidArgument if this client's last write of the key was an `increment` and the key has no expiry. Give a
+        counter its expiry with `increment(key, ttl=...)`.
         """
         check_key(key)
-        if not (seconds := check_ttl(ttl)) and ttl is not None:
-            raise InvalidArgument("ttl must be at least 1 second: pass None to remove the expiry, or delete the key")
-        return await self._update("raw_expire", updates.expire, key, seconds)
+        return await self._update("raw_expire", updates.expire, key, check_ttl(ttl))
 
     def _update(self, method: str, update: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> Awaitable[T]:
         """Run an update, which is recorded as one call however many requests it takes."""
@@ -258,7 +268,11 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         """
         client = self if concurrency is None else self.with_options(batch_concurrency=concurrency)
         return AsyncRawBatchWriter(
-            self._connection.rt, lambda: client._backend, max_items=max_items, max_bytes=max_bytes
+            self._connection.rt,
+            lambda: client._backend,
+            max_items=max_items,
+            max_bytes=max_bytes,
+            on_puts=partial(updates.forget_counters, self._connection),
         )
 
     # --- batches ------------------------------------------------------------------------------------------------------
@@ -284,7 +298,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         found = await self._backend.batch_get_ttl(wanted) if wanted else {}
         return {key: found[key] or None for key in wanted if key in found}
 
-    async def batch_put(self, pairs: PairsArgument, ttl: int | None = None) -> None:
+    async def batch_put(self, pairs: PairsArgument, ttl: TimeToLive = None) -> None:
         """Write pairs, given as a mapping or as an iterable of (key, value[, ttl]). This is not a transaction.
 
         `ttl` applies to all pairs; use either this or a TTL per pair. If a key occurs twice, the last pair counts.
@@ -294,6 +308,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         writes = check_pairs(pairs, ttl)
         if writes:
             self._check_key_size(max([len(key) for key, _, _ in writes]))
+            updates.forget_counters(self._connection, writes)
             _report("batch_put", len(writes), await self._backend.batch_put(writes))
             note_committed(pairs)
 
@@ -305,6 +320,9 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
             note_committed(keys)
 
     # --- ranges -------------------------------------------------------------------------------------------------------
+
+    def _is_strict(self) -> bool:
+        return self._backend.config.strict
 
     def _pages(self, spec: ScanSpec) -> Pages:
         telemetry = self._connection.telemetry
@@ -333,8 +351,6 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
 
         In API v1, raises InvalidArgument if the range has transactional data, unless the client has the option `cf`.
         """
-        from pytikv.client.raw.range_guard import refuse_transactional_data
-
         low, high = check_range(start, end)
         if not high or low < high:
             await refuse_transactional_data(self._backend, low, high)
@@ -445,6 +461,9 @@ class _RawPages:
         self._spec = spec
 
     async def read(self, span: Span, limit: int, max_bytes: int | None, is_ahead: bool) -> Page:
-        return await self._backend.scan_page(
+        page = await self._backend.scan_page(
             span, limit, reverse=self._spec.reverse, keys_only=self._spec.keys_only, max_bytes=max_bytes
         )
+        if is_guarded(self._backend):
+            await refuse_versions(self._backend, page.found.keys)
+        return page

@@ -6,21 +6,24 @@ response never leads to a second write.
 The calls of one client for the same key take turns. If they competed, only one swap of each round would succeed, and n
 calls would send requests in proportion to n squared.
 
-A swap always replaces the expiry, so `increment` reads it and sets it again.
+A swap always replaces the expiry, so `increment` reads it and sets it again. The swap compares only the value, so
+it undoes an `expire` that came in between. That is why `expire` refuses to give a counter its first expiry.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeVar
 
 from pytikv.calls.current import deadline, end_of_call
 from pytikv.client.lifetime import Connection
-from pytikv.client.raw.backend import RawBackend, Ttl
+from pytikv.client.raw.backend import RawBackend, Ttl, Write
 from pytikv.errors import DeadlineExceeded, InvalidArgument, UnsupportedByServer, format_key
 from pytikv.rt.interface import Runtime
 from pytikv.rt.turns import Turn
+from pytikv.settings.strictness import Hazard, report
 
 T = TypeVar("T")
 
@@ -42,6 +45,7 @@ async def increment(connection: Connection, backend: RawBackend, key: bytes, by:
             if left is None:
                 seen, total = None, by
             if (await backend.compare_and_swap(key, seen, b"%d" % total, left or ttl)).swapped:
+                _note_increment(connection.lasting_counters, key, has_expiry=bool(left or ttl))
                 return total
             await tries.wait()
 
@@ -54,12 +58,44 @@ async def expire(connection: Connection, backend: RawBackend, key: bytes, ttl: i
     async def renew(tries: _Tries) -> bool:
         connection.expiries.pop(key, None)
         while (seen := await backend.get(key)) is not None:
+            if ttl and key in connection.lasting_counters:
+                await _report_first_expiry(backend, key)
+            connection.lasting_counters.pop(key, None)
             if (await backend.compare_and_swap(key, seen, seen, ttl)).swapped:
                 return True
             await tries.wait()
         return False
 
     return await _in_turn(connection, backend, key, renew)
+
+
+def _note_increment(lasting: OrderedDict[bytes, None], key: bytes, *, has_expiry: bool) -> None:
+    lasting.pop(key, None)
+    if has_expiry:
+        return
+    if len(lasting) >= _REMEMBERED:
+        lasting.popitem(last=False)
+    lasting[key] = None
+
+
+def forget_counters(connection: Connection, writes: Iterable[Write]) -> None:
+    """Note that the last write of these keys is not an increment."""
+    if lasting := connection.lasting_counters:
+        for key, _, _ in writes:
+            lasting.pop(key, None)
+
+
+async def _report_first_expiry(backend: RawBackend, key: bytes) -> None:
+    """Report an `expire` after an increment, unless another client has given the key an expiry since."""
+    if await backend.get_ttl(key):
+        return
+    harm = "another client's increment can undo an expire that follows an increment, so the counter would never expire"
+    remedy = "call increment(key, ttl=...) instead"
+    error = InvalidArgument(
+        f"{harm}. {format_key(key)} has not got the expiry: {remedy}, with by=0 to set only the expiry. With "
+        "strict=False, this is a warning"
+    )
+    report(Hazard.EXPIRE_AFTER_INCREMENT, error, strict=backend.config.strict, text=f"{harm}: {remedy}")
 
 
 async def _in_turn(

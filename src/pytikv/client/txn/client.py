@@ -152,7 +152,8 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         if not callable(fn):
             raise WrongType(f"run needs an async function, fn(txn, *args), not {type(fn).__name__}")
         if options or pessimistic or attempts is not NOT_GIVEN:
-            check_keywords(fn, args, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
+            strict = self.config.strict
+            check_keywords(fn, args, options, strict, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
         wanted = self._txn_options(pessimistic, options)
         return await self._run(fn, args, self._attempts(attempts), lambda: wanted)

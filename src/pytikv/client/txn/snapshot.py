@@ -133,5 +133,8 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
             return {}
         return await (self._reader or await self._begin()).batch_get(wanted)
 
+    def _is_strict(self) -> bool:
+        return self._backend.config.strict
+
     def _pages(self, spec: ScanSpec) -> Pages:
         return engine.SnapshotScan(self._reader or self._begin, spec)

@@ -320,6 +320,9 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         with self._life:
             return await self._reads().batch_get(wanted)
 
+    def _is_strict(self) -> bool:
+        return self._backend.config.strict
+
     def _pages(self, spec: ScanSpec) -> Pages:
         return TransactionScan(self._life, self._wait, self._start_scan, spec)
 

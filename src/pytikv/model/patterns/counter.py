@@ -20,7 +20,16 @@ from typing import Any, Final, overload
 from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of, call_of, has_written, is_serializable, snapshot_at
+from pytikv.client.txn.for_tables.access import (
+    Reader,
+    backend_of,
+    call_of,
+    core_of,
+    has_written,
+    is_serializable,
+    snapshot_at,
+)
+from pytikv.client.txn.state.nesting import check_read, check_write
 from pytikv.client.txn.state.sharing.tracker import ADDS
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
@@ -36,6 +45,7 @@ from pytikv.model.storage.dispatch import (
 )
 from pytikv.model.storage.tuples import decode, encode
 
+_CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 _MAX_SHARDS: Final = 1024
 _draws: Final[weakref.WeakKeyDictionary[object, int]] = weakref.WeakKeyDictionary()
 """The number that chooses the part, for each running call."""
@@ -64,7 +74,7 @@ class Counter:
         """Add `amount`, which may be negative, in a transaction. With a client, this is `add_now`."""
         if isinstance(amount, bool) or not isinstance(amount, int):
             raise WrongType(f"amount must be an int, not {type(amount).__name__}")
-        if isinstance(txn, (TransactionClient, AsyncTransactionClient)):
+        if isinstance(txn, _CLIENTS):
             return self.add_now(txn, amount)
         refuse_snapshot("add", txn)
         return in_transaction(txn, self._add, amount, intent=ADDS)
@@ -74,9 +84,14 @@ class Counter:
     @overload
     def add_now(self, db: AsyncTransactionClient, amount: int = 1) -> Coroutine[Any, Any, None]: ...
     def add_now(self, db: Any, amount: int = 1) -> Any:
-        """Add `amount` in a transaction of its own. Conflicts are retried."""
+        """Add `amount` in a transaction of its own. Conflicts are retried.
+
+        Raises InvalidArgument inside the block of another transaction, where each attempt would count.
+        """
         if isinstance(amount, bool) or not isinstance(amount, int):
             raise WrongType(f"amount must be an int, not {type(amount).__name__}")
+        if isinstance(db, _CLIENTS):
+            check_write(backend_of(core_of(db)), "add", self.name, "counter")
         return in_client(db, lambda core: core.run(self._add, amount))
 
     @overload  # generated
@@ -88,6 +103,8 @@ class Counter:
 
         A pessimistic transaction that has added sees the newest value plus its own additions, as with `get_for_update`.
         """
+        if isinstance(txn, _CLIENTS):
+            check_read(backend_of(core_of(txn)), "counter")
         return in_transaction(txn, self._value)
 
     async def _add(self, txn: AsyncTransaction, amount: int) -> None:

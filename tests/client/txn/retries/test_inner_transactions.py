@@ -434,7 +434,7 @@ def test_a_counter_is_not_added_to_twice(places, twin, pessimistic):
 
         async def visit(txn):
             await done(counter.add(txn, 1))
-            await done(counter.add_now(program.db, 10))
+            await done(program.db.run(counter.add, 10))
 
         with pytest.raises(pytikv.TikvError, match=ENDLESS if pessimistic else CLASH):
             await program.retried(visit, pessimistic=pessimistic)

@@ -13,6 +13,7 @@ import logging
 import pkgutil
 import re
 import sqlite3
+import tempfile
 import typing
 import warnings
 
@@ -151,8 +152,6 @@ LEFT_OUT = {
     *("Condition.of_chain terms", "context.from_headers headers"),
     *("Has.of_chain terms", "Field older_stored_names", "Migrations.make drops", "Migrations.make tables"),
     *("Field retired_names", "Record dropped"),
-    # It commits by itself, so the retry of a surrounding transaction loses nothing.
-    "Table.migrate drop",
 }
 _OF_OTHER_JOBS = re.compile(r"pytikv\.(backup|cluster|k8s|logging|metrics|testing|tracing)\b")
 _MANY = re.compile(r"\b(Iterable|Iterator|Sequence|Collection|PairsArgument|Tables)\b")
@@ -466,13 +465,13 @@ ARGUMENTS = {
 
 
 @each_pair(pytest.mark.parametrize("source", ARGUMENTS), TWINS, STRICTNESS)
-def test_an_advanced_argument_is_reported_once_and_only_a_generator_is_refused(places, source, twin, strict):
+def test_an_advanced_argument_is_reported_once_and_refused_if_it_shows_the_loss(places, source, twin, strict):
     async def script(program):
         async def work(txn, given):
             next(given, None)
             await program.lose(txn, times=2)
 
-        raises = strict and source == "generator"
+        raises = strict and source != "count"
         with doubt(raises) as caught:
             await program.retried(work, ARGUMENTS[source]())
         assert program.attempts == 1 if raises else (program.attempts, len(caught)) == (3, 1)
@@ -492,7 +491,7 @@ def test_each_call_that_is_retried_with_spent_rows_is_logged(places, source, lin
             with doubt(strict=False):
                 await program.retried(work, source(["a"]))
 
-    play(script, places["embedded"])
+    play(script, places["embedded"], strict=False)
     assert sum("may not come again" in line for line in caplog.messages) == lines
 
 
@@ -510,6 +509,76 @@ def test_a_generator_of_which_only_the_rest_is_committed_gives_a_warning(places,
             await program.retried(work, generator(scene.pairs))
 
     play(script, places["embedded"], twin)
+
+
+def after_header(file):
+    next(file)
+    return file
+
+
+READERS = {
+    "csv": csv.reader,
+    "csv with names": csv.DictReader,
+    "text": lambda file: file,
+    "text after its header": after_header,
+    "bytes": lambda file: file.buffer,
+    "memory": lambda file: io.StringIO(file.read()),
+}
+
+
+@each_pair(pytest.mark.parametrize("reader", READERS), pytest.mark.parametrize("mode", ["r", "r+"]), TWINS)
+def test_an_argument_that_the_failed_attempt_has_read_is_refused(places, tmp_path, reader, mode, twin):
+    async def script(program):
+        async def work(txn, rows):
+            await program.add(txn, b"rows", len(list(rows)))
+            await program.lose(txn)
+
+        (tmp_path / "rows").write_text("id\n1\n2\n")
+        with (tmp_path / "rows").open(mode) as file, doubt(strict=True):
+            await program.retried(work, READERS[reader](file))
+        assert await program.number(b"rows") == 0
+
+    play(script, places["embedded"], twin)
+
+
+def test_a_reader_that_the_failed_attempt_has_not_reached_is_retried(places):
+    async def script(program):
+        async def work(txn, rows):
+            await program.lose(txn)
+            await program.add(txn, b"rows", len(list(rows)) if program.attempts == 2 else 0)
+
+        await program.retried(work, after_header(csv.reader(["id", "1", "2"])))
+        assert await program.number(b"rows") == 2
+
+    play(script, places["embedded"])
+
+
+def test_a_long_range_of_ids_is_retried(places):
+    async def script(program):
+        with doubt(strict=False):
+            await program.retried(lambda txn, ids: next(ids) and program.lose(txn), iter(range(1, 10**9)))
+        assert program.attempts == 2
+
+    play(script, places["embedded"])
+
+
+@pytest.mark.parametrize(
+    ("make", "line"),
+    [
+        (io.StringIO, "x"),
+        (io.BytesIO, b"x"),
+        (tempfile.TemporaryFile, b"x"),
+        (functools.partial(tempfile.TemporaryFile, "w+"), "x"),
+    ],
+)
+def test_a_readable_stream_for_output_is_retried(places, make, line):
+    async def script(program):
+        with make() as log:
+            await program.retried(lambda txn, out: out.write(line) and program.lose(txn), log)
+            log.seek(0)
+            assert log.read() == line * 2
+
+    play(script, places["embedded"])
 
 
 def test_a_file_for_output_is_no_source(places, tmp_path):

@@ -1,4 +1,4 @@
-"""`run` warns at the program's line if it takes a keyword that may be meant for its function."""
+"""`run` refuses a keyword that may be meant for its function. Without `strict`, it warns at the program's line."""
 
 import asyncio
 import functools
@@ -30,20 +30,22 @@ class Desk:
 
 
 @pytest.mark.parametrize("function", [open_ticket, decorated, Desk(), Desk().__call__, functools.partial(open_ticket)])
-def test_run_warns_of_an_option_that_its_function_names_too(db, function):
+def test_run_refuses_an_option_that_its_function_names_too(db, function):
+    with pytest.raises(pytikv.InvalidArgument, match=r"run takes priority= .* functools\.partial"):
+        db.run(function, 1, priority="high")
     with pytest.warns(UserWarning, match="run takes priority= as its own option") as caught:
-        assert db.run(function, 1, priority="high") == "normal"
+        assert db.with_options(strict=False).run(function, 1, priority="high") == "normal"
     assert [one.filename for one in caught] == [__file__]
 
 
-def test_run_warns_if_its_function_takes_any_keyword(db):
-    with pytest.warns(UserWarning, match="run takes priority="):
-        assert db.run(lambda txn, **fields: fields, priority="high") == {}
+def test_run_refuses_an_option_if_its_function_takes_any_keyword(db):
+    with pytest.raises(pytikv.InvalidArgument, match="run takes priority="):
+        db.run(lambda txn, **fields: fields, priority="high")
 
 
-def test_run_warns_of_its_keyword_attempts_too(db):
-    with pytest.warns(UserWarning, match="run takes attempts="):
-        assert db.run(lambda txn, attempts=0: attempts, attempts=3) == 0
+def test_run_refuses_its_keyword_attempts_too(db):
+    with pytest.raises(pytikv.InvalidArgument, match="run takes attempts="):
+        db.run(lambda txn, attempts=0: attempts, attempts=3)
 
 
 def test_run_is_quiet_if_the_function_gets_a_value_or_names_no_option(db):
@@ -63,13 +65,15 @@ def test_run_does_not_need_the_annotations_of_its_function(db):
     assert db.run(annotated, "urgent", priority="high") == "urgent"
 
 
-def test_an_asyncio_client_warns_too():
+def test_an_asyncio_client_refuses_too():
     async def register(txn, priority="normal"):
         return priority
 
     async def main():
         async with pytikv.connect_async("embedded://:memory:") as db:
-            assert await db.run(register, priority="high") == "normal"
+            with pytest.raises(pytikv.InvalidArgument, match="own option"):
+                await db.run(register, priority="high")
+            assert await db.with_options(strict=False).run(register, priority="high") == "normal"
 
     with pytest.warns(UserWarning, match="own option") as caught:
         asyncio.run(main())

@@ -56,6 +56,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
     ) -> T:
         """Like `run`, with options that are made for each attempt."""
         rt, kind, backend = self._rt, self._core._factories.retried, self._core._backend
+        tries.note_arguments(fn, args)
         try:
             while True:
                 core = kind(backend, options())
@@ -121,7 +122,8 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         if not callable(fn):
             raise WrongType(f"run needs a function, fn(txn, *args), not {type(fn).__name__}")
         if options or pessimistic or attempts is not NOT_GIVEN:
-            check_keywords(fn, args, options, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
+            strict = self.config.strict
+            check_keywords(fn, args, options, strict, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
         wanted = self._core._txn_options(pessimistic, options)
         return self._run(fn, args, self._core._attempts(attempts), lambda: wanted)

@@ -44,6 +44,7 @@ class Borrower:
         self.kind: type = core_of(db)._factories.retried
         self.attempts = core_of(db)._attempts(None)
         self.attempts.start_clock()
+        self.attempts.note_arguments(fn, args)
         self._has_run = False
 
     def prepare_attempt(self) -> None:

@@ -11,8 +11,8 @@ from types import FunctionType, MethodType
 from typing import Final, TypeVar, cast
 
 from pytikv.client.txn.options import TxnOptions
-from pytikv.errors import WrongType
-from pytikv.settings.strictness import warn_caller
+from pytikv.errors import InvalidArgument, WrongType
+from pytikv.settings.strictness import Hazard, report
 
 F = TypeVar("F", bound=Callable[..., object])
 T = TypeVar("T")
@@ -55,9 +55,9 @@ def plain_result(result: T) -> T:
 
 
 def check_keywords(
-    fn: Callable[..., object], args: Sequence[object], options: Collection[str], **named: object
+    fn: Callable[..., object], args: Sequence[object], options: Collection[str], strict: bool, **named: object
 ) -> None:
-    """Warn of keywords of `run` that may be meant for its function. For fields of a table, raise WrongType.
+    """Report keywords of `run` that may be meant for its function. For fields of a table, raise WrongType.
 
     `options` are the names of the given `TxnOptions`, and `named` are the other keywords that this `run` has.
     """
@@ -69,10 +69,12 @@ def check_keywords(
     given += [name for name, value in named.items() if value is not NOT_GIVEN]
     for name in _left_at_default(fn, args, given):
         title = getattr(fn, "__name__", "the function")
-        warn_caller(
+        text = (
             f"run takes {name}= as its own option, so {title} gets the default of its parameter {name!r}. Pass the "
             f"function's value by position, or with functools.partial(function, {name}=...)"
         )
+        error = InvalidArgument(f"{text}. The function has not run. With strict=False, this is a warning")
+        report(Hazard.SHADOWED_KEYWORD, error, strict=strict, text=text)
 
 
 def _refuse_parameters(fn: Callable[..., object], unknown: Sequence[str]) -> None:

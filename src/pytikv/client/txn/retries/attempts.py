@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
-from pytikv.calls.iterators import UsedIterators
+from pytikv.calls.iterators import UsedIterators, arguments_with_position
 from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
@@ -167,6 +167,11 @@ class Attempts:
         if self._iterators is None:
             self._iterators = UsedIterators(partial(report, Hazard.REUSED_ITERATOR, strict=self._backend.config.strict))
         return self._iterators
+
+    def note_arguments(self, fn: object, args: Sequence[object]) -> None:
+        """Note where the files and iterators among the arguments stand, before the first attempt."""
+        for iterator in arguments_with_position(fn, args):
+            self.used_iterators().note_start(iterator)
 
     def is_past_half_time(self) -> bool:
         """Tell whether the call has used half of its time."""

@@ -24,6 +24,7 @@ async def run_retried(
     options: Callable[[], TxnOptions],
 ) -> T:
     """Await `fn(txn, *args)` in new transactions of a class until one commits, or `attempts` gives up."""
+    attempts.note_arguments(fn, args)
     try:
         if not attempts.try_start(fn, args):
             await attempts.wait_for_start()

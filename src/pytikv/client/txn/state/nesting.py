@@ -301,14 +301,14 @@ def _guarded(backend: TxnBackend) -> list[Member]:
     return [txn for txn in around if txn._backend.shared is backend.shared]
 
 
-def check_read(backend: TxnBackend) -> None:
-    """Report a table's read that was given the client in the block of a transaction with the same connection."""
+def check_read(backend: TxnBackend, kind: str = "table") -> None:
+    """Report a read of a table or counter that got the client in the block of a transaction of the same connection."""
     if current_block() and _guarded(backend):
-        _report_read(backend)
+        _report_read(backend, kind)
 
 
-def _report_read(backend: TxnBackend) -> None:
-    slip = "a table's read was given the client"
+def _report_read(backend: TxnBackend, kind: str) -> None:
+    slip = f"a {kind}'s read was given the client"
     if _is_inside_block(backend):
         error = InvalidArgument(
             f"{slip} inside a transaction, so it would miss the transaction's writes, and the commit would not check "
@@ -320,14 +320,14 @@ def _report_read(backend: TxnBackend) -> None:
         _warn_task(slip, f"it {_UNSEEN}", "db.snapshot()")
 
 
-def check_write(backend: TxnBackend, operation: str, table: str) -> None:
+def check_write(backend: TxnBackend, operation: str, name: str, kind: str = "table") -> None:
     """Like `check_read`, for an operation that writes."""
     if current_block() and _guarded(backend):
-        _report_write(backend, operation, table)
+        _report_write(backend, f"{operation} of {kind} {name!r}")
 
 
-def _report_write(backend: TxnBackend, operation: str, table: str) -> None:
-    slip = f"{operation} of table {table!r} was given the client"
+def _report_write(backend: TxnBackend, call: str) -> None:
+    slip = f"{call} was given the client"
     if _is_inside_block(backend):
         error = InvalidArgument(
             f"{slip} inside a transaction, so a rollback would not undo it. Nothing was written: pass the transaction "
