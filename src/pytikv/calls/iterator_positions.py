@@ -8,7 +8,7 @@ import functools
 import io
 import operator
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final, Literal, NamedTuple
 
 _CSV_READERS: Final = (type(csv.reader(())), csv.DictReader)
@@ -26,9 +26,15 @@ class Position(NamedTuple):
 
 @functools.lru_cache(maxsize=256)
 def has_position(kind: type) -> bool:
-    """Return True if `position_of` takes the instances of a class."""
+    """Return True if `watcher_of` takes the instances of a class."""
     is_counted = kind.__module__ == "builtins" and issubclass(kind, Iterator) and hasattr(kind, "__length_hint__")
     return is_counted or issubclass(kind, (io.IOBase, *_CSV_READERS))
+
+
+def watcher_of(iterator: object) -> Callable[[], bool | None]:
+    """Note the position of an iterator, and return a function that judges it later with `was_read`."""
+    start = position_of(iterator)
+    return lambda: was_read(start, position_of(iterator))
 
 
 def position_of(iterator: Any) -> Position:

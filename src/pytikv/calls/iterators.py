@@ -21,7 +21,6 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
-from pytikv.calls.iterator_positions import Position, has_position, position_of, was_read
 from pytikv.errors import InvalidArgument
 
 T = TypeVar("T")
@@ -53,7 +52,7 @@ class _Items(list[T]):
 class UsedIterators:
     """The iterators that the attempts of one call have used."""
 
-    __slots__ = ("_begun", "_earlier", "_may_be_empty", "_present", "_report", "_reported", "_starts", "committed")
+    __slots__ = ("_begun", "_earlier", "_may_be_empty", "_present", "_report", "_reported", "_was_read", "committed")
 
     def __init__(self, report: Callable[..., None]) -> None:
         """`report(error, text=...)` gets the error for a partly read iterator, and raises it or warns."""
@@ -67,12 +66,11 @@ class UsedIterators:
         self._report = report
         self._may_be_empty = False
         self._reported: set[type] = set()
-        self._starts: dict[int, Position] = {}
-        """The positions of the arguments before the first attempt."""
+        self._was_read: dict[int, Callable[[], bool | None]] = {}
 
-    def note_start(self, iterator: object) -> None:
-        """Note the position of an argument before the first attempt."""
-        self._starts.setdefault(id(iterator), position_of(iterator))
+    def watch(self, iterator: object, was_read: Callable[[], bool | None]) -> None:
+        """Note the function that says whether an argument was read since the first attempt began (None: unknown)."""
+        self._was_read.setdefault(id(iterator), was_read)
 
     def begin_use(self, iterator: object) -> None:
         """Note an iterator before it is read. Raises InvalidArgument if an earlier attempt may have read a part."""
@@ -106,7 +104,7 @@ class UsedIterators:
         """Prepare the retry of `fn(txn, *args)`. Raises InvalidArgument if an argument is known to be used up."""
         self._earlier |= self._present
         self._present = {}
-        for given in filter(_is_source, _all_arguments(fn, args)):
+        for given in filter(_is_source, all_arguments(fn, args)):
             if id(given) not in self.committed:
                 self._check_argument(given)
             elif id(given) in self._begun:
@@ -119,8 +117,8 @@ class UsedIterators:
         # What a call has read is judged when the retry reads it again.
         if use is not None or _is_new_generator(given):
             return
-        start = self._starts.get(id(given))
-        is_read = None if start is None else was_read(start, position_of(given))
+        was_read = self._was_read.get(id(given))
+        is_read = None if was_read is None else was_read()
         if is_read is not False:
             self._report_reuse(given, is_read=bool(is_read))
 
@@ -146,12 +144,8 @@ class UsedIterators:
             logger.warning(text)
 
 
-def arguments_with_position(fn: object, args: Iterable[object]) -> list[object]:
-    """Return the arguments of `fn(txn, *args)` whose positions must be noted before the first attempt."""
-    return [given for given in _all_arguments(fn, args) if has_position(type(given))]
-
-
-def _all_arguments(fn: object, args: Iterable[object]) -> Iterable[object]:
+def all_arguments(fn: object, args: Iterable[object]) -> Iterable[object]:
+    """Return the arguments of `fn(txn, *args)`, with those of a partial function."""
     return [*args, *fn.args, *fn.keywords.values()] if isinstance(fn, functools.partial) else args
 
 

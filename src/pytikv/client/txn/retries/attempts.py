@@ -21,7 +21,8 @@ from typing import Any, Final
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
-from pytikv.calls.iterators import UsedIterators, arguments_with_position
+from pytikv.calls.iterator_positions import has_position, watcher_of
+from pytikv.calls.iterators import UsedIterators, all_arguments
 from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
@@ -170,8 +171,9 @@ class Attempts:
 
     def note_arguments(self, fn: object, args: Sequence[object]) -> None:
         """Note where the files and iterators among the arguments stand, before the first attempt."""
-        for iterator in arguments_with_position(fn, args):
-            self.used_iterators().note_start(iterator)
+        for given in all_arguments(fn, args):
+            if has_position(type(given)):
+                self.used_iterators().watch(given, watcher_of(given))
 
     def is_past_half_time(self) -> bool:
         """Tell whether the call has used half of its time."""
