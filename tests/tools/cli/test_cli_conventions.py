@@ -192,13 +192,11 @@ def test_clear_conditions_get_no_warning(run, fill, condition):
     assert ids(run, condition) == (["1"], "")
 
 
-def test_two_dots_in_a_text_are_explained_and_can_be_searched(run, fill):
-    fill("Loading...", "../images", "=x")
-    _, warning = ids(run, "title=Loading...")
-    assert "a range from 'Loading' below '.'" in warning
-    assert ids(run, warning.split()[-1]) == (["1"], "")
-    assert ids(run, "title==../images", "title===x") == (["2", "3"], "")
-    assert "range" in json.loads(run("table", "query", "post", "title=a..b", "--json").err)["warning"]
+def test_two_dots_in_a_text_are_a_part_of_it(run, fill):
+    fill("Loading...", "../images", "=x", "..", "Loading")
+    assert ids(run, "title=Loading...") == (["1"], "")
+    assert ids(run, "title=../images", "title===x", "title=..") == (["2", "3", "4"], "")
+    assert ids(run, "title!=Loading...", "id=1..3") == (["2"], "")
 
 
 def test_an_empty_listing_names_the_keyspaces_that_have_tables(run, fill, monkeypatch):
@@ -217,11 +215,13 @@ def test_an_empty_listing_names_the_keyspaces_that_have_tables(run, fill, monkey
     [
         ("title<>a", 2, "!="),
         ("title <> a", 2, "!="),
-        ("title = 'a'", 0, "quotes"),
-        ('title!="a"', 0, "quotes"),
-        ("title=>a", 0, "title>=a"),
-        ("title =< a", 0, "title<=a"),
+        ("title = 'a'", 2, "quotes"),
+        ('title!="a"', 2, "quotes"),
+        ("title=>a", 2, "title>=a"),
+        ("title =< a", 2, "title<=a"),
         ("title==>a", 0, ""),
+        ("title=='a'", 0, ""),
+        ("title^='a'", 0, "quotes"),
         ("title < >a", 0, ""),
         ("title='tis", 0, ""),
     ],

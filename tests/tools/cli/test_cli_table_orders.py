@@ -40,7 +40,7 @@ def test_rows_come_in_the_order_of_the_index_or_in_the_given_one(query):
         "visit city=b --order-by city --reverse": [11, 9, 7],
         "visit --index city --reverse": [11, 9, 7, 12, 10, 8],
         "visit tags^=t1": [7, 10],
-        "visit tags=t0x..t2x": [9, 12, 7, 10],
+        "visit tags=t0x..t2x": [],
         "text --reverse": [9, 8, 7, 12, 11, 10],
         "text city=a --reverse --limit 2": [8, 12],
     }.items():

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import functools
 import operator
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.model import Condition, Desc, RowError, Table
@@ -14,6 +15,7 @@ from pytikv.model.queries.language.arguments import check_constants, checked_con
 from pytikv.model.queries.language.columns import FieldTypes, checked_range, checked_text, converted
 from pytikv.model.queries.language.leaves import HasElement, StartsWith, one_of
 from pytikv.model.queries.language.query import Query
+from pytikv.model.records.values import ValueType
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.table.cells import texts_of
@@ -153,17 +155,26 @@ class _Words:
             starts = StartsWith(kind.subject, checked_text(kind, text))
             return HasElement(kind.subject, starts) if of_elements else starts
         convert = self._texts.element if of_elements else self._value
-        low, dots, high = text.partition("..")
-        if dots and sign != "==":
-            bounds = (convert(field, low) if low else None, convert(field, high) if high else None)
-            if any(isinstance(end, (str, bytes)) for end in bounds) or text == "..":
-                _explain_range(field, sign, text)
+        bounds = None if sign == "==" else _bounds(types.searched(field), text, functools.partial(convert, field))
+        if bounds is not None:
             condition = _in_range(types, field, *bounds)
         else:
             value = convert(field, text)
             _explain_day(field, sign, text, value)
             condition = _equal_to(types, field, value)
         return ~condition if sign == "!=" else condition
+
+
+def _bounds(kind: ValueType, text: str, convert: Callable[[str], object]) -> tuple[object, object] | None:
+    """Return the ends of `low..high`, or None if `text` is a single value. Dots in a text are a part of the text."""
+    low, dots, high = text.partition("..")
+    is_untyped = kind.classes is None
+    if not dots or (kind.may_be(str, bytes) and not is_untyped):
+        return None
+    bounds = (convert(low) if low else None, convert(high) if high else None)
+    if is_untyped and (text == ".." or any(isinstance(end, (str, bytes)) for end in bounds)):
+        return None
+    return bounds
 
 
 def _equal_to(types: FieldTypes[Any], field: str, value: object) -> Condition:
@@ -184,24 +195,22 @@ def _in_range(types: FieldTypes[Any], field: str, low: object, high: object) -> 
 
 
 def _check_habits(found: re.Match[str], *, is_json: bool) -> None:
-    """Refuse `<>`, and warn of other signs that would become a part of the value."""
+    """Refuse signs and quotes that would become a part of the value. `==` takes any text as it is."""
     field, sign, text = found.group("field", "sign", "text")
     signs = found.string[found.start("sign") :][:2]
     if signs == "<>":
         raise Failure(f"invalid condition {found.string!r}: write != instead of <>", code=USAGE)
     if signs in ("=>", "=<"):
         meant = f"{field}{signs[::-1]}{text[1:].lstrip()}"
-        output.warn(f"{field} must equal {text!r}; to compare, write {meant}, or for that text, {field}=={text}")
-    if _IN_QUOTES.fullmatch(text) and not (is_json and text.startswith('"')):
-        output.warn(f"the quotes of {text} are a part of the value; without them, write {field}{sign}{text[1:-1]}")
-
-
-def _explain_range(field: str, sign: str, text: str) -> None:
-    """Warn that two dots in a text make a range."""
-    low, _, high = text.partition("..")
-    bounds = (f" from {low!r}" if low else "") + (f" below {high!r}" if high else "")
-    exact = f"{'not ' if sign == '!=' else ''}{field}=={text}"
-    output.warn(f"{field}{sign}{text} is read as a range{bounds}; for the text itself, write {exact}")
+        advice = f"to compare, write {meant}, or for that text, {field}=={text}"
+        raise Failure(f"invalid condition {found.string!r}", advice=advice, code=USAGE)
+    if sign != "==" and _IN_QUOTES.fullmatch(text) and not (is_json and text.startswith('"')):
+        problem = f"the quotes of {text} are a part of the value; without them, write {field}{sign}{text[1:-1]}"
+        if sign in ("=", "!="):
+            exact = f"{'not ' if sign == '!=' else ''}{field}=={text}"
+            raise Failure(problem, advice=f"for a text with quotes, write {exact}", code=USAGE)
+        # The other signs have no second spelling for a text with quotes.
+        output.warn(problem)
 
 
 def _is_day(text: str, value: datetime.datetime) -> bool:
