@@ -20,7 +20,6 @@ from hypothesis.internal.conjecture import providers
 
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import processes
-from pytikv.model.queries.language import column_texts
 from pytikv.model.storage import registry
 from tests.support import memory_files, missing_packages, older_tikv, packed_reports, selection, watch_witness
 from tests.support.interrupts import leftovers_of_interrupts
@@ -171,7 +170,6 @@ def guarded(request: pytest.FixtureRequest, wire_guard: WireGuard, witness: watc
     patch = request.getfixturevalue("monkeypatch")
     # A test may reuse the table names of other tests.
     patch.setattr(registry, "_registered", weakref.WeakValueDictionary())
-    patch.setattr(column_texts, "_formatted", {})
     if is_on_tikv:
         # On a cluster, garbage collection and changes of an index wait for other programs. A test has none.
         patch.setattr(Visibility, "notice_s", 0.0)

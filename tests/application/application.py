@@ -52,8 +52,6 @@ def as_separate_processes() -> Iterator[None]:
 @contextlib.contextmanager
 def without_advice() -> Iterator[None]:
     with warnings.catch_warnings():
-        # A generated upsert means each value of its record, also one that equals the field's default.
-        warnings.filterwarnings("ignore", ".* may lose data: upsert replaces", UserWarning)
         # A generated query allows a scan only if it would be refused otherwise.
         warnings.filterwarnings("ignore", ".* may read all rows of the partial index", UserWarning)
         yield

@@ -17,6 +17,7 @@ from google.protobuf import descriptor_pb2
 import pytikv
 from pytikv.errors import DeadlineExceeded, InvalidArgument, KeyLocked, WriteConflict, WrongType
 from pytikv.model import (
+    Desc,
     Index,
     RowError,
     RowExists,
@@ -27,6 +28,7 @@ from pytikv.model import (
     columns,
 )
 from pytikv.model.batch import multi_get
+from pytikv.model.migrations import CreateTable, Field
 from pytikv.model.queries.language.conditions import MAX_DEPTH
 from tests.model.rows.batch_writes import failing_batch
 from tests.support.cases import each_pair, each_value
@@ -414,11 +416,17 @@ def test_a_declaration_in_the_form_of_another_library_says_what_to_write(options
 
 
 @pytest.mark.parametrize("option", ["unique", "index"])
-def test_a_tuple_of_fields_is_several_indexes_with_a_warning(option):
-    with pytest.warns(UserWarning, match=rf"{option}=\[\('email', 'token'\)\] for one index") as caught:
-        table = Table("pair", User, key="id", **{option: ("email", "token")})
-    assert caught[0].filename == __file__
-    assert list(pickle.loads(pickle.dumps(table)).schema.indexes) == ["email", "token"]
+def test_a_tuple_of_fields_is_refused_with_both_lists(option):
+    both = rf"{option}=\[\('email', 'token'\)\] for one index .* {option}=\['email', 'token'\]"
+    with pytest.raises(SchemaError, match=both):
+        Table("pair", User, key="id", **{option: ("email", "token")})
+    with pytest.raises(SchemaError, match=both):
+        CreateTable("pair", fields=[Field("id", int)], key="id", **{option: ("email", "token")})
+    with pytest.raises(SchemaError, match="is ambiguous"):
+        Table("pair", User, key="id", **{option: (columns(User).email, Desc("token"))})
+    for clear, count in ((("email",), 1), ((("email", "token"), "token"), 2)):
+        table = Table("pair", User, key="id", **{option: clear})
+        assert len(pickle.loads(pickle.dumps(table)).schema.indexes) == count
 
 
 @pytest.mark.parametrize(

@@ -498,8 +498,8 @@ class Select(Subquery, Generic[T]):
     ) -> object:
         """Store the changes that `function` returns for each record, in many transactions. None leaves a row as it is.
 
-        A change to the record itself is not stored. If the function does not return that field, the call warns. If it
-        assigns to a field and returns None, the call raises WrongType.
+        A change to the record itself is not stored. If the function does not return that field, the call raises
+        WrongType, and keeps the changes of its earlier transactions.
 
         The table may be in use, but rows that others write meanwhile may be missed. One call changes a row only
         once, though a repeated transaction calls `function` again. Without a `name`, the next call starts from the

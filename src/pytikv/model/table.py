@@ -51,6 +51,7 @@ from pytikv.model.queries.unique import row_by, row_by_for_update
 from pytikv.model.queries.writing.table_updates import TableUpdates
 from pytikv.model.records.classes import require_msgspec
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.records.future_times import refuse_future_times
 from pytikv.model.records.hints import forget_decoders
 from pytikv.model.records.kinds import records_of
 from pytikv.model.references.declaration import Refs, checked_refs
@@ -80,7 +81,7 @@ from pytikv.model.storage.dispatch import (
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
-from pytikv.model.storage.table_schema import DeclaredTable, FieldSpec, Index, KeySpec, table_schema, warn_of_tuple
+from pytikv.model.storage.table_schema import DeclaredTable, FieldSpec, Index, KeySpec, refuse_tuple, table_schema
 from pytikv.model.storage.text_layout import declared_layout
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades
 from pytikv.model.whole_table import TableUpkeep
@@ -182,9 +183,10 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     ) -> None:
         if not isinstance(secret, (bytes, bytearray, memoryview)):
             raise WrongType(f"the secret of a table must be bytes, not {type(secret).__name__}")
-        warn_of_tuple(name, "unique", unique)
-        warn_of_tuple(name, "index", index)
+        refuse_tuple(name, "unique", unique)
+        refuse_tuple(name, "index", index)
         records = records_of(cls, name, codec or "json")
+        refuse_future_times(records)
         indexes = {"unique": declared_indexes(records, unique), "index": declared_indexes(records, index)}
         place: dict[str, Any] = {"name": name, "key": key, "shards": shards, "keys": keys, "prefix": prefix}
         shape = {**place, **indexes, "groups": groups, "expires": expires, "checks": declared_checks(records, checks)}

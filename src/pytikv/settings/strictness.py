@@ -55,6 +55,10 @@ class Hazard(enum.Enum):
         "A validator changes the key or the index entries of a stored row, so queries may miss it.",
         "A service must keep answering until the backfill has stored the changed values.",
     )
+    UNTYPED_ORDER = (
+        "A query is ordered by a field of the type `Any` in a key or an index, where numbers sort by class.",
+        "All values of the field have the same class.",
+    )
     SHARED_TEXT_KEYS = (
         "`check` finds that the indexes of two tables have the same text keys.",
         "One of the tables was moved to another prefix, and `check` must now repair the other.",

@@ -302,7 +302,8 @@ def _update_many(table: Table, changes: dict[Key, Changes]) -> Call:
 
 def upsert(draw: Draw, table: Table) -> Call:
     row, index = _likely_row(draw, table, "put") | {"revision": 0}, draw.choice([None, *table.unique])
-    fields = draw.choice([None, list(draw.some(changeable(table), 1, 3))])
+    listed = list(draw.some(changeable(table), 1, 3))
+    fields = draw.choice([listed if index else None, listed])
     taken = fields or [*changeable(table), *nested_fields_of(table)]
     copied = Changes(repr(fields), lambda old: {field: row[field] for field in taken})
     changes = draw.choice([copied, _changes(draw, table)])

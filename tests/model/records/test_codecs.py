@@ -196,10 +196,9 @@ def test_the_values_that_a_codec_can_never_store():
 
 
 def test_a_warning_about_a_field_points_at_the_declaration():
-    for cls in (struct(dict[bool, int]), model(pydantic.FutureDate)):
-        with pytest.warns(UserWarning, match="field 'value'") as caught:
-            Table("row", cls, key="id")
-        assert [one.filename for one in caught] == [__file__]
+    with pytest.warns(UserWarning, match="field 'value'") as caught:
+        Table("row", struct(dict[bool, int]), key="id")
+    assert [one.filename for one in caught] == [__file__]
 
 
 def test_only_a_default_of_another_class_may_misfit():

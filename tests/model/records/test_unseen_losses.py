@@ -16,7 +16,7 @@ from pydantic import BaseModel, PlainSerializer, create_model, model_validator
 from sqlmodel import Field, Relationship, SQLModel
 
 from pytikv.errors import WrongType
-from pytikv.model import Index, RowError, Sequence, Table
+from pytikv.model import Index, RowError, SchemaError, Sequence, Table
 from pytikv.proto import metapb_pb2 as metapb
 from tests.support.cases import each_value
 from tests.support.waivers import ignores_class_rules, without_strict
@@ -243,11 +243,21 @@ def test_every_row_gets_the_elements_of_an_iterator(db):
         table.update(db, 1, id=itertools.count())
 
 
-@pytest.mark.parametrize("hint", [pydantic.FutureDatetime, list[pydantic.FutureDate] | None])
-def test_a_type_that_stops_fitting_with_time_warns(hint):
-    with pytest.warns(UserWarning, match="'value'.* has passed") as caught:
+AWARE_FUTURE = Annotated[pydantic.AwareDatetime, pydantic.FutureDatetime]
+
+
+@pytest.mark.parametrize(
+    "hint",
+    [
+        pydantic.FutureDatetime,
+        list[pydantic.FutureDate] | None,
+        AWARE_FUTURE,
+        dict[str, pydantic.create_model("Inner", at=(AWARE_FUTURE | None, None))],
+    ],
+)
+def test_a_type_that_stops_fitting_with_time_is_refused(hint):
+    with pytest.raises(SchemaError, match=r"cannot be a FutureDatetime.* has passed"):
         Table("trial", class_with("model", hint), key="id")
-    assert caught[0].filename == __file__
     Table("trial", class_with("model", pydantic.PastDate | date), key="id")
 
 

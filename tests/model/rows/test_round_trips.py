@@ -176,7 +176,7 @@ def hotel_calls(db, hotel):
         "get and put of a new parent and unique value": in_run(read_and_move),
         "upsert": lambda n: guests.upsert(db, Guest(n, f"g{n}", 5)),
         "upsert by a unique index in run": lambda n: db.run(
-            lambda txn: guests.upsert(txn, Guest(500 + n, f"u{n}"), by="email")
+            lambda txn: guests.upsert(txn, Guest(500 + n, f"u{n}"), by="email", update=["email"])
         ),
         "select in run": lambda n: db.run(bookings.select(guest=n).all),
         "select with two indexes": lambda n: bookings.select(guest=n, room=n).all(db),

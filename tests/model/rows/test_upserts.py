@@ -35,7 +35,6 @@ from tests.support.txn_modes import every_mode
 __all__ = ["db", "new_prefix"]
 
 
-@pytest.mark.filterwarnings("ignore:.*upsert replaces the stored values")
 def test_a_record_is_inserted_or_its_row_is_changed(driver):
     db, do = driver.db, driver.do
     visits = visits_table(b"", ids=Sequence("visit"), revision="revision", updated="at")
@@ -48,7 +47,9 @@ def test_a_record_is_inserted_or_its_row_is_changed(driver):
     named = do(visits.upsert(db, Visit(1, "/other", 9, "named"), update=["note"]))
     assert (named.path, named.n, named.note, named.revision) == ("/", 2, "named", 3)
     assert do(visits.upsert(db, Visit(None, "/", 9), by="path", update=[])) == named == do(visits.get(db, 1))
-    whole = do(visits.upsert(db, Visit(77, "/", 9), by="path"))
+    with pytest.raises(pytikv.InvalidArgument, match="by= needs update="):
+        visits.upsert(db, Visit(77, "/", 9), by="path")
+    whole = do(visits.upsert(db, Visit(1, "/", 9)))
     assert (whole.id, whole.n, whole.note, whole.revision) == (1, 9, "", 4)
     # The updates have taken no ids.
     assert do(visits.upsert(db, Visit(None, "/new"))).id == 2
@@ -60,13 +61,15 @@ def test_a_record_is_inserted_or_its_row_is_changed(driver):
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("pessimistic", [False, True])
 @pytest.mark.parametrize("options", [{}, {"keys": "text"}, {"shards": 3, "groups": {"note": ["note"]}}], ids=str)
-@pytest.mark.filterwarnings("ignore:.*upsert replaces the stored values")
 def test_upserts_agree_with_sqlite(db, new_prefix, options, pessimistic):
     visits, rng = visits_table(b"t" + new_prefix(), **options), random.Random(5)
     changes = [
         ({"n": visits.c.n + 1}, "n = n + 1"),
         (["note", "code"], "note = excluded.note, code = excluded.code"),
-        (None, "path = excluded.path, n = excluded.n, note = excluded.note, code = excluded.code"),
+        (
+            ["path", "n", "note", "code"],
+            "path = excluded.path, n = excluded.n, note = excluded.note, code = excluded.code",
+        ),
         ([], "id = id"),
     ]
     with contextlib.closing(sqlite3.connect(":memory:")) as sql, db.begin(pessimistic=pessimistic) as txn:
@@ -160,7 +163,7 @@ def test_read_committed_conflicts_with_a_write_between_its_reads(db, new_prefix,
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("by", ["id", "path"])
-@pytest.mark.parametrize("update", [None, []])
+@pytest.mark.parametrize("update", [["n"], []])
 def test_an_expired_row_counts_as_missing(db, new_prefix, by, update):
     visits = visits_table(new_prefix(), expires="until")
     visits.insert(db, Visit(1, "/", 9, until=PAST))
@@ -179,7 +182,7 @@ def test_both_writes_keep_references(db, new_prefix):
         visits.upsert(db, Visit(1, "/", 2))
     visits.upsert(db, Visit(1, "/", 1))
     with pytest.raises(ReferenceViolation):
-        visits.upsert(db, Visit(2, "/", 2), by="path")
+        visits.upsert(db, Visit(2, "/", 2), by="path", update=["n"])
     # The parent of a record that is not inserted does not matter.
     assert visits.upsert(db, Visit(1, "/", 2, "new"), update=["note"]) == Visit(1, "/", 1, "new")
 
@@ -203,12 +206,11 @@ def test_other_kinds_of_records(db, new_prefix, cls, extras):
     assert table.upsert(db, record, update={"name": table.c.name + "c", "id": 1}).name == "bc"
 
 
-@pytest.mark.filterwarnings("ignore:.*upsert replaces the stored values")
 def test_a_message_replaces_lists_nested_messages_and_unset_fields(db, new_prefix):
     fields = Table("field", FieldDescriptorProto, key="number", unique=["name"], prefix=new_prefix())
     fields.upsert(db, FieldDescriptorProto(number=1, name="a", json_name="set", options={"packed": True}))
     record = FieldDescriptorProto(number=1, name="a", type_name="new", options={"lazy": True})
-    assert fields.upsert(db, record, by="name") == record == fields.get(db, 1)
+    assert fields.upsert(db, record) == record == fields.get(db, 1)
     files = Table("file", FileDescriptorProto, key="name", prefix=new_prefix())
     files.upsert(db, FileDescriptorProto(name="a", dependency=["x"], options={"java_package": "old"}))
     record = FileDescriptorProto(name="a", dependency=["y", "z"], message_type=[{"name": "M"}])
@@ -240,7 +242,7 @@ def test_a_bad_call_is_refused_whether_the_row_exists_or_not(db, new_prefix, exi
     before = visits.put_many(db, [Visit(1, "/")] if exists else [])
     for arguments, error, text in BAD_CALLS:
         with pytest.raises(error, match=text):
-            visits.upsert(db, **{"record": Visit(1, "/"), **arguments})
+            visits.upsert(db, **{"record": Visit(1, "/"), "update": ["n"], **arguments})
     with pytest.raises(RowError, match="is the revision"):
         visits.upsert(db, Visit(1, "/"), update={"revision": visits.c.n})
     assert visits.select().all(db) == before
@@ -250,7 +252,7 @@ def test_an_index_that_is_not_built_cannot_find_the_row(db, new_prefix):
     prefix = new_prefix()
     visits_table(prefix, unique=[]).insert(db, Visit(1, "/"))
     with pytest.raises(SchemaError, match="path"):
-        visits_table(prefix).upsert(db, Visit(2, "/"), by="path")
+        visits_table(prefix).upsert(db, Visit(2, "/"), by="path", update=[])
 
 
 def test_a_key_that_nobody_has_set_finds_no_row_to_change(db, new_prefix):
@@ -313,32 +315,3 @@ def test_the_round_trips(kind):
         "insert by index with an id": 4,
         "update by index": 4,
     }
-
-
-class Tagged(pydantic.BaseModel):
-    id: int
-    name: str
-    tags: list[str] = []
-
-
-def test_a_default_list_that_the_caller_has_filled_is_no_reason_to_warn(db, new_prefix):
-    table = Table("tagged", Tagged, key="id", unique=["name"], prefix=new_prefix())
-    table.put(db, Tagged(id=1, name="a", tags=["old"]))
-    record = Tagged(id=1, name="a")
-    record.tags.append("new")
-    assert table.upsert(db, record, by="name").tags == ["new"]
-    with pytest.warns(Warning, match="upsert replaces the stored values of 'tags'"):
-        table.upsert(db, Tagged(id=1, name="a"), by="name")
-
-
-class Made(pydantic.BaseModel):
-    id: int
-    name: str
-    names: list[str] = pydantic.Field(default_factory=lambda data: [data["name"], str(data["id"])])
-
-
-def test_a_list_from_a_factory_of_the_program_counts_as_a_default(db, new_prefix):
-    table = Table("made", Made, key="id", unique=["name"], prefix=new_prefix())
-    table.put(db, Made(id=1, name="a", names=["old"]))
-    with pytest.warns(Warning, match="upsert replaces the stored values of 'names'"):
-        table.upsert(db, Made(id=1, name="a"), by="name")

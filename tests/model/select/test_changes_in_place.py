@@ -9,6 +9,7 @@ import pydantic
 import pytest
 from google.protobuf import descriptor_pb2
 
+from pytikv import WrongType
 from pytikv.model import RowError, Table
 from tests.support.unstored_tables import put_unstored
 
@@ -76,7 +77,7 @@ def returning(result, change):
 
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize("cls", [Plain, Struct, Model])
-def test_backfill_stores_or_reports_it(db, new_prefix, cls):
+def test_backfill_stores_or_refuses_it(db, new_prefix, cls):
     table = Table("row", cls, key="id", codec="msgpack", prefix=new_prefix())
     every = table.select()
     for field, change in CHANGES:
@@ -85,8 +86,9 @@ def test_backfill_stores_or_reports_it(db, new_prefix, cls):
         for result in (None, {}, {"note": "x"}):
             for client in (db, db.with_options(strict=False)):
                 table.update(db, 1, note="")
-                with pytest.warns(UserWarning, match=f"{field!r} in its record or changed it in place"):
-                    assert every.backfill(client, returning(result, change)).changed == bool(result)
+                with pytest.raises(WrongType, match=f"{field!r} in its record or changed it in place"):
+                    every.backfill(client, returning(result, change))
+                assert table.get(db, 1).note == ""
         assert stored(db, table) == before
         every.backfill(db, lambda row, field=field, change=change: change(row) or {field: getattr(row, field)})
         assert stored(db, table) != before
@@ -107,7 +109,7 @@ def test_backfill_notices_it_in_extra_fields_and_messages(db, new_prefix):
         (files, "options", lambda row: setattr(row.options, "go_package", "b")),
     ]:
         assert table.select().backfill(db, lambda row: None).changed == 0
-        with pytest.warns(UserWarning, match=f"has set {field!r}"):
+        with pytest.raises(WrongType, match=f"has set {field!r}"):
             table.select().backfill(db, returning({}, change))
 
 

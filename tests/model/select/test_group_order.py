@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from pytikv import InvalidArgument, WrongType
-from pytikv.model import Count, Desc, Max, Min, QueryWarning, Sum, Table
+from pytikv.model import Count, Desc, Max, Min, RowError, Sum, Table
 
 
 class Sale(msgspec.Struct):
@@ -32,10 +32,13 @@ def test_the_order_of_a_query_orders_its_groups_unless_it_chooses_rows(db, sales
     assert days(newest.limit(3).group_by("day"), db) == [3, 4]
     assert days(newest.group_by("day").order_by("day"), db) == [1, 2, 3, 4]
     assert days(sales.select().order_by("day").group_by(Desc("day")), db) == [4, 3, 2, 1]
-    with pytest.warns(QueryWarning, match="'price'.*call order_by after group_by"):
-        assert days(sales.select().order_by(Desc("price")).group_by("day"), db) == [1, 2, 3, 4]
-    with pytest.warns(QueryWarning, match="'price'"):
-        assert days(sales.select().order_by(Desc("day"), "price").group_by("id", "day"), db) == [4, 3, 3, 2, 2, 1]
+    dearest = sales.select().order_by(Desc("price")).group_by("day")
+    with pytest.raises(RowError, match=r"'price'.*call order_by after group_by"):
+        dearest.limit(1).aggregate(db, price=Sum("price"))
+    assert days(dearest.order_by(Desc("total")).limit(1), db) == [2]
+    with pytest.raises(RowError, match="'price'"):
+        days(sales.select().order_by(Desc("day"), "price").group_by("id", "day"), db)
+    assert days(sales.select().order_by(Desc("day"), "price").group_by("day"), db) == [4, 3, 2, 1]
 
 
 def test_groups_are_ordered_by_a_total_and_limited(db, sales):

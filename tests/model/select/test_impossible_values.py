@@ -4,7 +4,6 @@ import dataclasses
 import enum
 from typing import Literal
 
-import msgspec
 import pydantic
 import pytest
 from typing_extensions import TypedDict
@@ -110,23 +109,6 @@ def test_an_impossible_value_is_not_stored(db, id):
     with pytest.raises(RowError, match="held"):
         orders.select(id=1).backfill(db, lambda order: {"status": "held"})
     assert orders.select().all(db) == ORDERS
-
-
-def test_the_names_of_columns_serve_as_strings_in_other_tables(db):
-    names = [c.color.name, c.place.name, c.id.name]
-    assert set(map(type, names)) == {str}
-    assert msgspec.json.encode(names) == b'["color","place","id"]'
-    audits.put(db, Audit(1, c.color.name))
-    assert audits.select(field=c.color.name).count(db) == 1
-    assert audits.select(audits.c.field.in_(names)).count(db) == 1
-
-
-def test_the_name_of_a_column_must_be_spelled_out_in_its_own_table(db):
-    name = c.color.name
-    for condition in (c.note == name, c.note >= name, c.note.startswith(name), c.place["name"] == c.place.name):
-        with pytest.raises(RowError, match="name of the column itself"):
-            orders.select(condition)
-    assert orders.select(note="color").count(db) == 1
 
 
 def test_a_nested_key_that_the_class_would_ignore_is_refused(db):

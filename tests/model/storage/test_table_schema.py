@@ -58,12 +58,6 @@ def test_a_schema_cannot_be_changed():
             shared.name = "other"
 
 
-def test_a_tuple_of_two_fields_warns_at_the_declaration():
-    with pytest.warns(UserWarning, match="declares 2 indexes") as caught:
-        Table("row", Row, key="id", index=("a", "b"))
-    assert [one.filename for one in caught] == [__file__]
-
-
 def test_a_property_can_be_indexed_but_cannot_be_the_key():
     cls = type("Row", (Row,), {"sum": property(lambda row: row.a + row.b)})
     assert list(Table("row", cls, key="id", index=["sum"]).schema.indexes) == ["sum"]

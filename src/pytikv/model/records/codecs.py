@@ -31,7 +31,6 @@ from pytikv.model.records.bodies import REFUSALS, Body, body_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import Change, Comparer, comparer_of, is_kept
 from pytikv.model.records.framing import CODECS, Framing
-from pytikv.model.records.hints import reachable
 
 R = TypeVar("R")
 
@@ -87,12 +86,6 @@ class RowCodec(Framing[R]):
         for field in self._records.fields.values():
             if what := self.body.never_stored(field):
                 text = f"cannot hold {what} with the codec {self.name}: a record that has one will be refused"
-                warnings.warn(str(self._records.error(text, field.name)), stacklevel=4)
-            if any(getattr(arm, "__name__", "") in ("FutureDate", "FutureDatetime") for arm in reachable(field.hint)):
-                text = (
-                    "must be in the future, so its row cannot be read once that time has passed: declare a date or a "
-                    "datetime, and check it before you write"
-                )
                 warnings.warn(str(self._records.error(text, field.name)), stacklevel=4)
 
     def settled(self, record: R, reads_back: bool = False) -> tuple[R, bytes | None]:

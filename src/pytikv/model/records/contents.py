@@ -51,12 +51,6 @@ class Contents:
         new = dict(zip(names, map(_form, values), strict=True))
         return [name for name in old | new if new.get(name, _MISSING) != old.get(name, _MISSING)]
 
-    def was_assigned(self, name: str) -> bool:
-        """Tell whether a changed field holds another object, and was not only changed in place."""
-        if name not in self._records.fields:
-            return False
-        return getattr(self._record, name, _MISSING) is not self._values[self._names.index(name)]
-
 
 def _form(value: Any) -> object:
     """Return something that equals the form of an equal value, and that shares nothing mutable with the value.

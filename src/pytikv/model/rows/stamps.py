@@ -168,7 +168,7 @@ def _fault(field: object, schema: DeclaredTable, records: Records[Any]) -> str:
         return "has a default without a time zone: make it None. If rows have such times, use a new field"
     for hint in arms(records.fields[field].hint):
         # pydantic would compare PD's time with the clock of each reader.
-        if (kind := getattr(hint, "__name__", "")) in ("NaiveDatetime", "PastDatetime", "FutureDatetime"):
+        if (kind := getattr(hint, "__name__", "")) in ("NaiveDatetime", "PastDatetime"):
             return f"cannot be a {kind}, because it holds PD's time in UTC: use AwareDatetime"
     return ""
 

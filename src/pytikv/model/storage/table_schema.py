@@ -17,7 +17,6 @@ import dataclasses
 import inspect
 import operator
 import re
-import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol
@@ -41,11 +40,6 @@ KeySpec = FieldSpec | tuple[FieldSpec, ...]
 MAX_SHARDS: Final = 4096
 NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,63}")
 _NAME_RULE: Final = "use a letter, then up to 63 letters, digits, '_', '-' or '.'"
-_UNFIT_FOR_EXPIRY: Final = {
-    "FutureDatetime": "because an expired row could not be read or swept",
-    "NaiveDatetime": "because the time needs a zone",
-}
-"""Types of pydantic, each with the reason."""
 _KEY_CLASSES: Final[tuple[type, ...]] = (
     type(None),
     tuple,
@@ -311,14 +305,13 @@ def index_list(specs: Iterable[Any]) -> list[Any]:
     return list(specs)
 
 
-def warn_of_tuple(table: str, option: str, specs: object) -> None:
-    """Warn if a list of indexes is a tuple of fields, which looks like one index over them."""
-    if not isinstance(specs, tuple) or len(specs) < 2 or not all(isinstance(one, (str, Desc)) for one in specs):
+def refuse_tuple(table: str, option: str, specs: object) -> None:
+    """Raise SchemaError if the indexes are a tuple of fields, which can mean one index or several."""
+    if not isinstance(specs, tuple) or len(specs) < 2 or any(isinstance(one, (tuple, Index)) for one in specs):
         return
-    warnings.warn(
-        f"table {table!r}: {option}={specs!r} declares {len(specs)} indexes, one for each field. Write "
-        f"{option}={list(specs)!r} for that, or {option}={[specs]!r} for one index over these fields",
-        stacklevel=3,
+    raise SchemaError(
+        f"table {table!r}: {option}={specs!r} is ambiguous. Write {option}={[specs]!r} for one index over these "
+        f"fields, or {option}={list(specs)!r} for one index for each field"
     )
 
 
@@ -454,8 +447,8 @@ class _Checker:
         if set(self._records.classes_of(field) or ()) - {type(None)} != {datetime.datetime}:
             raise self.error(f"expires={field!r} needs a field of the type datetime or datetime | None")
         for hint in arms(self._records.fields[field].hint):
-            if (kind := getattr(hint, "__name__", "")) in _UNFIT_FOR_EXPIRY:
-                raise self.error(f"expires={field!r} cannot be a {kind}, {_UNFIT_FOR_EXPIRY[kind]}: use AwareDatetime")
+            if getattr(hint, "__name__", "") == "NaiveDatetime":
+                raise self.error(f"expires={field!r} cannot be a NaiveDatetime, which has no zone: use AwareDatetime")
         for one in indexes.values():
             if one.parts == (Part(field),) and not one.is_unique and one.where is None:
                 return one.name

@@ -28,8 +28,8 @@ from pytikv.tools.table_types.annotations import Annotations, Namespace, element
 BASES: Final = "pytikv.model.typed"
 _LIBRARIES: Final = ("pydantic", "sqlmodel", "google")
 """The properties of their base classes, such as `model_extra`, do not count as data."""
-_HIDDEN_BY_COLUMN: Final = frozenset(dir(Column)).difference(FUNCTIONS)
-"""Only brackets reach the nested fields with these names."""
+_HIDDEN_BY_COLUMN: Final = frozenset(dir(Column)).difference(FUNCTIONS, ["name"])
+"""Type checkers take these names for methods, so typed programs reach such nested fields with brackets."""
 
 
 def is_attribute_name(name: str) -> bool:

@@ -129,7 +129,7 @@ CALLS = {
     "Table.delete_many keys": lambda s, given: s.items.delete_many(s.txn, given([0, 1])),
     "Table.update changes": lambda s, given: s.items.update(s.txn, 0, tags=given(["new"])),
     "Table.update_many changes": lambda s, given: s.items.update_many(s.txn, {0: {"tags": given(["new"])}}),
-    "Table.upsert by": lambda s, given: s.items.upsert(s.txn, Item(0), by=given(["id"])),
+    "Table.upsert by": lambda s, given: s.items.upsert(s.txn, Item(0), by=given(["id"]), update=[]),
     "Table.upsert update": lambda s, given: s.items.upsert(s.txn, Item(0), update=given(["tags"])),
     "Returning.update changes": lambda s, given: s.items.select(id=0).returning().update(s.txn, tags=given(["new"])),
     "Select.update changes": lambda s, given: s.items.select(id=0).update(s.txn, tags=given(["new"])),

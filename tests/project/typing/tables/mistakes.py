@@ -48,7 +48,7 @@ def in_conditions() -> None:
     parcels.select(parcels.c.size == "smal")  # type: ignore  # pyright: ignore
     parcels.select(parcels.c.price > 0.1)  # type: ignore  # pyright: ignore
     parcels.select(parcels.c.to.former.ctiy == "Oslo")  # type: ignore  # pyright: ignore
-    parcels.select(parcels.c.to.name == "Ann")  # type: ignore  # pyright: ignore
+    parcels.select(parcels.c.to.name > 3)  # type: ignore  # pyright: ignore
     parcels.select(parcels.c.inner.content > "3")  # type: ignore  # pyright: ignore
     parcels.c.codes.contains(3)  # type: ignore  # pyright: ignore
     visits.select(visits.c.when > "today")  # type: ignore  # pyright: ignore

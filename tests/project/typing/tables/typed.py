@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
     class AddressColumn(RecordColumn[_V_co, _A_co]):
         city: TypedColumn[str]
+        name: TypedColumn[str]
         length: TypedColumn[int2]
         former: AddressColumn[Address | None, Address | None]
 

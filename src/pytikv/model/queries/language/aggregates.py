@@ -8,7 +8,6 @@ from __future__ import annotations
 import dataclasses
 import decimal
 import itertools
-import warnings
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
@@ -17,8 +16,8 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.arguments import check_choice
 from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
-from pytikv.model.queries.language.formulas import Formula, check_subjects, refuse_hidden, subjects_of
-from pytikv.model.queries.language.query import Query, QueryWarning
+from pytikv.model.queries.language.formulas import Formula, check_subjects, refuse_method, subjects_of
+from pytikv.model.queries.language.query import Query
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.values import ValueType, names_of
 from pytikv.model.storage.table_schema import Part
@@ -39,7 +38,7 @@ class Aggregate:
 
     def __post_init__(self) -> None:
         given: object = self.of
-        refuse_hidden(given)
+        refuse_method(given)
         if isinstance(given, (str, Column, Formula)) or (given is None and isinstance(self, Count)):
             return
         raise WrongType(f"{type(self).__name__} takes a field or a formula, not {sql_advice(given) or shown(given)}")
@@ -146,7 +145,7 @@ def order_of_groups(
     totals: Collection[str],
     own: tuple[Part, ...] | None,
 ) -> tuple[Part, ...]:
-    """Return the groups' `own` order, or else that of their query. Raises InvalidArgument for an unknown name."""
+    """Return the groups' `own` order, or else that of their query. Raises InvalidArgument and RowError."""
     by_field = {part.field: part for part in groups}
     if own is not None:
         names = [*by_field, *totals]
@@ -159,8 +158,8 @@ def order_of_groups(
         return ()
     leading = list(itertools.takewhile(lambda part: part.field in by_field, query.order))
     if len(leading) < min(len(query.order), len(groups)):
-        text = "is not in group_by, so it does not order the groups: call order_by after group_by"
-        warnings.warn(str(types.records.error(text, query.order[len(leading)].field)), QueryWarning, stacklevel=3)
+        text = "is not in group_by, so it cannot order the groups: call order_by after group_by"
+        raise types.records.error(text, query.order[len(leading)].field)
     return tuple([Part(part.field, part.is_descending or by_field[part.field].is_descending) for part in leading])
 
 

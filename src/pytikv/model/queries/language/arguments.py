@@ -1,7 +1,6 @@
 """Check the arguments that become parts of a `Query`. The functions raise WrongType and RowError. No I/O.
 
-A value is *suspect* if its field cannot have it, or if it is `c.author.name`. A query refuses such a value when it
-gets the condition.
+A value is *suspect* if its field cannot have it. A query refuses such a value when it gets the condition.
 """
 
 from __future__ import annotations
@@ -14,19 +13,17 @@ from typing import Any, Final, NamedTuple, TypeVar
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.language.column_texts import has_hidden_names, hidden_name
 from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
-from pytikv.model.queries.language.formulas import check_subjects, refuse_hidden, subjects_of
-from pytikv.model.queries.language.leaves import HasElement, Leaf, OneOf, operands_of
-from pytikv.model.queries.language.nested import Nested
+from pytikv.model.queries.language.formulas import check_subjects, refuse_method, subjects_of
+from pytikv.model.queries.language.leaves import HasElement, Leaf, OneOf
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Subquery, related_to
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import has_repeated
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import Term
-from pytikv.model.records.values import NO_TABLE, Subject, ValueType
+from pytikv.model.records.values import Subject, ValueType
 from pytikv.model.storage.table_schema import Part, verdict
 from pytikv.model.storage.tuples import Desc
 
@@ -34,7 +31,7 @@ R = TypeVar("R")
 
 _METHODS: Final = {"where": "where", "order_by": "order_by", "limit": "limit", "offset": "offset", "fields": "only"}
 """The methods of `Select` for the options that a caller may try to pass as keywords."""
-_FOR_BOOL: Final = "Write == None instead of `is None`, and c.author['name'] for a nested field called name"
+_FOR_BOOL: Final = "Write == None instead of `is None`"
 _FOR_OTHERS: Final = "A client or transaction goes to the ending, as in select(...).all(db)"
 
 
@@ -56,7 +53,7 @@ def with_conditions(
             found += checked_conditions(types.records, condition)
             check_constants(types, condition)
         elif callable(given):
-            refuse_hidden(given)
+            refuse_method(given)
             where = Functions((*functions_of(where), given))
         elif advice := sql_advice(given):
             raise WrongType(f"a condition must compare a field of table.c, but this is {advice}")
@@ -142,7 +139,7 @@ def check_unique_values(types: FieldTypes[R], fields: Mapping[str, object]) -> N
     for field, given in fields.items():
         if records.part(field) is None:
             continue
-        if text := types.searched(field).objection(given) or _about_name(records.table, given):
+        if text := types.searched(field).objection(given):
             raise records.error(text, field)
 
 
@@ -178,7 +175,7 @@ def check_choice(types: FieldTypes[R], method: str, fields: Iterable[object], *,
     records = types.records
     for one in fields:
         field = one.value if isinstance(one, Desc) else one
-        refuse_hidden(field)
+        refuse_method(field)
         if isinstance(field, Column):
             _refuse_foreign(records, method, field)
         name = name_of(field)
@@ -245,7 +242,6 @@ class _Use(NamedTuple):
 
     leaf: Leaf
     is_on_element: bool
-    is_nested: bool = False
 
 
 def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectConstant | None:
@@ -253,24 +249,13 @@ def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectCon
     if not _may_be_suspect(types, condition):
         return None
     for use in _uses(condition, is_on_element=False):
-        if text := _about_names(use.leaf) or _about_values(types, use):
+        if text := _about_values(types, use):
             return SuspectConstant(use.leaf.subject.field, text)
     return None
 
 
-def _about_name(table: str, value: object) -> str:
-    """Explain that a value is the `name` of a column where a nested value may be meant, or return an empty text."""
-    name = hidden_name(value)
-    # A condition cannot be about the rows of another table, so there the name of the column is all that can be meant.
-    if name is None or (name.table != table and NO_TABLE not in (name.table, table)):
-        return ""
-    return f"is compared with the text {name.text!r}. {name.advice}"
-
-
 def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
-    """Spare most queries the search: their fields have plain types, and their tables no ambiguous names."""
-    if has_hidden_names(types.records.table):
-        return True
+    """Spare most queries the search: their fields have plain types."""
     for subject in condition.subjects():  # noqa: SIM110 (a generator would cost more than the check)
         if types.of(subject.field).may_object:
             return True
@@ -278,11 +263,8 @@ def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
 
 
 def _uses(condition: Condition, *, is_on_element: bool) -> Iterator[_Use]:
-    if isinstance(condition, Nested):
-        # Its column has refused the impossible values, but not the names.
-        inner = _uses(condition.inner, is_on_element=False)
-        yield from (use._replace(is_nested=True) for use in inner)
-    elif isinstance(condition, HasElement):
+    # The column of a nested value has refused the impossible values itself.
+    if isinstance(condition, HasElement):
         yield from _uses(condition.inner, is_on_element=True)
     elif isinstance(condition, Leaf):
         yield _Use(condition, is_on_element)
@@ -293,16 +275,9 @@ def _uses(condition: Condition, *, is_on_element: bool) -> Iterator[_Use]:
             yield from _uses(part, is_on_element=is_on_element)
 
 
-def _about_names(leaf: Leaf) -> str:
-    for value in operands_of(leaf):
-        if text := _about_name(leaf.subject.table, value):
-            return text
-    return ""
-
-
 def _about_values(types: FieldTypes[Any], use: _Use) -> str:
     # A prefix and the bounds of a range need not be possible values.
-    if not isinstance(use.leaf, OneOf) or use.is_nested:
+    if not isinstance(use.leaf, OneOf):
         return ""
     return next(filter(None, map(_type_of(types, use).objection, use.leaf.values)), "")
 

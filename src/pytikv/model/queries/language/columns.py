@@ -12,10 +12,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Optional, TypeA
 from pytikv.calls.iterators import take_all
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.language.column_texts import lowered_name, marked
 from pytikv.model.queries.language.conditions import Condition, Read
 from pytikv.model.queries.language.field_comparisons import FieldComparison, check_comparable
-from pytikv.model.queries.language.formulas import Formula, Operand, UncalledMethod, refuse_hidden, refuse_method
+from pytikv.model.queries.language.formulas import Formula, Operand, UncalledMethod, refuse_method
 from pytikv.model.queries.language.leaves import (
     SIMPLE,
     Contains,
@@ -27,7 +26,6 @@ from pytikv.model.queries.language.leaves import (
     StartsWith,
     between,
     one_of,
-    operands_of,
 )
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.subqueries import Subquery, in_query
@@ -38,7 +36,6 @@ from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import FUNCTIONS, Term
 from pytikv.model.records.values import Subject, ValueType, names_of, owner_of
 from pytikv.model.storage.table_schema import DeclaredTable
-from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
 
@@ -58,7 +55,6 @@ else:
     A_co = TypeVar("A_co", covariant=True)
 
 
-_CASE_FUNCTIONS: Final = (FUNCTIONS["lower"], FUNCTIONS["casefold"])
 _INSTEAD: Final = {
     name: advice
     for names, advice in {
@@ -85,21 +81,14 @@ class _NoSuchField(RowError, AttributeError):
     """`hasattr`, `copy` and `pickle` expect an AttributeError."""
 
 
-class _UnlessNested(Generic[R]):
-    """A method of `Column` that gives way to a nested field of its name, as in `c.box.length`."""
+class _MustBeCalled(Generic[R]):
+    """A method of `Column` without arguments. Type checkers also accept a nested field of its name: `c.box.length`."""
 
     def __init__(self, method: Callable[[Any], R]) -> None:
         self._method = method
 
     def __get__(self, column: Column | None, owner: type | None = None) -> _MethodOrColumn[R]:
-        name = self._method.__name__
-        found: Any
-        if column is None:
-            found = self._method
-        elif column._path.attribute(name) is None:  # noqa: SLF001 (it is hidden only from users)
-            found = UncalledMethod(self._method, column)
-        else:
-            found = column.__getattr__(name)
+        found: Any = self._method if column is None else UncalledMethod(self._method, column)
         return cast("_MethodOrColumn[R]", found)
 
 
@@ -111,7 +100,8 @@ class Column(Operand, Generic[V_co, A_contra]):
     returns a `Formula` for `update`.
 
     `c.address.city` is a field of a nested record, and `c.settings["theme"]` an item of a dict. Such a value is None in
-    a row that lacks it. Brackets also reach a nested field whose name a column uses itself: `c.author["name"]`.
+    a row that lacks it. A nested field wins over an attribute of the column, so `c.author.name` is the author's name.
+    Formatting a column raises WrongType, because the text would not have the value of a row. `repr` works.
 
     For type checkers, a `Column[int]` has ints and is compared with ints. A second argument names all that it can be
     compared with: `Column[Decimal, Decimal | int]`. A bare `Column` takes any value.
@@ -134,22 +124,25 @@ class Column(Operand, Generic[V_co, A_contra]):
         self._is_listed = False
         self._path = path or Path(of_field.subject, None)
 
-    @property
-    def name(self) -> str:
-        """The name of the field. If its values have a `name` too, queries and updates refuse it as a value."""
-        field = self._type.subject.field
-        hides_name = self._path.attribute("name") is not None or any(map(_has_name, self._type.classes or ()))
-        if self._is_listed or not hides_name:
-            return field
-        advice = f"{self._advice_for_hidden('name')}. For the name of the field, write {field!r}"
-        return marked(field, self._type.subject.table, f"{self!r}.name is the name of the column itself: {advice}")
+    if TYPE_CHECKING:
+        # Generated classes redeclare it as a nested field, which a property would not allow.
+        name: Any
+    else:
 
-    def _advice_for_hidden(self, name: str) -> str:
-        if self._path.attribute(name) is not None:
-            return f"for the nested value, write {self!r}[{name!r}]"
-        if name == "name":
-            return f"for the name of its value, give {self._type.subject.cls.__name__} a property and use that"
-        return super()._advice_for_hidden(name)
+        @property
+        def name(self) -> Any:
+            """The name of the field, or the nested field `name` if its records have one.
+
+            Raises RowError if its values have a `name` that is no field, as the members of an enum do. A column from a
+            loop over `Table.c` always has the name of the field.
+            """
+            subject = self._type.subject
+            if not self._is_listed and any(map(_has_name, self._type.classes or ())):
+                raise subject.error(
+                    f"has values with a name, so {self!r}.name is ambiguous. For the name of the value, give "
+                    f"{subject.cls.__name__} a property and use that. For the field's name, write {subject.field!r}"
+                )
+            return subject.field
 
     def __repr__(self) -> str:
         return f"c.{self._type.subject.field}"
@@ -260,7 +253,6 @@ class Column(Operand, Generic[V_co, A_contra]):
         return self._on_row(FoldedContains(self._type.subject, self._folded(text)))
 
     def _folded(self, text: object) -> str:
-        refuse_hidden(text)
         checked = checked_text(self._type, text)
         if isinstance(checked, bytes):
             raise self._type.subject.error(f"can ignore case only in a str, not in {shown(text)}")
@@ -313,17 +305,17 @@ class Column(Operand, Generic[V_co, A_contra]):
         if not isinstance(part, set) or not self._type.may_be(Set):
             raise self._type.subject.error(f"{text}: call contains for each value, and join them with & or |")
 
-    @_UnlessNested
+    @_MustBeCalled
     def lower(self) -> TypedColumn[str | None]:
         """Return the text in lower case, by Unicode 14.0 in every Python. Any other value gives None."""
         return self._called("lower")
 
-    @_UnlessNested
+    @_MustBeCalled
     def casefold(self) -> TypedColumn[str | None]:
         """Like `lower`, but as `str.casefold` does it, which also turns "ß" into "ss"."""
         return self._called("casefold")
 
-    @_UnlessNested
+    @_MustBeCalled
     def length(self) -> TypedColumn[int | None]:
         """Return the `len` of a str, bytes, a list, a set or a dict. Any other value gives None."""
         return self._called("length")
@@ -340,15 +332,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         """Turn a condition on the value of this column into one on a row."""
         if not self._path.members:
             return of_value
-        if self._path.members[-1] in _CASE_FUNCTIONS and isinstance(of_value, Leaf):
-            self._warn_of_lowered_name(of_value)
         return Nested(self._path, of_value)
-
-    def _warn_of_lowered_name(self, leaf: Leaf) -> None:
-        """Notice `c.title.lower() == c.author.name.lower()`. A right program may have the same text, so it warns."""
-        if name := lowered_name(leaf.subject.table, operands_of(leaf)):
-            text = f"is compared with the text {name.text.lower()!r}, which may come from a column. {name.advice}"
-            warn_caller(str(leaf.subject.error(text)))
 
     def __getattr__(self, name: str) -> Column:
         if name.startswith("_"):
@@ -391,6 +375,19 @@ class Column(Operand, Generic[V_co, A_contra]):
         )
 
     __bool__ = __contains__ = __invert__ = __and__ = __rand__ = __or__ = __ror__ = _no_condition
+
+
+class _ColumnOfRecords(Column):
+    """A column whose nested fields win over its own attributes. Other columns do not pay for that lookup."""
+
+    __slots__ = ()
+
+    def __getattribute__(self, name: str) -> Any:
+        # A loop over all columns can only mean their own names.
+        is_own = name.startswith("_") or (name == "name" and self._is_listed)
+        if is_own or self._path.attribute(name) is None:
+            return super().__getattribute__(name)
+        return self.__getattr__(name)
 
 
 class TypedColumn(Column[V_co, A_co]):  # type: ignore[type-var]  # the variance differs on purpose
@@ -438,9 +435,12 @@ def name_of(field: R | Column) -> R | str:
 
 def _nested_column(path: Path, name: str) -> Column:
     kind = path.value_type(name)
-    if has_elements(kind):
-        return Column(kind, kind.element(is_computed=False), path)
-    return Column(kind, None, path)
+    return _column_of(kind, kind.element(is_computed=False) if has_elements(kind) else None, path)
+
+
+def _column_of(kind: ValueType, of_element: ValueType | None, path: Path) -> Column:
+    cls = _ColumnOfRecords if path.member_names() else Column
+    return cls(kind, of_element, path)
 
 
 def has_elements(kind: ValueType) -> bool:
@@ -555,8 +555,8 @@ class FieldTypes(Generic[R]):
         assert field is not None
         path = Path(kind.subject, hint_of(self.records.cls, field))
         if has_elements(kind) or name in self.by_element or has_repeated(self.records.cls, name):
-            return Column(kind, self.of_element(name), path)
-        return Column(kind, None, path)
+            return _column_of(kind, self.of_element(name), path)
+        return _column_of(kind, None, path)
 
 
 class Columns:
@@ -585,7 +585,6 @@ class Columns:
 
     def __iter__(self) -> Iterator[Column]:
         for column in map(copy.copy, map(self.__column, self.__names)):
-            # A loop over all columns can only mean their own names.
             column._is_listed = True  # noqa: SLF001 (it is hidden only from users)
             yield column
 

@@ -16,21 +16,14 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import RowError, shown
-from pytikv.model.queries.language.column_texts import has_formatted_column, hidden_name, note_formatted
 from pytikv.model.queries.language.conditions import MAX_DEPTH, Condition, Read
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import is_flat
 from pytikv.model.records.hints import arms_but_none, per_class
 from pytikv.model.records.kinds import records_of
 from pytikv.model.records.values import NO_TABLE, Subject
-from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
-
-_ONLY_ITS_NAME: Final = (
-    "is given a text that may contain a formatted column, and the update stores it as it is. A column in an f-string "
-    "is only its name: join texts with +, or call backfill. If you mean this text, format the column only with !r"
-)
 
 _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
     "+": operator.add,
@@ -55,13 +48,11 @@ class Operand:
     def _subjects(self) -> Iterable[Subject]:
         """Return the fields that the value is computed from."""
 
-    def _advice_for_hidden(self, name: str) -> str:
-        """Say what to write for a nested value that an attribute of this class hides."""
-        return f"call it, as in {self!r}.{name}(...)"
-
     def __format__(self, spec: str) -> str:
-        note_formatted(self._subjects())
-        return format(repr(self), spec)
+        raise WrongType(
+            f"{self!r} cannot be formatted, because Python would do that at once, without the value of a row: join "
+            "texts with +, or call backfill. For a label or a log, use repr() or !r"
+        )
 
     def __str__(self) -> str:
         return format(self)
@@ -124,8 +115,8 @@ class Formula(Operand):
             raise InvalidArgument(f"a formula can be nested at most {MAX_DEPTH} deep: use a property of the class")
         if any(isinstance(side, Condition) for side in self._sides):
             raise WrongType(f"{symbol} takes fields and values, not a condition")
-        refuse_hidden(left)
-        refuse_hidden(right)
+        refuse_method(left)
+        refuse_method(right)
 
     def _value(self, read: Read) -> object:
         left, right = self._sides
@@ -150,21 +141,14 @@ class Formula(Operand):
     __hash__ = object.__hash__
 
 
-def refuse_hidden(value: object) -> None:
-    """Raise RowError for an attribute of a column itself, where the nested value of that name may be meant."""
-    if name := hidden_name(value):
-        raise RowError(name.advice)
-    refuse_method(value)
-
-
 def refuse_method(value: object) -> None:
-    """Like `refuse_hidden`, but accept the `name` of a column."""
+    """Raise RowError for a method of a column that has not been called."""
     if isinstance(value, (MethodType, UncalledMethod)) and isinstance(value.__self__, Operand):
         raise RowError(_not_called(value.__self__, value.__name__))
 
 
 def _not_called(column: Operand, name: str) -> str:
-    return f"{column!r}.{name} is a method of the column: {column._advice_for_hidden(name)}"  # noqa: SLF001 (ours)
+    return f"{column!r}.{name} is a method of the column: call it, as in {column!r}.{name}(...)"
 
 
 class UncalledMethod:
@@ -188,15 +172,6 @@ class UncalledMethod:
 
     __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = _compared
     __hash__ = object.__hash__
-
-
-def _constants(value: object) -> Iterator[object]:
-    """Yield the given values in a change."""
-    if isinstance(value, Formula):
-        for side in value._sides:  # noqa: SLF001 (it is hidden only from users)
-            yield from _constants(side)
-    else:
-        yield value
 
 
 def parts_of(formula: Formula) -> tuple[object, str, Callable[[Any, Any], object], object]:
@@ -230,8 +205,7 @@ def _spelled(side: object) -> str:
 class Assignments(Generic[R]):
     """The changes of an update, whose values may be columns or formulas.
 
-    Raises RowError for one of another table, and for the name of a column that hides a nested value. The text of a
-    formatted column only gives a warning, because a user's own text can look the same.
+    Raises RowError for one of another table.
     """
 
     __slots__ = ("_records", "formulas", "given")
@@ -246,18 +220,10 @@ class Assignments(Generic[R]):
                 check_subjects(records, subjects_of(value), "a value from")
                 self.formulas[name] = value
                 del self.given[name]
-        for name, value in self.given.items():
-            refuse_hidden(value)
-            self._warn_of_text(name, value)
+        for value in self.given.values():
+            refuse_method(value)
         if self.formulas:
             records.refuse_unknown(self.formulas)
-            for name, formula in self.formulas.items():
-                for value in _constants(formula):
-                    self._warn_of_text(name, value)
-
-    def _warn_of_text(self, name: str, value: object) -> None:
-        if has_formatted_column(self._records.table, self._records.cls, value):
-            warn_caller(str(self._records.error(_ONLY_ITS_NAME, name)))
 
     @property
     def compute(self) -> Callable[[R], Mapping[str, object]] | None:

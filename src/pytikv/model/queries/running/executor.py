@@ -21,6 +21,7 @@ from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank,
 from pytikv.model.queries.planning.projection import projection_of
 from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_entries
 from pytikv.model.queries.running.loading import END, RowBatch
+from pytikv.model.queries.running.number_order import check_order
 from pytikv.model.queries.running.observing import MIN_WASTE, report_waste
 from pytikv.model.queries.running.reads import PausedCall, Reads, paused_reads
 from pytikv.model.queries.running.semi_join import check_with_none, read_whole
@@ -74,6 +75,8 @@ class RowPages(Generic[R]):
         reads_all: bool = False,
         reads: Reads | None = None,
     ) -> None:
+        if query.order:
+            check_order(txn, rows, query.order)
         self.txn = txn
         self.schema = rows.schema
         self.plan = plan

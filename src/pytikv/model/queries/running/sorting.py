@@ -17,6 +17,7 @@ from pytikv.model.errors import shown
 from pytikv.model.queries.planning.positions import rank_of, rank_of_value
 from pytikv.model.queries.running.index_scan import MAX_FETCHED, IndexScan
 from pytikv.model.queries.running.loading import END, RowBatch
+from pytikv.model.queries.running.number_order import refuse_mixed_numbers
 from pytikv.model.queries.running.reads import Meter, PausedCall, Reads, paused_reads, send_together
 from pytikv.model.queries.running.steps import Estimate, Fields, QueryStep, in_form, reader_of_fields
 from pytikv.model.records.classes import Records
@@ -110,6 +111,8 @@ class Sort:
         self._sorting = sorting
         self._given = sorting.fields_needed(records)
         self._seen = 0
+        self._classes: collections.defaultdict[str, set[type]] = collections.defaultdict(set)
+        """The classes of the values so far, for each field of the order that has no declared type."""
         self._kept: list[RankedRow] = []
         self.is_done = False
 
@@ -155,7 +158,11 @@ class Sort:
     def _column(self, part: Part, rows: Sequence[object]) -> list[bytes]:
         read = reader_of_fields(self._records, self._given)
         convert = self._records.key_converter(part.field)
-        return [self._encoded(part, convert(read(row, part.field))) for row in rows]
+        values = [convert(read(row, part.field)) for row in rows]
+        if self._records.type_of(part.field).key_classes is None:
+            self._classes[part.field].update(map(type, values))
+            refuse_mixed_numbers(self._records, part.field, self._classes[part.field])
+        return [self._encoded(part, value) for value in values]
 
     def _encoded(self, part: Part, value: object) -> bytes:
         try:

@@ -17,7 +17,6 @@ import hashlib
 import inspect
 import itertools
 import re
-import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
@@ -33,7 +32,6 @@ from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.leases import has_ending_cascades
 from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.errors import SchemaError, shown
-from pytikv.model.queries.language.column_texts import hidden_name
 from pytikv.model.queries.language.conditions import Condition, Negation
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.leaves import one_of
@@ -59,7 +57,7 @@ from pytikv.model.storage.walk import ChangeResult, Found, OnProgress, Pace, Pro
 
 R = TypeVar("R")
 
-_CONSTANTS: Final = frozenset({type(None), bool, int, float, bytes, datetime.datetime, datetime.date})
+_CONSTANTS: Final = frozenset({type(None), bool, int, float, str, bytes, datetime.datetime, datetime.date})
 _COLUMN: Final = re.compile(r"\bc\.(\w+)")
 
 
@@ -291,10 +289,7 @@ class StepwiseChange(Generic[R]):
             self._rows.stored.note_row(error, self._rows.layout.row_key(self._rows.encoded_of(record)))
             raise
         if changes is None:
-            for field in before.changed():
-                # A function that sets a field and returns None can only expect that field to be stored.
-                _report_unreturned(field, raises=before.was_assigned(field))
-            return {}
+            changes = {}
         if type(changes) is not dict and not isinstance(changes, Mapping):
             if inspect.iscoroutine(changes):
                 changes.close()
@@ -302,30 +297,15 @@ class StepwiseChange(Generic[R]):
             raise WrongType(f"the function of backfill must return a dict of changes or None, not {shown(changes)}")
         for field in before.changed():
             if field not in changes:
-                _report_unreturned(field, raises=False)
+                raise WrongType(
+                    f"the function of backfill has set {field!r} in its record or changed it in place, which is not "
+                    f"stored: return the changes, as in {{{field!r}: value}}, or work on a copy"
+                )
         returned = cast("Mapping[str, object]", changes)
-        if all(map(_is_constant, returned.values())):
+        if _CONSTANTS.issuperset(map(type, returned.values())):
             return returned
         assignments = Assignments(self._rows.records, returned)
         return assignments.given | assignments.computed_for(record)
-
-
-def _is_constant(value: object) -> bool:
-    """Tell quickly whether a value is surely no column, formula or iterator, and has none inside."""
-    if type(value) is str:
-        return "c." not in value and hidden_name(value) is None
-    return type(value) in _CONSTANTS
-
-
-def _report_unreturned(field: str, *, raises: bool) -> None:
-    error = WrongType(
-        f"the function of backfill has set {field!r} in its record or changed it in place, which is not stored: return "
-        f"the changes, as in {{{field!r}: value}}, or work on a copy"
-    )
-    if raises:
-        raise error
-    # The function may have used its record as scratch space, for example to sort a list.
-    warnings.warn(str(error), stacklevel=1)
 
 
 # --- related steps ----------------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any, Final, Generic, TypeVar, cast, overload
 
-from pytikv.errors import WrongType
+from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.columns import Column, name_of
 from pytikv.model.queries.language.formulas import Assignments
@@ -63,10 +63,10 @@ class TableUpdates(Generic[R]):
             by: The fields or columns of a unique index that finds the row. Default: the key.
             update: The changes for a row that exists. A dict has values or formulas, as for `update`. A list names
                 fields that take the record's values. An empty one leaves the row as it is. Default: all fields except
-                the key, `revision` and `updated`. With `by`, the call then warns if a default replaces a stored value.
-                Only a pydantic model shows that a value is a computed default.
+                the key, `revision` and `updated`. With `by`, there is no default.
 
         Raises:
+            InvalidArgument: `by` is given without `update`.
             RowError: The record or a change does not fit, or the index of `by` would have no entry for the record.
             RowExists: `by` finds no row, but another row has the key of the record.
             UniqueViolation: Another row has one of the values in a unique index.
@@ -75,6 +75,11 @@ class TableUpdates(Generic[R]):
         from pytikv.model.queries.writing.upserts import Upsert, check_record, values_of
 
         rows = self.rows
+        if by is not None and update is None:
+            raise InvalidArgument(
+                "upsert with by= needs update=, or the record's defaults would replace stored values: list the fields "
+                "to change, as in update=['name'], or pass update=[] to leave an existing row as it is"
+            )
         if isinstance(by, (str, Column)):
             by = (by,)
         fields = rows.schema.key_fields if by is None else list(map(name_of, listed("by", by)))
@@ -86,10 +91,7 @@ class TableUpdates(Generic[R]):
             names = None if update is None else listed("update", update)
             new = Assignments(rows.records, values_of(rows, record, names))
             rows.writer.check_changes(new.given)
-        is_whole = update is None
-        run = Upsert(
-            rows, self.queries.types, record, fields, new, is_whole=is_whole, warns=is_whole and by is not None
-        ).run
+        run = Upsert(rows, self.queries.types, record, fields, new, is_whole=update is None).run
         # With the key among the fields, even an insert without changes makes the put of another task stale.
         computed = (*new.formulas, *rows.schema.key_fields)
         return writing(rows.schema, _UPSERT, txn, run, fields=new.given, computed=computed)

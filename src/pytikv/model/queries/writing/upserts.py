@@ -3,16 +3,13 @@
 Two racing calls write the same key: that of the row, or that of the unique entry. A pessimistic transaction locks that
 key with its first read, whether it exists or not, so the second call waits and then finds the row. An optimistic one
 gets a WriteConflict, and its retry finds the row.
-
-With `by` and without `update`, defaults replace stored values. Most records do not remember which fields were given, so
-a program that means the default looks like one that has forgotten `update`. Therefore every client only warns.
 """
 
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, Generic, NoReturn, TypeVar
+from collections.abc import Mapping, Sequence
+from typing import Any, Generic, NoReturn, TypeVar
 
 from pytikv.client.txn.for_tables.access import backend_of, can_read_ahead, has_written, reads_newest, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -21,8 +18,6 @@ from pytikv.model.errors import RowExists, UniqueViolation, shown
 from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.unique import built_index, renew_beside_entries, unique_indexes, unique_keys
-from pytikv.model.records.classes import Records
-from pytikv.model.records.fields import Field, kind_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write
 from pytikv.model.rows.participants import Pending
@@ -30,7 +25,6 @@ from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
 from pytikv.model.rows.writer import Compute
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.table_schema import IndexSchema
-from pytikv.settings.strictness import warn_caller
 
 R = TypeVar("R")
 
@@ -59,10 +53,7 @@ def values_of(rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str
 
 
 class Upsert(Generic[R]):
-    """One call, which finds its row by the fields `by`. It may run several times. Raises RowError.
-
-    With `warns`, the call warns before a default of the record replaces another stored value.
-    """
+    """One call, which finds its row by the fields `by`. It may run several times. Raises RowError."""
 
     def __init__(
         self,
@@ -73,7 +64,6 @@ class Upsert(Generic[R]):
         changes: Assignments[R],
         *,
         is_whole: bool,
-        warns: bool,
     ) -> None:
         if not all(isinstance(name, str) for name in by):
             raise WrongType(f"by takes the names of the fields of a unique index, not {shown(list(by))}")
@@ -81,7 +71,6 @@ class Upsert(Generic[R]):
         self._types = types
         self._record = record
         self._changes = changes
-        self._warns = warns
         self._is_whole = is_whole
         """Whether the changes are all fields of the record, which the caller has not named."""
         self._indexes = [] if set(by) == set(rows.schema.key_fields) else self._indexes_over(by)
@@ -229,12 +218,7 @@ class Upsert(Generic[R]):
         if not self._changes.given and not self._changes.formulas:
             # An update without changes would still write the row.
             return lambda record: None
-        return self._warn_of_resets if self._warns else self._changes.compute
-
-    def _warn_of_resets(self, stored: R) -> Mapping[str, Any]:
-        """Look at the stored row in place of the formulas, of which a call without `update` has none."""
-        warn_of_resets(self._rows.records, self._record, stored, self._changes.given)
-        return {}
+        return self._changes.compute
 
     async def _updated(self, txn: AsyncTransaction, update: Write[R]) -> R | None:
         """Run an update. Return the record of its row, changed or not, or None if there is no such row."""
@@ -258,44 +242,3 @@ class Upsert(Generic[R]):
                 "written its key or one of its unique values meanwhile: run the transaction again",
                 key=key,
             )
-
-
-# --- fields that an upsert resets -------------------------------------------------------------------------------------
-
-
-_CONTAINERS: Final = (list, dict, set)
-
-
-def warn_of_resets(records: Records[R], record: R, stored: R, names: Iterable[str]) -> None:
-    """Warn if a default of `record` is about to replace another value of `stored`, in one of the fields `names`."""
-    fields = [records.fields[name] for name in names if name in records.fields]
-    defaults = [field.name for field in fields if _may_be_default(record, field)]
-    reset = [name for name in defaults if not _is_same(records.get(record, name), records.get(stored, name))]
-    if reset:
-        # The values are left out: they may be secret, and Python shows each distinct text once more.
-        text = (
-            f"may lose data: upsert replaces the stored values of {', '.join(map(repr, reset))} by what may be only "
-            "the record's defaults. List the fields to change in update=[...]"
-        )
-        warn_caller(str(records.error(text)))
-
-
-def _may_be_default(record: Any, field: Field) -> bool:
-    if field.default is None:
-        return False
-    kind = kind_of(type(record))
-    if kind == "protobuf":
-        return all(given.name != field.name for given, _ in record.ListFields())
-    if kind == "pydantic":
-        # A list or a dict that the caller has filled in place does not count as set.
-        declared = type(record).model_fields[field.name]
-        default = declared.default_factory() if declared.default_factory in _CONTAINERS else declared.default
-        is_filled = isinstance(default, _CONTAINERS) and getattr(record, field.name) != default
-        return field.name not in record.model_fields_set and not is_filled
-    # Other records do not tell whether a value has come from a factory or from the caller.
-    return bool(field.constant) and _is_same(getattr(record, field.name), field.constant[0])
-
-
-def _is_same(one: object, other: object) -> bool:
-    are_both_nan = one != one and other != other
-    return one == other or are_both_nan
