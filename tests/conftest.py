@@ -25,7 +25,7 @@ from pytikv.model.storage import registry
 from tests.support import memory_files, missing_packages, older_tikv, packed_reports, selection, watch_witness
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
-from tests.support.places import db, new_module_place, new_place, real_binaries, strict_db
+from tests.support.places import db, new_module_place, new_place, real_binaries
 from tests.support.ports import OWN_PORTS
 from tests.support.wire_guard import MARKS, WireGuard
 
@@ -35,7 +35,6 @@ __all__ = [
     "new_module_place",
     "new_place",
     "real_binaries",
-    "strict_db",
 ]
 
 _ENDS_FILE = pytest.StashKey[bool]()

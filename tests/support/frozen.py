@@ -25,11 +25,11 @@ _FOLDER = "<folder>"
 
 @contextlib.contextmanager
 def _store_in(folder):
-    """Enter a folder, and yield a strict client of an empty store that always has the same cluster id."""
+    """Enter a folder, and yield a client of an empty store that always has the same cluster id."""
     with contextlib.chdir(folder), pytest.MonkeyPatch.context() as patch:
         # A backup or an export continues only in the cluster in which it began.
         patch.setattr(EmbeddedView, "cluster_id", 7)
-        with pytikv.TransactionClient.connect("embedded://:memory:", strict=True) as db:
+        with pytikv.TransactionClient.connect("embedded://:memory:") as db:
             yield db
 
 
@@ -65,7 +65,7 @@ def freeze(write, samples):
 
 @contextlib.contextmanager
 def opened(path, folder):
-    """Put a sample's files into `folder` and enter it. Yield a strict client of a store with the sample's pairs."""
+    """Put a sample's files into `folder` and enter it. Yield a client of a store with the sample's pairs."""
 
     def data(text):
         return text.replace(_FOLDER, json.dumps(os.getcwd())[1:-1]).encode("latin-1")

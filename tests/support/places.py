@@ -140,14 +140,6 @@ def db(new_place: NewPlace) -> Iterator[pytikv.TransactionClient]:
         yield client
 
 
-@pytest.fixture
-def strict_db(new_place: NewPlace) -> Iterator[pytikv.TransactionClient]:
-    """The client that `pytikv.connect` gives, on an empty store of its own."""
-    store = new_place()
-    with pytikv.connect(store.url, **store.options) as client:
-        yield client
-
-
 @pytest.fixture(params=[pytest.param("embedded", marks=EMBEDDED), "served v1", "served v2"])
 def place(request: pytest.FixtureRequest, new_place: NewPlace, monkeypatch: pytest.MonkeyPatch) -> Place:
     """A store of each kind. Garbage collection does not wait for other readers here; `test_gc` tests that."""

@@ -22,7 +22,7 @@ def test_an_increment_at_a_cut_off_leader_ends_as_undetermined(seed):
             self.start_servers()
             await here.sleep(3.0)
             await self.cluster.settle(here)
-            options = {"api_version": 1, "strict": True, "timeout": 60, "rpc_timeout": RPC_TIMEOUT_S}
+            options = {"api_version": 1, "timeout": 60, "rpc_timeout": RPC_TIMEOUT_S}
             client = await AsyncRawClient._open(here, f"tikv://{self.pd_address}", options)
             await client.increment(b"a")
             ((leader, _),) = self.cluster.leaders()
