@@ -35,7 +35,7 @@ from pytikv.model.schemas.declared import declared_schema, schema_of
 from pytikv.model.schemas.fields import records_in
 from pytikv.model.schemas.fit import Fit, fit, in_names_of, waiting_rules
 from pytikv.model.schemas.schema import Reference, StoredSchema
-from pytikv.model.schemas.stored_form import digest_of
+from pytikv.model.schemas.stored_form import decode, digest_of, encode
 from pytikv.model.schemas.types import Type, arms_within
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.place import Place
@@ -153,6 +153,16 @@ def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated
 
     bindings: Bindings[Rows[Any]] = Bindings(schema.place, bind_or_abort if is_for_deletes else bind)
     return bindings.to(digest_of(schema), schema)
+
+
+def shared_rows(schema: StoredSchema) -> Rows[Any]:
+    """Like `rows_of`, with one object for equal schemas. Rows take milliseconds to make, and form reference cycles."""
+    return _rows_at(schema.place, encode(schema))
+
+
+@functools.lru_cache(256)
+def _rows_at(place: Place, encoded: bytes) -> Rows[Any]:
+    return rows_of(decode(encoded, place))
 
 
 async def indexed_rows(txn: Reader, place: Place) -> Rows[Any]:

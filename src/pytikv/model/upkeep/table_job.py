@@ -63,10 +63,10 @@ class TableJob:
         bound: Any = await (self._rows.bindings.for_writing(snapshot) if writes else self._rows.on(snapshot))
         if bound is self._rows:
             return
-        from pytikv.model.managed.binding import indexed_rows, rows_of
+        from pytikv.model.managed.binding import indexed_rows, shared_rows
 
         self._rows = (
-            rows_of(bound.schema_in_store) if needs_all_fields else await indexed_rows(snapshot, self._schema.place)
+            shared_rows(bound.schema_in_store) if needs_all_fields else await indexed_rows(snapshot, self._schema.place)
         )
         self._follows_schema = True
         self._derive()

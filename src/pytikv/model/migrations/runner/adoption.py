@@ -35,12 +35,13 @@ from pytikv.model.catalog.stored_schema import read_schema
 from pytikv.model.description.field_types import CLASS, MEMBERS, TOP
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.managed.binding import shared_rows
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
 from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
 from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
-from pytikv.model.migrations.runner.scans import RowTest, Scan, shared_rows
+from pytikv.model.migrations.runner.scans import RowTest, Scan
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.runner.upgrading import RowUpgrade
 from pytikv.model.migrations.steps.base import MigrationStep

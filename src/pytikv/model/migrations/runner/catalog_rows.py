@@ -17,8 +17,8 @@ from pytikv.model.catalog.links import Link, Target
 from pytikv.model.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.catalog.stored_schema import write_schema
 from pytikv.model.catalog.transitions import claim
+from pytikv.model.managed.binding import shared_rows
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
-from pytikv.model.migrations.runner.scans import shared_rows
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.storage.place import Place

@@ -10,7 +10,7 @@ from typing import Final
 from pytikv.model.automatic.earlier import MIGRATE_POSITION, Past, migrated_version, upgraded_version
 from pytikv.model.catalog.row import READY, marked_version
 from pytikv.model.errors import RowError
-from pytikv.model.migrations.runner.scans import shared_rows
+from pytikv.model.managed.binding import shared_rows
 from pytikv.model.records.framing import Framing
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.stored_rows import StoredRow

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
@@ -17,13 +16,11 @@ from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
 from pytikv.jobs.parts import JobPart, Label
 from pytikv.model.errors import RowError, SchemaError, shown
-from pytikv.model.managed.binding import rows_of
+from pytikv.model.managed.binding import shared_rows
 from pytikv.model.managed.message_merging import Purger
 from pytikv.model.migrations.runner.members import nested_records, surplus_in
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.rows.by_key import Rows
-from pytikv.model.schemas import stored_form
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.passes import Pass
@@ -174,17 +171,3 @@ def _purged_message(codec: RowCodec[Any], purger: Purger, value: bytes) -> bytes
     except (RowError, *REFUSALS):
         return value  # a check of the table reports such a row
     return value if purged == body else codec.closed(purged, codec.version_of(value))
-
-
-# --- schema rows ------------------------------------------------------------------------------------------------------
-# Share the rows of a schema, which take milliseconds to make. A test suite applies the same folder for each test.
-
-
-def shared_rows(schema: StoredSchema) -> Rows[Any]:
-    """Like `rows_of`, with one object for equal schemas."""
-    return _rows_at(schema.place, stored_form.encode(schema))
-
-
-@functools.lru_cache(256)
-def _rows_at(place: Place, encoded: bytes) -> Rows[Any]:
-    return rows_of(stored_form.decode(encoded, place))

@@ -11,12 +11,12 @@ from typing import Final
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.managed.binding import program_tables
+from pytikv.model.managed.binding import program_tables, shared_rows
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.dependence import schemas_after
 from pytikv.model.migrations.runner.planning import pending_tasks
-from pytikv.model.migrations.runner.scans import Scan, shared_rows
+from pytikv.model.migrations.runner.scans import Scan
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.fields import AlterField

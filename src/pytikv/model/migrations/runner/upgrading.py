@@ -19,7 +19,7 @@ from pytikv.model.automatic.earlier import MIGRATE_POSITION, Past
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import MISSING, CatalogRow
-from pytikv.model.migrations.runner.scans import shared_rows
+from pytikv.model.managed.binding import shared_rows
 from pytikv.model.records import wire
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.schemas.schema import StoredSchema

@@ -18,13 +18,14 @@ from pytikv.model.catalog.links import Link
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
+from pytikv.model.managed.binding import shared_rows
 from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
 from pytikv.model.migrations.runner.checksums import Checksums
 from pytikv.model.migrations.runner.effects import schema_before, step_for
-from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label, shared_rows
+from pytikv.model.migrations.runner.scans import Purge, RowTest, Scan, scan_label
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Kind, Task
 from pytikv.model.migrations.steps.base import RowWork
