@@ -121,8 +121,13 @@ def test_a_time_without_a_zone_is_refused_and_never_expires(db, keys):
     put_unstored(db, logins(keys=keys, expires=None), naive)
     assert table.get(db.snapshot(), 1) == naive
     with pytest.raises(RowError, match="time zone"):
-        db.run(table.put, dataclasses.replace(naive, id=2))
-    assert (table.sweep(db).changed, table.get(db, 1)) == (0, naive)
+        db.run(table.put, dataclasses.replace(naive, id=2, token="b"))
+    with pytest.raises(RowError, match="time zone"), db.batch() as batch:
+        batch.put(table, dataclasses.replace(naive, id=2, token=None))
+    table.put(db, Login(3))
+    with pytest.raises(RowError, match="time zone"):
+        table.update(db, 3, until=naive.until)
+    assert (table.sweep(db).changed, table.get_many(db, [1, 2, 3])) == (0, [naive, None, Login(3)])
 
 
 @pytest.mark.long(on_tikv=True)

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pytikv._support.dates import datetime
+from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import CheckViolation, RowError
 from pytikv.model.managed.codec import ManagedCodec
 from pytikv.model.managed.constraints import Constraints
@@ -175,6 +176,27 @@ class OmittedExpiry(Expiry):
 
     def _until_of_new(self, new: NewRow[Any]) -> object:
         return self.until(StoredRow(new.key, new.encoded_key, new.row_key, (new.puts[new.row_key],)))
+
+
+class ZonedExpiry(Participant):
+    """Refuses a time of expiry without a zone while the index on it is unbuilt. Otherwise its entry refuses it."""
+
+    def __init__(self, records: Records[Any], field: str, index: str) -> None:
+        self._records = records
+        self._field = field
+        self._index = index
+
+    def takes_part(self, duty: Duty) -> bool:
+        return self._index not in duty.live
+
+    def decide(self, write: Write[Any]) -> None:
+        for _, new in write.written() if write.source != UPKEEP else ():
+            until = getattr(new.record, self._field)
+            if isinstance(until, datetime.datetime) and until.tzinfo is None:
+                text = "has no time zone, so the row would never expire: add one, such as tzinfo=UTC"
+                error = self._records.error(text, self._field)
+                error.key = given_key(new.key)
+                raise error
 
 
 class Validation(Participant):

@@ -35,6 +35,7 @@ from pytikv.model.managed.participants import (
     OmittedIds,
     OmittedStamps,
     Validation,
+    ZonedExpiry,
 )
 from pytikv.model.managed.validators import ValidatorCheck
 from pytikv.model.records.classes import Records
@@ -123,6 +124,8 @@ class BoundRows(Rows[R]):
         id_field = self.schema.key_fields[-1]
         if schema.ids and self.writer.ids is None and records.fields[id_field].constant:
             yield OmittedIds(records, id_field, schema.ids)
+        if schema.expiry_index and (until := self._own_names.get(schema.expires)):
+            yield ZonedExpiry(records, until, schema.expiry_index)
         yield from self._for_omitted_fields(fit)
         unproven = self._unproven_fields(fit)
         if unproven or schema.checks:
