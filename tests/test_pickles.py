@@ -9,7 +9,7 @@ import pytest
 import pytikv
 from pytikv.backup import BackupInfo, Report
 from pytikv.client.txn.backend.interface import GcState
-from pytikv.model import CheckReport, Desc, Index, Problem, Progress, RowExists, Table, apply, plan
+from pytikv.model import CheckReport, Desc, Index, Problem, Progress, RowExists, Table
 from pytikv.model.bulk import LoadReport, Refused, load
 from pytikv.model.export import ExportReport, export
 from pytikv.model.regions import regions
@@ -68,7 +68,7 @@ def test_a_value_keeps_its_class_and_its_fields(value):
 
 def test_the_results_of_calls_keep_their_fields(store, users, tmp_path):
     by_name = Table("user", User, key="id", index=["age", "name"])
-    results = [load(store, users, USERS), plan(store, [by_name]), apply(store, [by_name])]
+    results = [load(store, users, USERS), by_name.build_index(store, "name")]
     results += [by_name.check(store), by_name.index_states(store), regions(store, by_name)]
     results += [by_name.select(by_name.c.age == 30).explain(store), by_name.select().limit(2).page(store)]
     results += [export(store, by_name, tmp_path / "users.csv"), Index(Desc("age"))]

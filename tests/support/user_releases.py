@@ -21,11 +21,6 @@ def filled(db, table, count=40, **values):
     return table
 
 
-def warnings(db, table, **options):
-    steps = plan(db, [table], **options)
-    return [(step.action, step.name, step.when) for step in steps if step.action in ("unsafe", "note")]
-
-
 def data_of(db, table):
     """Return all pairs of a store, except the two in which a table notes the classes that have used it."""
     place = table.schema.place
@@ -37,8 +32,3 @@ def edit_catalog(db, table, edit):
         row = json.loads(txn.get(catalog_key_of(table)))
         edit(row)
         txn.put(catalog_key_of(table), json.dumps(row).encode())
-
-
-def named(*names, **options):
-    """Declare a release that reads one field under these names, the present one last."""
-    return release((names[-1], str, ""), renamed=dict.fromkeys(names[:-1], names[-1]), **options)

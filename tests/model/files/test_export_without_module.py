@@ -135,7 +135,12 @@ def test_new_fields_load_back(db, name, tmp_path, suffix, kind):
     new = Table(name, newer, key="id", version=1)
     old.put(db, older(id=1, kg=1.5))
     new.put(db, row := newer(id=2, kg=2.5, in_grams=2500, day=datetime.date(2026, 3, 1), code=b"\xff"))
-    assert read(new, exported(db, name, tmp_path, suffix)) == ([newer(id=1, kg=1.5), row], [])
+    file = exported(db, name, tmp_path, suffix)
+    assert read(new, file) == ([newer(id=1, kg=1.5), row], [])
+
+    assert read(old, file) == ([older(id=1, kg=1.5), older(id=2, kg=2.5)], [])
+    refused = stopped_load(db, Table(name + "_copy", older, key="id", version=1), file)
+    assert re.search(r"the source has '\w+', '\w+', '\w+', which the class would drop", str(refused.error))
 
 
 @pytest.mark.long(after=1)
@@ -150,10 +155,6 @@ def test_a_row_without_its_upgrade_is_refused(tmp_path, suffix):
         assert waiting
         assert all("version 0" in row.reason for row in waiting)
         assert all(row == table.get(db, row.id) for row in rows if row not in waiting)
-
-    assert read(old, file) == ([older(id=1, kg=1.5), older(id=2, kg=2.5)], [])
-    refused = stopped_load(db, Table(name + "_copy", older, key="id", version=1), file)
-    assert re.search(r"the source has '\w+', '\w+', '\w+', which the class would drop", str(refused.error))
 
 
 @each_value(each_format, each_kind)

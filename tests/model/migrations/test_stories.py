@@ -1,4 +1,4 @@
-"""What goes wrong when a table's changes are inferred, and ends well with migrations."""
+"""Changes of tables that several releases, services and scripts share."""
 
 import datetime
 
@@ -14,7 +14,6 @@ from pytikv.model import (
     SchemaError,
     Table,
     UniqueViolation,
-    apply,
     columns,
 )
 from tests.support.changed_tables import record, table
@@ -84,8 +83,6 @@ def test_no_service_deletes_the_field_of_another(db, migrations, deploy):
     deploy(billing, profiles)
     migrations.finish(db)
     profiles.put(db, profiles.cls(1, "ann"))
-    with pytest.raises(SchemaError, match="pytikv schema"):
-        profiles.migrate(db, drop=["credit"])
     assert billing.get(db, 1).credit == 500
 
 
@@ -117,8 +114,6 @@ def test_no_service_removes_the_reference_of_another(db, deploy, tmp_path):
     customers, shipping = Table("customer", record(id=int), key="id"), table(customer=int, carrier=(str, ""))
     orders = table(customer=int, options={"index": ["customer"], "refs": {"customer": Ref(customers)}})
     deploy(customers, orders, shipping)
-    with pytest.raises(SchemaError, match="pytikv schema"):
-        apply(db, [shipping])
     other = Migrations(tmp_path / "shipping")
     other.make([shipping], "initial")
     with pytest.raises(SchemaError, match="folder"):

@@ -149,7 +149,6 @@ def test_an_update_keeps_unknown_members_but_not_those_that_it_removes():
     codec = codec_of(cls, plain=True, renamed={"old": "value"})
     stored = [b'{"id":1,"value":2,"old":2,"new":3}']
     assert codec.updated(stored, cls(1, 2), cls(1), [["id", "value"]], 0) == [b'{"id":1,"new":3}']
-    assert codec.body.mirrored(stored[0], stored[0], {"old": "value"}) is None
 
 
 def test_a_page_is_decoded_at_once_only_if_every_value_is_usual():

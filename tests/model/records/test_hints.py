@@ -14,7 +14,7 @@ from typing_extensions import TypeAliasType
 
 from pytikv.model.records import hints
 from pytikv.model.records.fields import classes_of, has_records, is_flat, kind_of, property_of, view_of
-from pytikv.model.records.known import has_plain_defaults, is_read_method, runs_code
+from pytikv.model.records.known import _is_read_method, has_plain_defaults, runs_code
 from pytikv.model.records.nested_defaults import class_defaults, storing_defaults
 from pytikv.model.records.renames import names_for, resolved, to_fields
 
@@ -138,7 +138,7 @@ def test_the_methods_that_a_read_may_call():
     members = dict.fromkeys(["__setattr__", "__getattr__", "__repr__", "__private", "public__", "plain"], method)
     members |= {"__version__": 1, "__post_init__": functools.partial(method)}
     for cls in (type("Base", (), members), dataclasses.make_dataclass("Row", [], namespace=members)):
-        assert [name for name in members if is_read_method(cls, name)] == [
+        assert [name for name in members if _is_read_method(cls, name)] == [
             "__setattr__",
             "__getattr__",
             "__post_init__",

@@ -10,8 +10,7 @@ import msgspec
 import pydantic
 import pytest
 
-from pytikv.model import Index, RowError, SchemaError, Table
-from pytikv.model.migrations import Migrations
+from pytikv.model import Index, Migrations, RowError, SchemaError, Table
 from tests.support.cases import each_pair, each_value
 from tests.support.table_parts import codec_of, row_key_of
 from tests.support.unstored_tables import put_unstored

@@ -12,8 +12,6 @@ import pytest
 
 from pytikv.model import Index, Table, UniqueViolation, columns
 from tests.support.cases import each_value
-from tests.support.table_parts import writer_of
-from tests.support.user_releases import release
 
 SEEN = datetime.datetime(2024, 5, 1, 12, 30, tzinfo=datetime.UTC)
 
@@ -164,18 +162,6 @@ def test_a_validator_of_a_nested_value(db):
     new.delete(db, 2)
     report = new.check(db)
     assert (report.entries, report.problems) == (1, [])
-
-
-def test_only_code_of_the_class_or_an_index_that_looks_inside_can_make_rows_drift():
-    def can_drift(hint, index, **members):
-        return writer_of(
-            release(("home", hint), index=[index], members={"text": property(str), **members})
-        ).encoder.can_drift
-
-    for index in (Index("id", where=bool), Index("id", covering=["home"]), "text"):
-        assert (can_drift(Plain, index), can_drift(int, index)) == (True, False)
-    assert not can_drift(Plain, "id")
-    assert can_drift(int, "id", __post_init__=lambda _: None)
 
 
 def test_a_drifted_row_without_entries_enters_a_partial_index(db):

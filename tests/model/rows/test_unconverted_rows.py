@@ -8,8 +8,7 @@ from uuid import UUID
 
 import pytest
 
-from pytikv.model import RowExists, Table
-from pytikv.model.migrations import Migrations
+from pytikv.model import Migrations, RowExists, Table
 from pytikv.model.storage.dispatch import in_client
 from tests.support.direct_writes import write_pairs
 from tests.support.table_parts import encoded_row, row_pairs_of, writer_of

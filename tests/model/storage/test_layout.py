@@ -40,12 +40,9 @@ def test_the_keys_beside_the_entries():
         (row_key, (0, shard, 5)),
         (layout.group_key(key, "g"), (1, shard, 5, "g")),
         (layout.catalog_key, (2,)),
-        (layout.note_key(row_key), (3, shard, 5)),
         (layout.late_key("i", 9, b"note"), (4, "i", *late)),
     ]:
         assert decode(stored) == ("t", *parts)
-    assert layout.row_of_group(layout.group_key(key, "g")) == (row_key, "g")
-    assert layout.noted_row_key(layout.note_key(row_key)) == row_key
 
 
 def test_the_forms_of_entries():

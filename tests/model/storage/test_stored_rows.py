@@ -41,8 +41,6 @@ def test_entries_are_computed_as_far_as_the_values_allow():
     ]:
         held = rows.stored.entries_of(rows.layout, row_with(rows, *bodies), **options)
         assert ([entry.values[0] for entry in held.entries], list(held.unknown), held.is_guess) == expected, bodies
-    assert vars(rows.stored.as_stored(row_with(rows, main))) == {"id": 1, "age": 5, "city": "Oslo"}
-    assert rows.stored.as_stored(row_with(rows, main, group)) == Row(1, 5, note="ab")
 
 
 def test_a_page_has_its_records_only_if_they_are_whole_and_need_no_upgrade():

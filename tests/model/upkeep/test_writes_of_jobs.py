@@ -70,4 +70,5 @@ def test_a_repair_writes_no_entry_of_an_index_that_was_dropped_meanwhile(new_pla
     with place.connect() as db, place.connect() as other:
         table = filled(db, release(NAME, index=["name"]), 3)
         report = table.check(db, repair=True, batch=2, on_progress=lambda _: plain.drop_index(other, "name"))
-        assert (report.found, report.repaired, report.entries) == (1, 0, 0)
+        assert (report.rows, report.repaired, report.entries) == (3, 0, 0)
+        assert list(db.snapshot().scan(*layout_of(table).ranges("name")[0])) == []

@@ -38,7 +38,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.loose import Loose
 from pytikv.model.storage.key_encoding import KeyEncoding, Range, without_desc
-from pytikv.model.storage.place import GROUPS, NOTES, SWEEPS
+from pytikv.model.storage.place import GROUPS, SWEEPS
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, verdict
 from pytikv.model.storage.tuple_pages import cut, decode_column
 from pytikv.model.storage.tuples import decode, encode, encode_int, prefix_range
@@ -108,7 +108,6 @@ class Layout:
         self.catalog_key = place.catalog_key
         self._rows_head = place.rows_head
         self._groups_head = schema.prefix + encode((schema.name,)) + GROUPS
-        self._notes_head = schema.prefix + encode((schema.name,)) + NOTES
         self._index_heads = {name: place.index_head(name) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
@@ -219,10 +218,6 @@ class Layout:
     def group_range(self) -> Range:
         """Return the range of the values of all groups, declared or not."""
         return self.schema.place.group_range
-
-    def note_range(self) -> Range:
-        """Return the range of all notes."""
-        return prefix_range(self._notes_head)
 
     def _shard(self, data: bytes) -> bytes:
         return self._shards[zlib.crc32(data) % len(self._shards)] if self._shards else b""

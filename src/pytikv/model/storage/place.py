@@ -13,7 +13,7 @@ from pytikv.model.storage.tuples import decode_first, encode, prefix_range
 ROWS: Final = encode((0,))
 GROUPS: Final = encode((1,))
 _CATALOG: Final = encode((2,))
-NOTES: Final = encode((3,))
+# Earlier versions store their upgrade notes under 3.
 SWEEPS: Final = encode((4,))
 _DESCRIPTION: Final = encode((5,))
 GUARDS: Final = encode((6,))

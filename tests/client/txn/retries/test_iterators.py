@@ -151,8 +151,6 @@ LEFT_OUT = {
     *("Condition.of_chain terms", "context.from_headers headers"),
     *("Has.of_chain terms", "Field older_stored_names", "Migrations.make drops", "Migrations.make tables"),
     *("Field retired_names", "Record dropped"),
-    # It commits by itself, so the retry of a surrounding transaction loses nothing.
-    "Table.migrate drop",
 }
 _OF_OTHER_JOBS = re.compile(r"pytikv\.(backup|cluster|k8s|logging|metrics|testing|tracing)\b")
 _MANY = re.compile(r"\b(Iterable|Iterator|Sequence|Collection|PairsArgument|Tables)\b")

@@ -11,6 +11,7 @@ import pytest
 
 from pytikv.model import SchemaError, Table
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, User, column, fill, pairs, users
+from tests.support.unstored_tables import put_unstored
 
 NAMED = (USER % "").replace("], key", ', Field("name", str)], key')
 POSITIVE = (USER % "").replace("int, missing=0", "Annotated[int, Limits(ge=0)], missing=0")
@@ -62,7 +63,7 @@ class Repairing(pydantic.BaseModel):
 
 def test_a_row_that_only_a_validator_repairs_may_be_rewritten_until_finish(folder, db):
     old = Table("user", pydantic.create_model("Repairing", id=(int, ...), nick=(str | None, ...)), key="id")
-    old.put(db, old.cls(id=1, nick=None))
+    put_unstored(db, old, old.cls(id=1, nick=None))
     new = Table("user", Repairing, key="id")
     new.put(db, Repairing(id=2, nick="ada"))
     folder.make([new], "initial")
@@ -116,7 +117,7 @@ class Tree(pydantic.BaseModel):
 def test_no_type_of_the_deployed_class_counts_as_narrower(folder, db, hint, caplog):
     more = (Optional[hint], None)  # noqa: UP045 (not all hints support `|`)
     old = Table("user", pydantic.create_model("Old", id=(int, ...), nick=(str | None, ...), more=more), key="id")
-    old.put(db, old.cls(id=1, nick=None))
+    put_unstored(db, old, old.cls(id=1, nick=None))
     new = Table("user", pydantic.create_model("New", __base__=Repairing, more=more), key="id")
     new.put(db, new.cls(id=2, nick="ada"))
     folder.make([new], "initial")

@@ -4,7 +4,6 @@ import dataclasses
 
 import pytest
 
-from pytikv import model
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import CheckViolation, ReferenceViolation, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.storage.dispatch import in_client
@@ -339,10 +338,9 @@ def test_truncate_keeps_the_records(shop, db):
 @pytest.mark.usefixtures("shop")
 def test_the_calls_that_go_by_a_declaration_refuse_a_managed_table(db):
     table, before = orders(), pairs(db)
-    calls = [(model.plan, [table]), (model.apply, [table]), (model.accept, [table], []), (table.migrate,)]
-    for call, *arguments in [*calls, (table.build_index, "user"), (table.drop_index, "other")]:
+    for call, name in [(table.build_index, "user"), (table.drop_index, "other")]:
         with pytest.raises(SchemaError, match="is managed by migrations"):
-            call(db, *arguments)
+            call(db, name)
     assert pairs(db) == before
 
 
