@@ -155,6 +155,14 @@ def test_an_index_with_code_leaves_the_rows_readable(db):
         coded.put(db, coded.cls(2))
 
 
+def test_a_wider_class_writes_only_the_values_of_the_stored_type(db):
+    old, new = table(count=NUMBER), table(count=(int | None, 0))
+    old.put(db, old.cls(1))
+    new.put(db, new.cls(2, 5))
+    with pytest.raises(RowError, match="A wider type needs a migration"):
+        new.put(db, new.cls(3, None))
+
+
 def checked():
     cls = record(id=int, name=TEXT, credit=NUMBER)
     return Table("t", cls, key="id", checks={"credit": columns(cls).credit >= 0})

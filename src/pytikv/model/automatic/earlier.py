@@ -9,19 +9,21 @@ Each function yields the text of an error: what differs, and then what to do.
 
 from __future__ import annotations
 
+import dataclasses
 import json
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow, marked_version
-from pytikv.model.description.field_types import TOP
+from pytikv.model.description.field_types import CLASS, MEMBERS, TOP
 from pytikv.model.description.stored_form import decode, fields_in
 from pytikv.model.description.value import Description, FieldDescription
-from pytikv.model.schemas.fields import Field, Record, definitions_in
+from pytikv.model.schemas.fields import Field, Record, by_name, definitions_in
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
-from pytikv.model.schemas.subtypes import conflict
-from pytikv.model.schemas.types import is_record
+from pytikv.model.schemas.subtypes import conflict, includes
+from pytikv.model.schemas.types import Type, arms_of, choice, inner_types, is_record, map_records, with_inner_types
+from pytikv.model.schemas.values import fault_of
 from pytikv.model.storage.place import Place
 from pytikv.types import MAX_TIMESTAMP
 
@@ -34,6 +36,8 @@ _ADOPT_AS_STORED: Final = (
     "that, schema make NAME writes the migration for the change"
 )
 _WRITE_IN_FULL: Final = "let a class that declares it write first, which stores the table's schema"
+_IF_REMOVED: Final = "If it was removed from all classes, declare it again, and remove it later with a migration"
+ANY_RECORD: Final[Type] = {"$ref": ""}
 
 FieldName = tuple[str, str]
 """The name of a record, which is empty for the row itself, and the stored name of one of its fields."""
@@ -70,24 +74,50 @@ def misreads(declaration: Declaration, own: StoredSchema | None, past: Past) -> 
         yield f"its rows have codec={past.description.codec!r}: declare the table as it is stored"
     # The functions of an upgrade may change any field.
     if declaration.upgrades_to <= past.description.version:
-        yield from (f"{text}: {_ADOPT_AS_STORED}" for text in type_conflicts(own, past.description))
+        yield from (f"{text}: {_ADOPT_AS_STORED}" for text in type_conflicts(own, past, past.description))
         yield from _of_names(own, past, past.description)
-        # A class that requires a field raises an error for a row without it, which is no wrong value.
-        yield from (text for field, text in _changed_defaults(own, past) if field.missing or field.default)
+        yield from _changed_defaults(own, past)
 
 
-def type_conflicts(schema: StoredSchema, described: Description) -> Iterator[str]:
-    """Name the described fields whose stored values a schema would read as something else."""
+def type_conflicts(schema: StoredSchema, past: Past, described: Description) -> Iterator[str]:
+    """Name the described fields whose stored values a schema would read as something else.
+
+    Only `table apply` replaced a description. So a type that a later class has used on the table is accepted too.
+    """
     if described.codec == "protobuf":
         from pytikv.model.automatic.earlier_messages import message_differences
 
         yield from message_differences(schema, described)
         return
     for name, field in fields_for(schema, described).items():
-        stored = described.fields[name].schema
+        types = _recorded_types(field, past, schema.place)
         # A description defines its records elsewhere, and earlier ones describe some types differently.
-        if described.has_meanings and "$ref" not in json.dumps(stored) and (reason := conflict(stored, field.type)):
-            yield f"the field {name!r} has the type {described.type_text(stored)} in the store, and {reason}"
+        if not described.has_meanings or "$ref" in json.dumps(types):
+            continue
+        reasons = [conflict(one, field.type) for one in types]
+        if all(reasons):
+            stored = described.type_text(described.fields[name].schema)
+            yield f"the field {name!r} has the type {stored} in the store, and {reasons[0]}"
+
+
+def _recorded_types(field: Field, past: Past, place: Place) -> list[Type]:
+    """Return the types of a top-level field in the description, and then in the classes that were used after it."""
+    classes = filter(None, [past.description, *noted_classes(past.row, place, only_newer=True)])
+    return [one.schema for cls in classes for one in cls.fields.values() if one.identity in field.stored_names]
+
+
+def comparable(described: Type) -> Type:
+    """Return a described type in the form of a schema, without the alternatives whose values only a class knows."""
+    arms: list[Type] = []
+    for arm in arms_of(described):
+        is_flag = MEMBERS in arm and arm.get("type") == "integer"
+        if "$ref" in arm:
+            arms.append(ANY_RECORD)
+        elif "enum" in arm:
+            arms += arms_of(choice(arm["enum"]))
+        elif CLASS not in arm and not is_flag:
+            arms.append(with_inner_types(arm, list(map(comparable, inner_types(arm)))))
+    return {"anyOf": arms}
 
 
 def _of_names(own: StoredSchema, past: Past, described: Description) -> Iterator[str]:
@@ -103,19 +133,22 @@ def _of_names(own: StoredSchema, past: Past, described: Description) -> Iterator
         )
 
 
-def _changed_defaults(own: StoredSchema, past: Past) -> Iterator[tuple[Field, str]]:
-    """Yield the fields that rows may lack, and for which the class has another constant default than they had."""
-    for field, old in _fields_that_rows_may_lack(own, past):
-        if old.default and old.default != field.missing:
-            text = (
+def _changed_defaults(own: StoredSchema, past: Past) -> Iterator[str]:
+    """Name the fields that rows may lack, and for which the class has another constant default than they had."""
+    for _, field, old in _fields_that_rows_may_lack(own, past):
+        if old.default and _has_constant_default(field) and old.default != field.missing:
+            yield (
                 f"the default of the field {field.name!r} has changed, and rows may lack that field: run pytikv schema "
                 f"make initial, give the field missing={old.default[0]!r} in that file, and run pytikv schema apply"
             )
-            yield field, text
 
 
-def _fields_that_rows_may_lack(own: StoredSchema, past: Past) -> Iterator[tuple[Field, FieldDescription]]:
-    """Yield each such field with its earlier description."""
+def _has_constant_default(field: Field) -> bool:
+    return bool(field.missing) and not has_computed_default(field)
+
+
+def _fields_that_rows_may_lack(own: StoredSchema, past: Past) -> Iterator[tuple[str, Field, FieldDescription]]:
+    """Yield each such field between the name of its record and its earlier description."""
     # A message has protobuf's own defaults.
     if own.codec == "protobuf" or past.description is None:
         return
@@ -124,7 +157,7 @@ def _fields_that_rows_may_lack(own: StoredSchema, past: Past) -> Iterator[tuple[
         name = next((one for one in ((record, name) for name in field.stored_names) if one in earlier), None)
         is_key = record == TOP and field.name in own.key_fields
         if name is not None and not is_key and _may_lack(past.row, past.description, name):
-            yield field, earlier[name]
+            yield record, field, earlier[name]
 
 
 def has_computed_default(field: Field) -> bool:
@@ -161,31 +194,83 @@ def _awaits_upgrade(version: int) -> str:
     return f"rows may await the upgrade to version {version}: {advice}"
 
 
+def with_earlier_defaults(own: StoredSchema, past: Past) -> StoredSchema:
+    """Return a schema that allows the rows which lack a field, although the class has no constant default for it.
+
+    Such rows keep the recorded default. If there is none, the field may be absent, and the class computes its value.
+    """
+    changed: dict[FieldName, Field] = {}
+    for record, field, old in _fields_that_rows_may_lack(own, past):
+        if _has_constant_default(field) or field.may_be_absent or old.is_required:
+            continue
+        if old.default and fault_of(field.type, old.default[0]) is None:
+            changed[record, field.name] = dataclasses.replace(field, missing=old.default)
+        elif field.is_required:
+            changed[record, field.name] = dataclasses.replace(field, may_be_absent=True)
+
+    def edited(record: Record, name: str) -> Record:
+        fields = [changed.get((name, field.name), field) for field in record.fields.values()]
+        fields = [dataclasses.replace(field, type=map_records(field.type, edited_arm)) for field in fields]
+        return dataclasses.replace(record, fields=by_name(fields))
+
+    def edited_arm(arm: Type) -> Type:
+        if not is_record(arm):
+            return arm
+        record = Record.of(arm)
+        return edited(record, record.name).type
+
+    return own.with_record(edited(own.record, TOP)) if changed else own
+
+
 def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> Iterator[str]:
     """Yield why the schema of a class cannot become that of the table, although the class can read it."""
     yield from _of_indexes(declaration, past.row)
     yield from _of_links(declaration, past.row)
     for name in _omitted_fields(own, past):
-        yield f"the class lacks the stored field {name!r}: {_WRITE_IN_FULL}"
+        yield f"the class lacks the stored field {name!r}: {_WRITE_IN_FULL}. {_IF_REMOVED}"
     version = max(past.row.oldest_version(MAX_TIMESTAMP), past.description.version if past.description else 0)
     if version > own.version:
         yield f"the class lacks version={version}: {_WRITE_IN_FULL}"
     if past.description is None:
         return
     for option in omitted_options(own, past.description):
-        yield f"the class lacks {option}: {_WRITE_IN_FULL}"
-    expiring = fields_for(own, past.description).get(past.description.expires or "")
-    if own.expires not in (None, expiring and expiring.name):
+        # Declaring an expiry again would delete rows.
+        if_removed = f"If it was removed, {ADOPT}" if option.startswith("expires=") else _IF_REMOVED
+        yield f"the class lacks {option}: {_WRITE_IN_FULL}. {if_removed}"
+    if own.expires is not None and own.expires not in _recorded_expiries(own, past):
         yield f"expires={own.expires!r} is new, and would delete rows: {_ADOPT_AS_STORED}"
-    yield from (text for _, text in _changed_defaults(own, past))
-    for field, old in _fields_that_rows_may_lack(own, past):
-        if has_computed_default(field) and not old.is_required:
+    yield from _narrower_types(own, past)
+    yield from _changed_defaults(own, past)
+    for _, field, old in _fields_that_rows_may_lack(own, past):
+        if has_computed_default(field) and not old.is_required and old.default != (None,):
             yield f"a function computes the default of the field {field.name!r}, which rows may lack: {ADOPT}"
     for field in _new_fields(own, past):
         if field.is_required or has_computed_default(field):
             yield f"the new field {field.name!r} has no constant default for the stored rows: {_ADOPT_AS_STORED}"
         if field.stored_name in retired_names(past.row).get(TOP, ()):
             yield f"the new field {field.name!r} has the name of a removed one, which old rows may store: {ADOPT}"
+
+
+def _recorded_expiries(own: StoredSchema, past: Past) -> Iterator[str]:
+    """Yield the fields of a class by which the described class, or a later one, has expired rows."""
+    for cls in filter(None, [past.description, *noted_classes(past.row, own.place, only_newer=True)]):
+        if field := fields_for(own, cls).get(cls.expires or ""):
+            yield field.name
+
+
+def _narrower_types(own: StoredSchema, past: Past) -> Iterator[str]:
+    """Name the fields that allow fewer values than in every recorded class. The schema would refuse their writes."""
+    if own.codec == "protobuf" or past.description is None or not past.description.has_meanings:
+        return
+    for field in own.fields.values():
+        types = _recorded_types(field, past, own.place)
+        if not types or "$ref" in json.dumps(types):
+            continue
+        if not any(includes(field.type, comparable(one)) for one in types):
+            yield (
+                f"the field {field.name!r} allows fewer values than {past.description.type_text(types[-1])}, its "
+                f"stored type: {_WRITE_IN_FULL}. If all classes have the narrower type, {ADOPT}"
+            )
 
 
 def omitted_options(schema: StoredSchema, described: Description) -> Iterator[str]:

@@ -159,7 +159,7 @@ class FirstUse:
         self._rows.catalog.refuse_moved(declaration.moved(row))
         for reason in earlier.unfinished_conversions(past, self._place):
             raise self._refusal(reason)
-        own = self._own_schema()
+        own = earlier.with_earlier_defaults(self._own_schema(), past)
         codecs = () if described or self._place.is_text else filter(None, map(codec_of, first_rows))
         for reason in itertools.chain(
             (

@@ -52,9 +52,12 @@ def _may_be_lacking(field: Field) -> bool:
 
 
 class Constraints:
-    """The constraints of one schema. Only the types of the fields `names` are checked, by default those of all."""
+    """The constraints of one schema. Only the types of the fields `names` are checked, by default those of all.
 
-    def __init__(self, schema: StoredSchema, names: Collection[str] | None = None) -> None:
+    `advice` ends the error for a value that the stored type does not allow.
+    """
+
+    def __init__(self, schema: StoredSchema, names: Collection[str] | None = None, advice: str = "") -> None:
         chosen = [field for name, field in schema.fields.items() if names is None or name in names]
         self._fields = [field for field in chosen if field.written_type != ANY or field.is_required]
         self._table = schema.name
@@ -67,7 +70,7 @@ class Constraints:
             self._types = MessageTypes(schema.name, self._fields, self._codec)
         else:
             self._codec = codec = ManagedCodec(records, schema, fit(declared, schema))
-            self._types = _MemberTypes(schema, self._fields, codec)
+            self._types = _MemberTypes(schema, self._fields, codec, advice)
         # Only the records know that a protobuf field is unset.
         get = records.get if schema.codec == "protobuf" else getattr
         self._checks = RowChecks(schema.name, schema.checks, get) if schema.checks else None
@@ -90,8 +93,9 @@ class Constraints:
 class _MemberTypes:
     """The types of some fields of rows in JSON or MessagePack."""
 
-    def __init__(self, schema: StoredSchema, fields: Sequence[Field], codec: ManagedCodec[Any]) -> None:
+    def __init__(self, schema: StoredSchema, fields: Sequence[Field], codec: ManagedCodec[Any], advice: str) -> None:
         self._table = schema.name
+        self._advice = advice
         self._fields = fields
         self._codec = codec
         self._body = codec.translated
@@ -144,6 +148,8 @@ class _MemberTypes:
         text = f"{fault.reason}. The stored schema allows {type_text(field.written_type)}, not {shown(value)}"
         if field.announced is not None and fault_of(field.announced, value) is None:
             text += ". The value is allowed after pytikv schema finish, when no older release reads it"
+        elif field.writable is None:
+            text += self._advice
         raise self._error(field, fault.path, text)
 
     def _error(self, field: Field, inner: Sequence[str], text: str) -> RowError:

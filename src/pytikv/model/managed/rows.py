@@ -129,7 +129,7 @@ class BoundRows(Rows[R]):
         yield from self._for_omitted_fields(fit)
         unproven = self._unproven_fields(fit)
         if unproven or schema.checks:
-            yield Validation(Constraints(schema, unproven))
+            yield Validation(Constraints(schema, unproven, advice=". A wider type needs a migration"))
         for name, check in in_names_of(declared.replace(indexes={}), schema).checks.items():
             if check not in schema.checks.values():
                 yield DeclaredCheck(RowChecks(schema.name, {name: declared.checks[name]}, records.get))

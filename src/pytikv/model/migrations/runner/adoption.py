@@ -19,7 +19,9 @@ from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.automatic.additions import without_rules
 from pytikv.model.automatic.earlier import (
+    ANY_RECORD,
     Past,
+    comparable,
     described_fields,
     fields_for,
     noted_classes,
@@ -32,7 +34,7 @@ from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.stored_schema import read_schema
-from pytikv.model.description.field_types import CLASS, MEMBERS, TOP
+from pytikv.model.description.field_types import TOP
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import RowError, SchemaError, shown
 from pytikv.model.managed.binding import shared_rows
@@ -55,7 +57,7 @@ from pytikv.model.schemas.fit import fit, in_names_of, type_conflict
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
 from pytikv.model.schemas.subtypes import includes
 from pytikv.model.schemas.text import type_text
-from pytikv.model.schemas.types import Type, arms_of, choice, inner_types, map_records, with_inner_types
+from pytikv.model.schemas.types import map_records
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.upgrades import UpgradeFunction, plain_fields
@@ -72,7 +74,6 @@ Functions = Mapping[int, UpgradeFunction]
 """The `upgrade` of a `CreateTable`."""
 
 _REPAIRS: Final = (Backfill, Run, AlterField, SetMissing, DropField)
-_ANY_RECORD: Final[Type] = {"$ref": ""}
 
 
 async def read_past(reader: Reader, schema: StoredSchema) -> Past:
@@ -242,8 +243,8 @@ def _fits_running_release(schema: StoredSchema, past: Past) -> bool:
             if field.is_required and not _matches(described, name, field):
                 return False
             # The fields of nested records are compared one by one.
-            allowed = map_records(field.type, lambda arm: _ANY_RECORD)
-            written = [_comparable(one.schema) for one in _matches(newest, name, field)]
+            allowed = map_records(field.type, lambda arm: ANY_RECORD)
+            written = [comparable(one.schema) for one in _matches(newest, name, field)]
             if written and not any(includes(allowed, one) for one in written):
                 return False
     return True
@@ -255,20 +256,6 @@ def _matches(known: Mapping[tuple[str, str], FieldDescription], record: str, fie
     # A nested class may have been renamed, so that only the names of its fields are left to compare.
     records = {record} if record in names else names - {TOP}
     return [one for (name, stored), one in known.items() if name in records and stored in field.stored_names]
-
-
-def _comparable(described: Type) -> Type:
-    """Return a described type in the form of a schema, without the alternatives whose values only a class knows."""
-    arms: list[Type] = []
-    for arm in arms_of(described):
-        is_flag = MEMBERS in arm and arm.get("type") == "integer"
-        if "$ref" in arm:
-            arms.append(_ANY_RECORD)
-        elif "enum" in arm:
-            arms += arms_of(choice(arm["enum"]))
-        elif CLASS not in arm and not is_flag:
-            arms.append(with_inner_types(arm, list(map(_comparable, inner_types(arm)))))
-    return {"anyOf": arms}
 
 
 # --- the catalog row and the description ------------------------------------------------------------------------------
@@ -285,8 +272,8 @@ def _differences(schema: StoredSchema, past: Past, upgrade: Functions) -> Iterat
         # The functions may remove or convert any field of an older class. The rows show what they leave.
         if described.version > max(upgrade, default=-1):
             written.update(field.identity for field in described.fields.values())
-            yield from type_conflicts(schema, described)
-        yield from _of_description(schema, described)
+            yield from type_conflicts(schema, past, described)
+        yield from _of_description(schema, row, described)
     reserved = {one.stored_name for one in schema.dropped} if schema.codec == "protobuf" else set[str]()
     for name in sorted(written - names_in(schema.record) - schema.tag.keys() - reserved):
         yield f"it leaves out the field {name!r}"
@@ -302,7 +289,7 @@ def _of_keys(schema: StoredSchema, row: CatalogRow) -> Iterator[str]:
     for name in sorted(row.index_states.keys() & row.live()):
         stored, own = row.forms.get(name), declaration.forms.get(name)
         if own is None:
-            yield f"it leaves out the index {name!r}"
+            yield f"it leaves out the index {name!r} (if no class declares it, call table.drop_index(db, {name!r}))"
         elif stored and not _has_code(stored) and (change := compare(stored, own)):
             yield f"its index {name!r} is not the stored one ({change})"
     for name in sorted(row.foreign.keys() & schema.indexes.keys()):
@@ -324,11 +311,14 @@ def _of_links(schema: StoredSchema, row: CatalogRow) -> Iterator[str]:
             yield f"the reference of {link.name!r} has on_delete={link.on_delete!r} in the store"
 
 
-def _of_description(schema: StoredSchema, described: Description) -> Iterator[str]:
+def _of_description(schema: StoredSchema, row: CatalogRow, described: Description) -> Iterator[str]:
     if described.codec != schema.codec:
         yield f"the rows have the codec {described.codec!r}"
     if described.version > schema.version:
         yield f"it leaves out version={described.version}"
+    if row.stored_memory.get("ignores_expiry"):
+        # A later class has written the table without the described expiry.
+        described = dataclasses.replace(described, expires=None)
     yield from (f"it leaves out {option}" for option in omitted_options(schema, described))
 
 

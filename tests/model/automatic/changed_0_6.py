@@ -1,0 +1,47 @@
+"""The tables of `changed_0_6.json`. Each had two classes under pytikv 0.6.0, without a `table apply` between them.
+
+That version printed the sample with `python -m tests.model.automatic.changed_0_6`. Do not renew it.
+"""
+
+import dataclasses
+import datetime
+import json
+import uuid
+
+import pytikv
+from tests.model.automatic.tables import pairs, record, table
+
+NUMBER = (int, 0)
+TIME = (datetime.datetime | None, None)
+DAY = datetime.date(2020, 1, 2)
+
+
+def made_by(hint, factory):
+    return hint, dataclasses.field(default_factory=factory)
+
+
+def homes(**fields):
+    home = record("Home", floor=NUMBER, **fields)
+    return table("nested", count=NUMBER, home=made_by(home, home))
+
+
+# The first class of each pair wrote the row with the id 1, and then the second wrote that with the id 2.
+RELEASES = {
+    "type": lambda: (table("type", day=(str, str(DAY))), table("type", day=(datetime.date, DAY))),
+    "narrower": lambda: (table("narrower", count=(int | None, 0)), table("narrower", count=NUMBER)),
+    "wider": lambda: (table("wider", count=NUMBER), table("wider", count=(int | None, 0))),
+    "expiry": lambda: (table("expiry", until=TIME), table("expiry", until=TIME, options={"expires": "until"})),
+    "list": lambda: (table("list", count=NUMBER), table("list", count=NUMBER, tags=made_by(list[str], lambda: ["a"]))),
+    "token": lambda: (table("token", count=NUMBER), table("token", count=NUMBER, token=made_by(uuid.UUID, uuid.uuid4))),
+    "nested": lambda: (homes(), homes(keys=made_by(list[str], lambda: ["a"]))),
+    "no field": lambda: (table("no-field", count=NUMBER, fax=(str, "1")), table("no-field", count=NUMBER)),
+    "no revision": lambda: (table("no-rev", rev=NUMBER, options={"revision": "rev"}), table("no-rev", rev=NUMBER)),
+    "no expiry": lambda: (table("no-end", until=TIME, options={"expires": "until"}), table("no-end", until=TIME)),
+}
+
+if __name__ == "__main__":
+    with pytikv.TransactionClient.connect("embedded://:memory:", strict=False) as client:
+        for declare in RELEASES.values():
+            for key, one in enumerate(declare(), 1):
+                one.put(client, one.cls(key))
+        print(json.dumps({key.hex(): value.hex() for key, value in pairs(client).items()}, indent=1))

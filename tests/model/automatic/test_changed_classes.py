@@ -1,0 +1,81 @@
+"""A table opens with the class that wrote it last under pytikv 0.6, although an older one is described."""
+
+import json
+from pathlib import Path
+from typing import Literal
+
+import pytest
+
+from pytikv.model import SchemaError
+from tests.model.automatic import changed_0_6
+from tests.model.automatic.changed_0_6 import DAY, RELEASES
+from tests.model.automatic.tables import dicts, pairs, table
+
+
+@pytest.fixture(autouse=True)
+def sample(db):
+    stored = json.loads(Path(changed_0_6.__file__).with_suffix(".json").read_text())
+    db.run(lambda txn: txn.batch_put({bytes.fromhex(key): bytes.fromhex(value) for key, value in stored.items()}))
+
+
+FIRST_ROWS = {
+    "type": {"day": DAY},
+    "narrower": {"count": 0},
+    "wider": {"count": 0},
+    "expiry": {"until": None},
+    "list": {"count": 0, "tags": ["a"]},
+    "nested": {"count": 0, "home": {"floor": 0, "keys": ["a"]}},
+}
+
+
+@pytest.mark.parametrize("name", FIRST_ROWS)
+def test_the_last_class_reads_and_writes_every_row(db, name):
+    _, one = RELEASES[name]()
+    expected = [{"id": key, **FIRST_ROWS[name]} for key in (1, 2, 3)]
+    assert dicts(db, one) == expected[:2]
+    one.put(db, one.cls(3))
+    assert dicts(db, one) == expected
+    assert one.check(db).problems == []
+
+
+def test_a_row_that_lacks_a_computed_field_stays_writable(db):
+    _, one = RELEASES["token"]()
+    one.put(db, one.cls(3))
+    assert one.check(db).problems == []
+    assert one.update(db, 1, count=5) == one.get(db, 1)
+
+
+def test_a_class_that_is_narrower_than_all_recorded_ones_stores_no_schema(db):
+    script, before = table("narrower", count=(Literal[0, 1], 0)), pairs(db)
+    with pytest.raises(SchemaError, match="allows fewer values than int, its stored type: let a class"):
+        script.put(db, script.cls(3))
+    assert pairs(db) == before
+
+
+@pytest.mark.parametrize("name", ["no field", "no revision"])
+def test_what_was_removed_is_declared_again_and_then_removed_by_a_migration(db, migrations, name):
+    first, last = RELEASES[name]()
+    rows = dicts(db, last)
+    with pytest.raises(SchemaError, match="declare it again, and remove it later with a migration"):
+        last.delete(db, 3)
+    first.delete(db, 3)
+    migrations.make([first], "initial", from_store=db)
+    migrations.apply(db, stopped=True)
+    migrations.make([last], "remove", drops=["no-field.fax"] if name == "no field" else [])
+    migrations.apply(db, stopped=True)
+    last.delete(db, 3)
+    assert dicts(db, last) == rows
+
+
+def test_a_removed_expiry_does_not_return(db, migrations):
+    _, one = RELEASES["no expiry"]()
+    rows = dicts(db, one)
+    with pytest.raises(SchemaError, match="If it was removed, run pytikv schema make initial and"):
+        one.delete(db, 3)
+    migrations.make([one], "initial")
+    with pytest.raises(SchemaError, match=r"call table.drop_index\(db, 'until'\)"):
+        migrations.apply(db)
+    one.drop_index(db, "until")
+    migrations.apply(db)
+    one.delete(db, 3)
+    assert dicts(db, one) == rows
