@@ -17,7 +17,8 @@ from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.arguments import check_name
 from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.catalog.transitions import is_managed, refuse_managed
+from pytikv.model.catalog.row import READY
+from pytikv.model.catalog.transitions import has_automatic_schema, is_managed, refuse_managed
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.dispatch import Work, listed, on_whole_table
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
@@ -92,7 +93,14 @@ class TableUpkeep(Generic[R]):
         pace, schema = Pace(batch, jobs, rate, executor), self.rows.schema
 
         async def build(core: AsyncTransactionClient) -> Progress:
-            await refuse_managed(await core.snapshot(), schema.place, "build_index")
+            snapshot = await core.snapshot()
+            # Programs call this at their start, also beside a later release or after a rollback from it.
+            if (
+                await has_automatic_schema(snapshot, schema.place)
+                and (await self._index_states(core)).get(name) == READY
+            ):
+                return Progress(0, 0, None)
+            await refuse_managed(snapshot, schema.place, "build_index")
             if name not in schema.indexes:
                 raise InvalidArgument(f"table {schema.name!r} has no index {name!r}: declare it first")
             built = await Build(core, self.rows, pace, on_progress, name).run()

@@ -21,7 +21,8 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.crews import check_workers
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.linking import Linking
-from pytikv.model.catalog.transitions import Transitions, refuse_managed
+from pytikv.model.catalog.row import READY
+from pytikv.model.catalog.transitions import Transitions, has_automatic_schema, refuse_managed
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.inferred.catalog.descriptions import note_repair, save_description
 from pytikv.model.inferred.catalog.doubts import Doubt, recoded_by
@@ -145,7 +146,19 @@ def _checked(tables: Any, sample: int | None) -> list[Table[Any]]:
     return checked_tables(tables)
 
 
+async def _needs_nothing(db: AsyncTransactionClient, table: Table[Any]) -> bool:
+    """Return True if a later version of pytikv has stored a schema that fits the class, with all indexes ready.
+
+    Programs call `plan` or `apply` at their start, also beside a later release or after a rollback from it.
+    """
+    if not await has_automatic_schema(await db.snapshot(), table.schema.place):
+        return False
+    states = await table.index_states(db)
+    return all(state == READY for state in states.values())
+
+
 async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None) -> list[Step]:
+    tables = [table for table in tables if not await _needs_nothing(db, table)]
     for table in tables:
         await refuse_managed(await db.snapshot(), table.schema.place, "plan")
     plans = [await plan_of(db, table, sample, None) for table in tables]
@@ -164,6 +177,7 @@ async def _accept(
 async def _apply(
     db: AsyncTransactionClient, tables: list[Table[Any]], sample: int | None, pace: Pace, on_progress: OnStep | None
 ) -> list[Step]:
+    tables = [table for table in tables if not await _needs_nothing(db, table)]
     await check_workers(backend_of(db).rt, [db], pace.executor, [table.rows for table in tables])
     for table in tables:
         await fence_of(db, table.schema.place)
