@@ -9,7 +9,7 @@ from pytikv.model.managed.message_merging import Merger
 from pytikv.model.records import wire
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
-from tests.model.migrations.protobuf.releases import Releases
+from tests.model.managed.messages.releases import Releases
 
 PARTS = "Part one = 2; map<int32, Part> named = 3; repeated Part many = 4"
 

@@ -13,7 +13,7 @@ from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schemas.declared import schema_of
 from pytikv.model.schemas.fit import fit
 from pytikv.model.schemas.stored_form import decode, digest_of, encode
-from tests.model.migrations.protobuf.releases import Releases
+from tests.model.managed.messages.releases import Releases
 
 SCALARS = "double float int32 int64 uint32 uint64 sint32 sint64 fixed32 fixed64 sfixed32 sfixed64 bool string bytes"
 LEVEL = {"NONE": 0, "LOW": 1, "HIGH": 3}

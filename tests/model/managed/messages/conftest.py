@@ -1,6 +1,6 @@
 import pytest
 
-from tests.model.migrations.protobuf.releases import Releases
+from tests.model.managed.messages.releases import Releases
 
 
 @pytest.fixture(params=["tuple", "text"])
