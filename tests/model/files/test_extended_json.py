@@ -43,6 +43,8 @@ LEAVES = [
     (Any, {"$numberLong": "7"}, 7),
     (Any, {"$date": "2026-01-02T00:00:00Z"}, "2026-01-02T00:00:00Z"),
     (dict[str, str], OID, OID),
+    (tuple[dict[str, str], datetime.datetime], [OID, {"$date": "2026-01-02T00:00:00Z"}], (OID, DAY)),
+    (tuple[float, int], [0.5, {"$numberDouble": "3.0"}], (0.5, 3)),
 ]
 KINDS = {
     "dataclass": lambda **hints: dataclasses.make_dataclass("Doc", hints.items()),
@@ -137,3 +139,10 @@ def test_a_strict_load_takes_no_wrapper_for_a_dropped_name(strict_db, tmp_path):
     (path := tmp_path / "export.jsonl").write_text(json.dumps(document))
     assert load(strict_db, table, path).notes == ["'_id' is read as the field 'id'"]
     assert table.get(strict_db, "0b" * 12).visits == [visit(DAY)]
+
+
+@pytest.mark.parametrize(("hint", "value"), [(pydantic.AwareDatetime, DAY), (pydantic.PastDate, DAY.date())])
+def test_a_date_type_of_pydantic_shows_that_a_document_is_extended(hint, value):
+    cls = KINDS["pydantic"](times=list[hint], extra=dict[str, Any])
+    record = read(cls, {"times": [{"$date": "2026-01-02T00:00:00Z"}], "extra": {"id": OID}})
+    assert (record.times, record.extra) == ([value], {"id": OID["$oid"]})

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import decimal
+import itertools
 import re
 import typing
 from collections.abc import Iterable, Mapping, Sequence, Set
@@ -25,7 +26,7 @@ from pytikv.model.files.releases import other_names
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms_but_none, choices_of, class_of, is_a, member_hints, reachable, stored_value
 from pytikv.model.records.pydantic_schemas import code_gets_field, code_gets_record
-from pytikv.model.records.scalars import BY_CLASS
+from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 from pytikv.transfer.readers import Digits, json_text, plain_member, read_json
 
 WRAPPER_START: Final = '"$'
@@ -52,6 +53,8 @@ def _classes(arm: Any) -> set[type | None]:
     if choices := choices_of(arm):
         return {type(stored_value(one)) for one in choices}
     cls = class_of(arm)
+    if cls is not None and cls.__module__ == "pydantic.types" and cls.__name__ in PYDANTIC_TYPES:
+        return {PYDANTIC_TYPES[cls.__name__]}
     # A class of a library, such as `msgspec.Raw`, may hold any JSON.
     is_known = cls in BY_CLASS or is_a(arm, (str, *_CONTAINERS)) or member_hints(arm)
     return {cls if is_known else None}
@@ -71,7 +74,8 @@ class _Declared:
         if self._is_untyped and not is_extended:
             return value
         if type(value) is list:
-            return [self._items.unwrapped(item, is_extended=is_extended) for item in value]
+            types = itertools.chain(self._positions, itertools.repeat(self._items))
+            return [one.unwrapped(item, is_extended=is_extended) for one, item in zip(types, value, strict=False)]
         if type(value) is not dict:
             return value
         inner = plain_member(value)
@@ -98,6 +102,15 @@ class _Declared:
             return text
         has_fractions = float in classes or decimal.Decimal in classes
         return Digits(text if has_fractions else _ZERO_FRACTION.sub("", text))
+
+    @cached_property
+    def _positions(self) -> list[_Declared]:
+        """The type of each item, if the only alternative is a tuple of a fixed length."""
+        if len(self._options) != 1 or not is_a(self._options[0], tuple):
+            return []
+        arm = self._options[0]
+        hints = list(member_hints(arm).values()) or list(typing.get_args(arm))
+        return [] if ... in hints else [_Declared([hint]) for hint in hints]
 
     @cached_property
     def _items(self) -> _Declared:
