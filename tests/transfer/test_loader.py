@@ -93,6 +93,15 @@ def test_rows_that_the_store_refuses_are_bad_rows() -> None:
     assert report.rows == len(store.data) == 29
 
 
+def test_a_refused_row_that_stops_the_load_is_not_acknowledged() -> None:
+    store = Store(refuse=frozenset({b"k00013"}))
+    report = Loader(store.put, LoadOptions(batch_rows=10)).run(rows(30))
+    assert (report.complete, report.acknowledged) == (False, 10)
+    store.refuse = frozenset()
+    assert Loader(store.put, LoadOptions(skip=report.acknowledged)).run(rows(30)).complete
+    assert len(store.data) == 30
+
+
 def test_batch_error_of_refused_keys() -> None:
     def put(pairs: Mapping[bytes, bytes]) -> None:
         raise BatchError("part", failed={b"k00001": InvalidArgument("no")})

@@ -109,6 +109,7 @@ class Loader:
         self._pending: deque[tuple[_Batch, Future[BadRows]]] = deque()
         self._stop = _StopSignal()
         self._halted = False  # no further batch is sent
+        self._has_gap = False  # a resumed load must write an earlier batch again
         self._failures: list[TikvError] = []
 
     def run(self, rows: Iterable[Row | BadRow]) -> LoadReport:
@@ -239,7 +240,7 @@ class Loader:
         report = self._report
         error = future.exception()
         if error is not None:
-            self._halted = True
+            self._halted = self._has_gap = True
             if not isinstance(error, TikvError):
                 raise error
             report.error = report.error or error
@@ -254,9 +255,9 @@ class Loader:
             report.error, self._halted = report.error or failure, True
         report.payload_bytes += batch.payload_bytes
         for row in refused:
-            self._halted |= self._note_bad(row)
-        # The rows after a batch that failed cannot be acknowledged.
-        if not self._failures:
+            if self._note_bad(row):
+                self._halted = self._has_gap = True
+        if not self._has_gap:
             report.acknowledged = batch.last
 
 
