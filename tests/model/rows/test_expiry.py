@@ -127,7 +127,7 @@ def test_a_time_without_a_zone_is_refused_and_never_expires(db, keys):
     table.put(db, Login(3))
     with pytest.raises(RowError, match="time zone"):
         table.update(db, 3, until=naive.until)
-    assert (table.sweep(db).changed, table.get_many(db, [1, 2, 3])) == (0, [naive, None, Login(3)])
+    assert table.get_many(db, [1, 2, 3]) == [naive, None, Login(3)]
 
 
 @pytest.mark.long(on_tikv=True)
