@@ -29,8 +29,8 @@ import harness
 from on_tikv import cluster
 
 import pytikv
+from pytikv.codec.tuples import encode
 from pytikv.model import Ref, ReferenceViolation, Table
-from pytikv.model.storage.tuples import encode
 
 WAYS = ("guard keys", "checked reads", "locked parent")
 

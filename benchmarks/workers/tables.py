@@ -9,8 +9,8 @@ import sys
 import loop
 
 import pytikv
+from pytikv.codec import tuples
 from pytikv.model import Table
-from pytikv.model.storage import tuples
 
 
 @dataclasses.dataclass(slots=True)

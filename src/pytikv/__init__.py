@@ -71,6 +71,7 @@ if TYPE_CHECKING:
     from pytikv import errors as errors
     from pytikv import jobs as jobs
     from pytikv import k8s as k8s
+    from pytikv import keys as keys
     from pytikv import logging
     from pytikv import metrics as metrics
     from pytikv import model as model
@@ -207,7 +208,7 @@ _LAZY = {
     "profile": "pytikv.observe.profile",
 }
 _MODULES = frozenset(
-    {"backup", "cluster", "jobs", "k8s", "logging", "metrics", "model", "observe", "testing", "tracing"}
+    {"backup", "cluster", "jobs", "k8s", "keys", "logging", "metrics", "model", "observe", "testing", "tracing"}
 )
 """Only `logging` is in `__all__`, because others need packages that may not be installed."""
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from unittest import mock
 
 from pytikv import AsyncTransactionClient
+from pytikv.codec.tuples import encode
 from pytikv.model import Migrations
-from pytikv.model.storage.tuples import encode
 from tests.application import limits
 from tests.application.client import CONFLICTS, Client, Runtime
 from tests.application.interruptions import expecting

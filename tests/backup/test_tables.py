@@ -10,8 +10,8 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupError, PartsLost, backup, copy, restore, unfinished
+from pytikv.codec.tuples import encode
 from pytikv.model import Index, SchemaError, Sequence, Table
-from pytikv.model.storage.tuples import encode
 from tests.backup.following import at_once
 from tests.backup.members import ROWS, SHAPES, SOON, Member, assert_whole, declare, fill, rows_of
 from tests.support.command_results import fails, run, succeeds

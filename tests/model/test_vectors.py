@@ -36,9 +36,9 @@ from typing import Any
 
 import pytest
 
+from pytikv.codec.tuples import decode, encode
 from pytikv.model import Desc, Index, Table
 from pytikv.model.records.scalars import BY_CLASS
-from pytikv.model.storage.tuples import decode, encode
 from tests.support.model_tables import MessageUser
 from tests.support.table_parts import catalog_key_of, codec_of, inner_table, layout_of, row_value_of
 

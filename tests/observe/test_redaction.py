@@ -23,9 +23,9 @@ from hypothesis import strategies as st
 
 import pytikv
 from pytikv.client.regions.store_errors import raw_error
+from pytikv.codec.tuples import encode
 from pytikv.errors import format_key
 from pytikv.model import Migrations, Ref, RowError, Table, UniqueViolation, bulk
-from pytikv.model.storage.tuples import encode
 from pytikv.observe import slow_log
 from pytikv.observe.redaction import redacted_error, without_keys
 from pytikv.observe.slow_log import RateLimit

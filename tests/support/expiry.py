@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from pytikv.codec.tuples import prefix_range
 from pytikv.model import Table
-from pytikv.model.storage.tuples import prefix_range
 from tests.support.table_parts import layout_of
 
 

@@ -14,8 +14,8 @@ from typing import Any
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec import api
+from pytikv.codec.tuples import encode
 from pytikv.errors import CommitUndetermined, TikvError
-from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
 from pytikv.tools.simulation.simulated import SimulatedRun
 from pytikv.tools.simulation.txn_simulation import _LOCK_LIVES_S, _TxnNemesis

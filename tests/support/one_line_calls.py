@@ -6,9 +6,9 @@ import contextlib
 import dataclasses
 import itertools
 
+from pytikv.codec.tuples import encode
 from pytikv.errors import TikvError
 from pytikv.model import RowExists, Table
-from pytikv.model.storage.tuples import encode
 from pytikv.testing import linearizability
 from pytikv.testing.history import History, Kind, Status
 from tests.support.table_parts import inner_table

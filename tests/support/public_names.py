@@ -9,8 +9,8 @@ from tests.support.command_tree import COMMANDS
 from tests.support.paths import ROOT
 
 MODULES = """pytikv pytikv.backup pytikv.backup.errors pytikv.cluster pytikv.errors pytikv.k8s pytikv.logging
-    pytikv.metrics pytikv.model pytikv.model.bulk pytikv.model.export pytikv.model.patterns pytikv.model.regions
-    pytikv.model.migrations pytikv.testing pytikv.tracing pytikv.types"""
+    pytikv.keys pytikv.metrics pytikv.model pytikv.model.bulk pytikv.model.export pytikv.model.patterns
+    pytikv.model.regions pytikv.model.migrations pytikv.testing pytikv.tracing pytikv.types"""
 COMMAND = "$ pytikv"
 
 

@@ -9,8 +9,8 @@ import random
 from typing import Any
 
 from pytikv import TikvError
+from pytikv.codec.tuples import encode
 from pytikv.model import Ref, ReferenceViolation, Table
-from pytikv.model.storage.tuples import encode
 
 MODES: list[dict[str, Any]] = [
     {"pessimistic": pessimistic, "isolation": isolation}

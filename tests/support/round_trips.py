@@ -6,8 +6,8 @@ import dataclasses
 import datetime
 
 from pytikv import AsyncTransactionClient
+from pytikv.codec.tuples import encode
 from pytikv.model import Sequence, Table
-from pytikv.model.storage.tuples import encode
 from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.sim import Link, World

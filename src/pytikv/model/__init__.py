@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from pytikv._support.lazy import LazyNames
+from pytikv.codec.tuples import Desc
 from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.errors import (
     CheckViolation,
@@ -33,7 +34,6 @@ from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.references.declaration import Ref
 from pytikv.model.select import Select
 from pytikv.model.storage.table_schema import Index
-from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.walk import Progress
 from pytikv.model.table import Page, ReflectedTable, Table
 

@@ -8,6 +8,7 @@ from collections.abc import Coroutine, Sequence
 from typing import Any, overload
 
 from pytikv.client.arguments import check_count
+from pytikv.codec.tuples import Desc
 from pytikv.model.queries.language.aggregates import (
     Aggregate,
     checked_aggregates,
@@ -21,7 +22,6 @@ from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.running.accumulation import Totals
 from pytikv.model.storage.dispatch import AsyncReadable, Readable, reading_long
 from pytikv.model.storage.table_schema import Part
-from pytikv.model.storage.tuples import Desc
 
 __all__ = ["Grouped"]
 

@@ -20,6 +20,7 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import Snapshot, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.codec.tuples import Desc
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.explaining import Explanation
@@ -50,7 +51,6 @@ from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.records.values import ValueType
 from pytikv.model.references.relations import Relations
 from pytikv.model.storage.dispatch import AsyncReadable, AsyncWritable, Readable, Work, Writable, reading, reading_long
-from pytikv.model.storage.tuples import Desc
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
 if TYPE_CHECKING:

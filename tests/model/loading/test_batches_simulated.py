@@ -11,10 +11,10 @@ import pytest
 
 from pytikv.client.txn.batches import record_batches as batches
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.codec.tuples import encode
 from pytikv.errors import IncompleteWrite, Outcome, TikvError
 from pytikv.model import Table, UniqueViolation
 from pytikv.model.batch import AsyncBatchWriter
-from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
 from tests.support.cases import each_value
 from tests.support.model_simulation import Work, run

@@ -5,8 +5,8 @@ from __future__ import annotations
 import contextlib
 
 import pytikv
+from pytikv.codec.tuples import encode
 from pytikv.model.patterns import Counter
-from pytikv.model.storage.tuples import encode
 from tests.support.crowds import in_simulation, sim
 from tests.support.rivals import as_rival
 

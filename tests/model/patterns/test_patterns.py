@@ -14,10 +14,10 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.codec.tuples import decode, encode
 from pytikv.errors import InvalidArgument, WriteConflict, WrongType
 from pytikv.model import Sequence, StaleRow, Table
 from pytikv.model.patterns import Counter, Lease, LeaseLost
-from pytikv.model.storage.tuples import decode, encode
 from tests.support.cases import each_pair
 from tests.support.expiry import Clock
 

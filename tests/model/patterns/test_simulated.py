@@ -10,12 +10,12 @@ import pytest
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import snapshot_at
+from pytikv.codec.tuples import decode, encode
 from pytikv.errors import TikvError
 from pytikv.model import Sequence, StaleRow, Table, columns
 from pytikv.model.patterns import Counter, Lease, LeaseLost
 from pytikv.model.patterns.lease import _Held, _read
 from pytikv.model.rows.id_blocks import IdBlocks
-from pytikv.model.storage.tuples import decode, encode
 from pytikv.testing.sim import SimRuntime
 from pytikv.types import MAX_TIMESTAMP
 from tests.support.model_simulation import Tally, Work, run

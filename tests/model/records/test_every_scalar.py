@@ -12,12 +12,13 @@ import pyarrow as pa
 import pydantic
 import pytest
 
+from pytikv.codec import tuples
+from pytikv.codec.fixed_parts import FIXED_PARTS
 from pytikv.model import Desc, Index, SchemaError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.records.scalars import SCALARS
-from pytikv.model.storage import tuples
 from tests.support.table_parts import record_access_of
 from tests.support.workbooks import write_workbook
 
@@ -68,9 +69,10 @@ def test_the_entry_is_consistent(scalar):
     assert [one for one in SCALARS if one.schema == scalar.schema] == [scalar]
     assert next(one for one in SCALARS if issubclass(scalar.cls, one.cls)) is scalar
     assert VALUES[scalar.name] == sorted(VALUES[scalar.name])
-    for value in VALUES[scalar.name] if scalar.fixed_key else ():
+    part = FIXED_PARTS.get(scalar.cls)
+    for value in VALUES[scalar.name] if part else ():
         key = tuples.encode([value])
-        assert (key[0], len(key)) == (scalar.fixed_key.code, 1 + scalar.fixed_key.size)
+        assert (key[0], len(key)) == (part.code, 1 + part.size)
 
 
 @pytest.mark.long(after=1, on_tikv=True)

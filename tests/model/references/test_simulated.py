@@ -8,9 +8,9 @@ import pytest
 
 from pytikv import AsyncTransactionClient
 from pytikv.client.resilience.admission import gather_parts
+from pytikv.codec.tuples import encode
 from pytikv.model import Ref, ReferenceViolation, Table
 from pytikv.model.references import cascade, guards
-from pytikv.model.storage.tuples import encode
 from tests.support.model_simulation import Work, run
 from tests.support.racing_references import RacingReferences, Row
 from tests.support.round_trips import TRIP_S, simulate, trips_of

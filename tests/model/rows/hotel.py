@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 from typing import NamedTuple
 
+from pytikv.codec.tuples import encode
 from pytikv.model import Ref, Table
-from pytikv.model.storage.tuples import encode
 from tests.model.managed.stores import create
 from tests.support.round_trips import PAUSE_S
 

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from pytikv.codec.tuples import encode
 from pytikv.model import Desc, RowExists, UniqueViolation
-from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import World
 from tests.support.cases import each_value
 from tests.support.expiry import Clock

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from pytikv.codec.tuples import encode
 from pytikv.model import Index, RowError, Table
 from pytikv.model.rows.new_rows import MAX_KEY
-from pytikv.model.storage.tuples import encode
 from tests.support.table_parts import encoded_row, index_range_of, inner_table, layout_of
 
 

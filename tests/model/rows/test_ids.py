@@ -11,12 +11,12 @@ import pytest
 
 import pytikv
 from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.codec.tuples import encode
 from pytikv.errors import IncompleteWrite, StorageError
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
 from pytikv.model.export import export
 from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep.footprint import sequence_key
 from tests.model.rows.batch_writes import failing_batch
 from tests.support.cases import each_value

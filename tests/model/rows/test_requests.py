@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from pytikv.client.txn.for_tables.access import has_written
+from pytikv.codec.tuples import encode
 from pytikv.model import Table
-from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import World
 from tests.support.model_tables import make_table
 from tests.support.table_parts import inner_table, layout_of

@@ -11,10 +11,10 @@ import pytest
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import encode
 from pytikv.errors import CommitUndetermined, KeyExists, TikvError
 from pytikv.model import Index, Table, UniqueViolation
 from pytikv.model.rows.changes import Write
-from pytikv.model.storage.tuples import encode
 from pytikv.testing.sim import SimRuntime
 from tests.support.model_simulation import Work, run
 

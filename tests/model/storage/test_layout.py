@@ -7,8 +7,8 @@ import zlib
 
 import pytest
 
+from pytikv.codec.tuples import decode, encode
 from pytikv.model import Desc, Index, RowError, Table
-from pytikv.model.storage.tuples import decode, encode
 from tests.support.table_parts import layout_of
 
 NOON = datetime.datetime(2026, 3, 25, 12, tzinfo=datetime.UTC)

@@ -4,8 +4,8 @@ from datetime import UTC, time, timedelta
 
 import pytest
 
+from pytikv.codec.tuples import decode, encode
 from pytikv.model import Desc, RowError, Table
-from pytikv.model.storage.tuples import decode, encode
 from tests.support.record_kinds import KINDS, record_class
 
 TIMES = [time.min, time(0, 0, 0, 1), time(9, 59), time(10), time.max]

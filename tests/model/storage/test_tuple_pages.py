@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pytikv.codec.tuples import Desc, encode
 from pytikv.errors import InvalidArgument
 from pytikv.model.storage import tuple_pages
 from pytikv.model.storage.tuple_pages import cut, decode_column
-from pytikv.model.storage.tuples import Desc, encode
 
 # These bytes end or escape a text, begin a part, or separate the tuples of a page.
 TRICKY = st.lists(st.sampled_from(b"\0\x01\x02\x15\x7f\xfe\xff"), max_size=4).map(bytes)

@@ -2,10 +2,10 @@
 
 import pytest
 
+from pytikv.codec.tuples import encode
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep import sizes
 from pytikv.model.upkeep.footprint import Place, footprint, later_sequence, renamed, sequence_name
 from tests.support.table_parts import key_ranges_of

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 import pytikv
+from pytikv.codec.tuples import encode
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Desc, Index, RowError, SchemaError, Table, UniqueViolation
 from pytikv.model.storage.layout import Entry
-from pytikv.model.storage.tuples import encode
 from pytikv.model.storage.walk import Progress
 from tests.support.cases import each_value
 from tests.support.deployments import deploy

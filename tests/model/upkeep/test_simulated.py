@@ -16,11 +16,11 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.options import ReadOptions
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import encode
 from pytikv.errors import TikvError
 from pytikv.model import Desc, Index, Table, UniqueViolation
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.storage import walk
-from pytikv.model.storage.tuples import encode
 from pytikv.model.upkeep.maintenance import CheckReport
 from pytikv.testing.sim import SimRuntime
 from pytikv.types import Timestamp

@@ -10,10 +10,10 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 import pytikv
+from pytikv.codec.tuples import encode
 from pytikv.errors import ConnectionFailed, InvalidArgument, UnsupportedByServer, WrongType
 from pytikv.model import Desc, RowError, SchemaError, Table
 from pytikv.model.storage import registry
-from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import WatchOptions
 from tests.client.watch.conftest import QUICK, Driven, connect, db, place, quick, read_up_to, take, watcher, write
 from tests.support.cases import each_value

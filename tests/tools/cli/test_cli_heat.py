@@ -17,8 +17,8 @@ import pytest
 
 import pytikv
 from pytikv.codec import api
+from pytikv.codec.tuples import encode
 from pytikv.model import Table
-from pytikv.model.storage.tuples import encode
 from pytikv.proto import metapb_pb2 as metapb
 from pytikv.server import serve
 from pytikv.server.pd.state.region_map import RegionMap

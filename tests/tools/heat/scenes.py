@@ -7,7 +7,7 @@ import bisect
 from urllib.parse import parse_qs, urlsplit
 
 from pytikv.codec import memcomparable
-from pytikv.model.storage.tuples import encode
+from pytikv.codec.tuples import encode
 from pytikv.model.upkeep.footprint import Place
 from pytikv.tools.heat import recording
 from pytikv.tools.heat.atlas import END, Atlas, table_parts

@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.automatic import additions, earlier
 from pytikv.model.automatic.earlier import Past
 from pytikv.model.catalog import groups, link_refusals
@@ -32,7 +33,6 @@ from pytikv.model.schemas.evolution import check_schema
 from pytikv.model.schemas.fit import MIGRATE, fit
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.stored_form import digest_of
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.observe.redaction import free_of_values
 
 T = TypeVar("T")

@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
+from pytikv.codec.tuples import Desc, encode
 from pytikv.model.catalog.index_forms import IndexForm, has_rows_with_values
 from pytikv.model.storage.layout import shard_part
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.tuples import Desc, encode
 from pytikv.types import MAX_TIMESTAMP
 
 RESTRICT: Final = "restrict"

@@ -13,6 +13,7 @@ from typing import Any
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of, conditions_of, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
 from pytikv.errors import TransactionAborted
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
@@ -26,7 +27,6 @@ from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import shard_parts
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.registry import is_registered
-from pytikv.model.storage.tuples import prefix_range
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

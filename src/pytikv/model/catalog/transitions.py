@@ -11,6 +11,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import OwnTransaction, Reader, snapshot_at
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.catalog import groups, link_refusals
 from pytikv.model.catalog.duties import Declaration, first_rows
@@ -22,7 +23,6 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
-from pytikv.model.storage.tuples import prefix_range
 
 T = TypeVar("T")
 

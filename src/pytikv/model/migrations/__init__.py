@@ -1,5 +1,6 @@
 """What migration files import: the steps, and the means to write types and rules without the application's classes."""
 
+from pytikv.codec.tuples import Desc
 from pytikv.model.migrations.definitions import Field, Limits, Record, Reference
 from pytikv.model.migrations.steps.data import Backfill, Cancel, Run
 from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, SetMissing
@@ -9,7 +10,6 @@ from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, D
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.queries.language.rules import ANY_COLUMNS
 from pytikv.model.storage.table_schema import Index
-from pytikv.model.storage.tuples import Desc
 
 c = ANY_COLUMNS
 """The columns of any table, for indexes and checks. Brackets reach nested fields: `c.address["city"]`."""

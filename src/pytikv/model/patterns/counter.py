@@ -32,6 +32,7 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.state.nesting import check_read, check_write
 from pytikv.client.txn.state.sharing.tracker import ADDS
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import decode, encode
 from pytikv.errors import WrongType
 from pytikv.model.patterns.names import name_key
 from pytikv.model.storage.dispatch import (
@@ -43,7 +44,6 @@ from pytikv.model.storage.dispatch import (
     in_transaction,
     refuse_snapshot,
 )
-from pytikv.model.storage.tuples import decode, encode
 
 _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 _MAX_SHARDS: Final = 1024

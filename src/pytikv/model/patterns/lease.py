@@ -40,11 +40,11 @@ from pytikv.client.txn.for_tables.access import (
 )
 from pytikv.client.txn.reads.restores import last_restore
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import decode, encode
 from pytikv.errors import ClientClosed, InvalidArgument, TransactionError, WriteConflict
 from pytikv.model.patterns.names import name_key
 from pytikv.model.patterns.tenure import Claim, LeaseRow, Tenure
 from pytikv.model.storage.dispatch import in_client, in_transaction, refuse_client, refuse_snapshot
-from pytikv.model.storage.tuples import decode, encode
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.running_task import running_task
 from pytikv.types import Timestamp

@@ -29,6 +29,7 @@ from pytikv.client.txn.for_tables.access import (
     snapshot_at,
 )
 from pytikv.client.txn.retries.loop import ask_for_locks
+from pytikv.codec.tuples import encode
 from pytikv.errors import TransactionAborted, TransactionTooLarge
 from pytikv.model.catalog import link_refusals
 from pytikv.model.catalog.duties import Declaration
@@ -47,7 +48,6 @@ from pytikv.model.rows.participants import Pending
 from pytikv.model.storage.layout import Layout, given_key
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import Held, StoredRow
-from pytikv.model.storage.tuples import encode
 
 # With these limits, the changes of a cascade fit into the default buffer of a watch.
 MAX_ROWS = 20_000

@@ -40,9 +40,9 @@ from pytikv.client.txn.for_tables.access import (
     shared_service,
 )
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import encode
 from pytikv.errors import InvalidArgument, KeyLocked, WriteConflict
 from pytikv.model.storage.place import GUARDS, Place
-from pytikv.model.storage.tuples import encode
 from pytikv.types import MAX_TIMESTAMP
 
 # These are part of the table format.

@@ -11,6 +11,7 @@ import msgspec
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.codec.tuples import Desc, decode, prefix_range
 from pytikv.errors import WrongType
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.catalog.stored_description import read_stored
@@ -27,7 +28,6 @@ from pytikv.model.reflection.rows import Reflection, key_shape
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import GROUPS, Place
 from pytikv.model.storage.table_schema import Part, check_name
-from pytikv.model.storage.tuples import Desc, decode, prefix_range
 
 _SAMPLE: Final = 256
 _ENDS: Final = 16

@@ -20,6 +20,7 @@ from typing import Any, Final
 from pytikv._support.dates import datetime
 from pytikv.client.txn.for_tables.access import Reader, has_written, is_serializable, note_expiry, read_ts
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import decode, encode
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import Write
@@ -27,7 +28,6 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
-from pytikv.model.storage.tuples import decode, encode
 from pytikv.types import MAX_TIMESTAMP, Timestamp
 
 LATE_S: Final = 10

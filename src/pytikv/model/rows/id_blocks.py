@@ -11,8 +11,8 @@ from pytikv.client.connections.shared_loads import SharedLoads
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import now_ts, run_alone, shared_service
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import decode, encode
 from pytikv.errors import StorageError
-from pytikv.model.storage.tuples import decode, encode
 from pytikv.model.storage.walk import until_determined
 from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime

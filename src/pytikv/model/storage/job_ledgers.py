@@ -8,6 +8,7 @@ from concurrent.futures import Executor
 from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.codec.tuples import prefix_range
 from pytikv.jobs.continuing import Restart
 from pytikv.jobs.crews import shares_memory
 from pytikv.jobs.fence import Fence, Scope, begin_new_life, note_directory, read_fence
@@ -17,7 +18,6 @@ from pytikv.jobs.slots import RESERVED, Directory
 from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
 from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.tuples import prefix_range
 
 _ALWAYS: Final = Restart()
 

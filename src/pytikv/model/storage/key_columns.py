@@ -9,10 +9,10 @@ import zlib
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from pytikv.codec.tuples import Desc, encode, encode_each
 from pytikv.model.storage.layout import BARE_ENTRY, ENTRY_HEAD, Layout, shard_parts
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.table_schema import IndexSchema, Part
-from pytikv.model.storage.tuples import Desc, encode, encode_each
 
 Columns = Mapping[str, Sequence[Any]]
 """The values of some rows by field, in the form that keys use."""

@@ -9,12 +9,12 @@ import enum
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final
 
+from pytikv.codec import tuples
+from pytikv.codec.tuples import Desc, part_ends, prefix_range
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import shown
 from pytikv.model.records.classes import Records
-from pytikv.model.storage import tuples
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
-from pytikv.model.storage.tuples import Desc, part_ends, prefix_range
 
 _INT_ENDS: Final = (-(2**2048), 2**2048)
 """Ints with the lowest and the highest type code."""

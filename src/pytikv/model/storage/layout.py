@@ -30,6 +30,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 
 from pytikv._support.interrupts import pass_interrupt
 from pytikv._support.properties import cached_property
+from pytikv.codec.tuples import decode, encode, encode_int, prefix_range
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, shown
 from pytikv.model.expressions.evaluation import MixedZonesError, index_test
@@ -41,7 +42,6 @@ from pytikv.model.storage.key_encoding import KeyEncoding, Range, without_desc
 from pytikv.model.storage.place import GROUPS, SWEEPS
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, verdict
 from pytikv.model.storage.tuple_pages import cut, decode_column
-from pytikv.model.storage.tuples import decode, encode, encode_int, prefix_range
 
 FIRST_SHARD: Final = 256  # from here on all shards take the same number of bytes
 _FEW_ROWS: Final = 8

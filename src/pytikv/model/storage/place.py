@@ -6,8 +6,8 @@ import functools
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from pytikv.codec.tuples import decode_first, encode, prefix_range
 from pytikv.errors import InvalidArgument
-from pytikv.model.storage.tuples import decode_first, encode, prefix_range
 
 # Without text keys, one of these or the name of an index follows the name of the table.
 ROWS: Final = encode((0,))

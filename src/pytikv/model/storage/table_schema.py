@@ -22,6 +22,7 @@ from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol
 
 from pytikv._support.dates import datetime
+from pytikv.codec.tuples import Desc
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.expressions.nodes import Expression, compared_terms
@@ -31,7 +32,6 @@ from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.terms import Term, as_field
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.tuples import Desc
 
 FieldSpec = str | Desc
 KeySpec = FieldSpec | tuple[FieldSpec, ...]

@@ -11,8 +11,8 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
+from pytikv.codec.tuples import PART_SIZES, Desc, decode, part_ends
 from pytikv.errors import InvalidArgument
-from pytikv.model.storage.tuples import PART_SIZES, Desc, decode, part_ends
 
 Pieces = tuple[tuple[int, int], ...]
 """Half-open ranges of the parts of a tuple. They ascend and do not overlap."""

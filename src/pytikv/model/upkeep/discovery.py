@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 from pytikv.client.arguments import prefix_end
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.upkeep.footprint import Place, place_of
 
 MAX_OTHER_KEYS: Final = 100_000

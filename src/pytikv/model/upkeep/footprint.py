@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
+from pytikv.codec.tuples import decode, encode, prefix_range
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
@@ -19,7 +20,6 @@ from pytikv.model.storage.layout import object_key
 from pytikv.model.storage.place import ROWS as ROWS
 from pytikv.model.storage.place import Place as Place
 from pytikv.model.storage.table_schema import NAME
-from pytikv.model.storage.tuples import decode, encode, prefix_range
 
 TEXT_CATALOGS: Final = b"catalog_"
 """After the prefix, the catalog rows of all tables with text keys begin like this."""

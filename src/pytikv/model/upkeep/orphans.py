@@ -9,6 +9,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import Desc, decode, prefix_range
 from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import Fence
@@ -29,7 +30,6 @@ from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.tuples import Desc, decode, prefix_range
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.table_job import TableJob
 

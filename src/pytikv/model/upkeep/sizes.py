@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.tuples import prefix_range
 
 _PAIRS_IN_SNAPSHOT: Final = 20_000
 """Then the count goes on in a new snapshot, so that garbage collection cannot end it."""

@@ -19,9 +19,9 @@ from pytikv.client.txn.for_tables.access import backend_of, core_of, read_ts, ru
 from pytikv.client.watch.blocking import Watch
 from pytikv.client.watch.changes import Change
 from pytikv.client.watch.watch import AsyncWatch
+from pytikv.codec.tuples import encode
 from pytikv.errors import WrongType
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.storage.tuples import encode
 from pytikv.model.watch.changes import RecordChange, WatchOptions
 from pytikv.types import Timestamp
 

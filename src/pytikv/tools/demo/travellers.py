@@ -16,9 +16,9 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from pytikv import TransactionClient
+from pytikv.codec.tuples import encode
 from pytikv.errors import TikvError
 from pytikv.model import Desc
-from pytikv.model.storage.tuples import encode
 from pytikv.tools.demo.dataset import FIRST_DAY
 from pytikv.tools.demo.tables import PREFIX, airports, flights
 from pytikv.tools.heat.atlas import split_keys_of

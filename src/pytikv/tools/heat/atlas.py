@@ -9,11 +9,11 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.codec import memcomparable
 from pytikv.codec.api import ABOVE_ALL
+from pytikv.codec.tuples import Desc, decode, encode, prefix_range
 from pytikv.errors import InvalidArgument
 from pytikv.model import Table
 from pytikv.model.storage.layout import FIRST_SHARD
 from pytikv.model.storage.place import GROUPS, Place
-from pytikv.model.storage.tuples import Desc, decode, encode, prefix_range
 from pytikv.transfer.escape import escape
 
 _LISTED: Final = 3

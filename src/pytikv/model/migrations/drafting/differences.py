@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from pytikv.codec import tuples
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.drafting.answers import Answers
@@ -22,7 +23,6 @@ from pytikv.model.schemas.paths import is_read
 from pytikv.model.schemas.rules import Path
 from pytikv.model.schemas.schema import OPTIONS, StoredSchema
 from pytikv.model.schemas.values import typed
-from pytikv.model.storage import tuples
 from pytikv.model.storage.table_schema import IndexSchema
 
 

@@ -17,6 +17,7 @@ from typing import Any, Final, Literal
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.automatic.additions import without_rules
 from pytikv.model.automatic.earlier import (
     ANY_RECORD,
@@ -59,7 +60,6 @@ from pytikv.model.schemas.subtypes import includes
 from pytikv.model.schemas.text import type_text
 from pytikv.model.schemas.types import map_records
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.upgrades import UpgradeFunction, plain_fields
 from pytikv.model.storage.walk import Found, Pace
 from pytikv.model.upkeep.claims import Claims

@@ -16,6 +16,7 @@ import msgspec
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.parts import totals
 from pytikv.jobs.slots import Directory, Slot
@@ -38,7 +39,6 @@ from pytikv.model.schemas.values import typed
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.storage.job_ledgers import directory_of, place_of
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, repeatable
 
 Function = Callable[[dict[str, Any]], Any]

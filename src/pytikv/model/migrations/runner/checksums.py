@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, for_deleting, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import BATCH, batches, read_batch, repeatable
 
 _SIZE: Final = 8

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.errors import shown
 from pytikv.model.managed.binding import shared_rows
 from pytikv.model.migrations.runner import stopped_runs
@@ -21,7 +22,6 @@ from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import Found, Pace, Spans, batches
 
 

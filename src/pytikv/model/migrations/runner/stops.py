@@ -9,6 +9,7 @@ from collections.abc import Collection, Container, Iterable, Iterator, Mapping, 
 from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.managed.binding import program_tables, shared_rows
@@ -27,7 +28,6 @@ from pytikv.model.schemas.fit import fit
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import Pace
 
 _STOP = "stop all programs that use the tables, and run apply with --stopped (stopped=True)"

@@ -11,6 +11,7 @@ from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.client.txn.reads.restores import restore_state
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import RestoreUnfinished
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.catalog.closed_tables import CREATING, TOMBSTONE
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
@@ -27,7 +28,6 @@ from pytikv.model.migrations.runner.tasks import Folder
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schemas import stored_form
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import repeatable
 
 # The state is read for each step, and most schemas stay as they are.

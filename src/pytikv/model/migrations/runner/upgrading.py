@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
 from pytikv.model.automatic.earlier import MIGRATE_POSITION, Past
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
@@ -25,7 +26,6 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.stored_rows import StoredRow
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades, library_of
 from pytikv.model.storage.walk import Found, Pace, repeatable
 

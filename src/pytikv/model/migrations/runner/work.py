@@ -12,6 +12,7 @@ from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, for_deleting
+from pytikv.codec.tuples import prefix_range
 from pytikv.jobs.stored import forget_job, forget_jobs
 from pytikv.model.catalog.linking import Linking
 from pytikv.model.catalog.links import Link
@@ -35,7 +36,6 @@ from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.schemas.schema import Reference, StoredSchema
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.place import Place
-from pytikv.model.storage.tuples import prefix_range
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.checks import NamedCheck

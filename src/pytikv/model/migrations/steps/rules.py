@@ -6,6 +6,7 @@ import functools
 from collections.abc import Mapping
 from typing import Any, Self, TypeVar
 
+from pytikv.codec.tuples import Desc
 from pytikv.model.errors import SchemaError
 from pytikv.model.expressions.expression_json import to_json
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
@@ -16,7 +17,6 @@ from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.source import Source, call, literal
 from pytikv.model.schemas.text import expression_source, index_arguments
 from pytikv.model.storage.table_schema import NAME, Index, IndexSchema, Part, index_name
-from pytikv.model.storage.tuples import Desc
 
 T = TypeVar("T")
 

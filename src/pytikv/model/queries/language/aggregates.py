@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv._support.dates import datetime
+from pytikv.codec.tuples import Desc
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.queries.language.arguments import check_choice
@@ -21,7 +22,6 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.values import ValueType, names_of
 from pytikv.model.storage.table_schema import Part
-from pytikv.model.storage.tuples import Desc
 
 SUMMABLE: Final = (int, float, decimal.Decimal, datetime.timedelta)
 

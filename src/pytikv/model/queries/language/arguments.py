@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.iterators import take_all
+from pytikv.codec.tuples import Desc
 from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
@@ -25,7 +26,6 @@ from pytikv.model.records.sql_expressions import sql_advice
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import Subject, ValueType
 from pytikv.model.storage.table_schema import Part, verdict
-from pytikv.model.storage.tuples import Desc
 
 R = TypeVar("R")
 

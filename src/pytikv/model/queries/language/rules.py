@@ -7,6 +7,7 @@ import copy
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from pytikv.codec.tuples import Desc
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.expressions.expression_json import stored_constant
 from pytikv.model.expressions.nodes import Comparison, Expression, In, all_of, any_of, negated
@@ -33,7 +34,6 @@ from pytikv.model.records.paths import Path
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import NO_TABLE, Subject, ValueType
 from pytikv.model.storage.table_schema import Index, index_list
-from pytikv.model.storage.tuples import Desc
 
 MAX_RULE_DEPTH: Final = 32
 """How deeply `&`, `|` and `~` may be nested in a stored condition. Every writer decodes it by recursion."""

@@ -18,6 +18,7 @@ import operator
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
+from pytikv.codec.tuples import encode
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import Condition
@@ -27,7 +28,6 @@ from pytikv.model.queries.planning.searches import FILTER, SINGLE, Search
 from pytikv.model.storage.key_encoding import Range, path_name
 from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
-from pytikv.model.storage.tuples import encode
 
 FIRST_KEYS: Final = 100
 """The size of each path's first page in a trial. A path with no more rows than this is *short*, and wins at once."""

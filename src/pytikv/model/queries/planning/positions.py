@@ -22,13 +22,13 @@ from collections.abc import Mapping, Sequence, Set
 from typing import Final
 
 from pytikv._support.dates import datetime
+from pytikv.codec.tuples import Desc, decode_first, encode
 from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.planning.searches import FILTER, SINGLE
 from pytikv.model.storage.key_encoding import End
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.table_schema import Part
-from pytikv.model.storage.tuples import Desc, decode_first, encode
 
 Mark = Mapping[str, object]
 

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pytikv.codec.tuples import Desc, decode, encode, encode_all, prefix_range
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.storage.tuples import Desc, decode, encode, encode_all, prefix_range
 
 ZONES = st.sampled_from([datetime.UTC, datetime.timezone(datetime.timedelta(hours=5, minutes=30))])
 KINDS: dict[str, st.SearchStrategy[Any]] = {
@@ -209,7 +209,7 @@ def test_tuples_can_be_nested_32_deep() -> None:
 
 def test_a_part_that_is_cut_off_is_refused_with_its_position() -> None:
     for part in (256, -256, 1 << 70, 1.5, "ab", Desc("ab"), (1,), decimal.Decimal(5), uuid.UUID(int=1)):
-        with pytest.raises(InvalidArgument, match="error at byte 2"):
+        with pytest.raises(InvalidArgument, match="the part at byte 2"):
             decode(encode((1, part))[:-1])
 
 
@@ -232,5 +232,5 @@ def test_every_small_int_and_every_kind_of_end_round_trips() -> None:
 
 def test_an_unknown_code_is_refused_whatever_follows() -> None:
     for head in (b"\x03", b"\x09", b"\x1f", b"\x7f", b"\x80", b"\xff", b"\x42\x05"):
-        with pytest.raises(InvalidArgument, match="error at byte 0"):
+        with pytest.raises(InvalidArgument, match="the part at byte 0"):
             decode(head + b"\x14" * 30 + b"\0")

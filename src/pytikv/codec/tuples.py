@@ -1,4 +1,4 @@
-"""Encode tuples as bytes that sort like the tuples. All keys of tables have this form.
+"""Encode tuples as bytes that sort like the tuples. Tables and `pytikv.keys` use this form.
 
 A tuple is the concatenation of its parts. Each part is a type code and a body. No encoded part is a prefix of another
 one, so tuples compare part by part, and a tuple sorts before its own extensions:
@@ -47,8 +47,8 @@ import struct
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 
+from pytikv.codec.fixed_parts import FIXED_PARTS
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.records.scalars import SCALARS
 
 _INVERT: Final = bytes(range(255, -1, -1))
 _BYTES, _STR, _NESTED, _ZERO, _FLOAT, _DECIMAL = 1, 2, 5, 0x14, 0x21, 0x42
@@ -66,7 +66,10 @@ _int64: Final = struct.Struct(">Q")
 
 
 class Desc:
-    """A part of a key that sorts in descending order: `encode((Desc(5), "x"))`."""
+    """A part of a key that sorts in descending order: `pack((Desc(5), "x"))`.
+
+    With tables, it takes a field instead of a value, as in `order_by(Desc("age"))`.
+    """
 
     __slots__ = ("value",)
 
@@ -233,21 +236,20 @@ _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
     int: encode_int,
     float: _encode_float,
     decimal.Decimal: _encode_decimal,
-    **{scalar.cls: scalar.fixed_key.write for scalar in SCALARS if scalar.fixed_key},
+    **{cls: part.write for cls, part in FIXED_PARTS.items()},
 }
 
 
 # --- decoding ---------------------------------------------------------------------------------------------------------
 
 
-def decode(data: bytes) -> tuple[Any, ...]:
-    """Decode a tuple. Parts in descending order are returned as `Desc`. Raises InvalidArgument.
+def decode(data: bytes, at: int = 0) -> tuple[Any, ...]:
+    """Decode the tuple that begins at `at`. Parts in descending order are returned as `Desc`. Raises InvalidArgument.
 
     >>> decode(encode((1, "a", None, (b"x", Desc(2.5)))))
     (1, 'a', None, (b'x', Desc(2.5)))
     """
     parts = []
-    at = 0
     try:
         while at < len(data):
             # Positive ints, such as ids, are the most common parts.
@@ -257,7 +259,7 @@ def decode(data: bytes) -> tuple[Any, ...]:
                 part, at = _decode_part(data, at, 0)
             parts.append(part)
     except _DAMAGE as error:
-        raise InvalidArgument(f"the bytes are not an encoded tuple: error at byte {at}") from error
+        raise _not_a_tuple(at, error) from error
     return tuple(parts)
 
 
@@ -269,7 +271,7 @@ def decode_first(data: bytes, count: int) -> tuple[list[Any], bytes]:
             part, at = _decode_part(data, at, 0)
             parts.append(part)
     except _DAMAGE as error:
-        raise InvalidArgument(f"the bytes are not an encoded tuple: error at byte {at}") from error
+        raise _not_a_tuple(at, error) from error
     return parts, data[at:]
 
 
@@ -280,15 +282,24 @@ def part_ends(data: bytes) -> list[int]:
         while at < len(data):
             ends.append(at := _decode_part(data, at, 0)[1])
     except _DAMAGE as error:
-        raise InvalidArgument(f"the bytes are not an encoded tuple: error at byte {at}") from error
+        raise _not_a_tuple(at, error) from error
     return ends
+
+
+class _UnknownCode(ValueError):
+    """A part begins with a type code that the format does not have."""
+
+
+def _not_a_tuple(at: int, error: Exception) -> InvalidArgument:
+    problem = "has an unknown type code" if isinstance(error, _UnknownCode) else "is incomplete or damaged"
+    return InvalidArgument(f"the bytes are not an encoded tuple: the part at byte {at} {problem}")
 
 
 def _decode_part(data: bytes, at: int, depth: int, end: bytes = b"\0") -> tuple[Any, int]:
     """Decode the part at `at`. Return it and its end."""
     code = data[at]
     at += 1
-    if code >= 0x80:
+    if 0x80 <= code <= _DESCENDING:
         # Inverted, the rest is an ascending part, except for the end of texts and tuples.
         ascending = bytes((_DESCENDING - code,)) + data[at:].translate(_INVERT)
         value, size = _decode_part(ascending, 0, depth, b"\0\x01")
@@ -307,7 +318,7 @@ def _decode_part(data: bytes, at: int, depth: int, end: bytes = b"\0") -> tuple[
     if code in _CONSTANTS:
         return _CONSTANTS[code], at
     if code not in _FIXED:
-        raise ValueError(f"unknown type code {code:02x}")
+        raise _UnknownCode(f"unknown type code {code:02x}")
     size, decoder = _FIXED[code]
     return decoder(_take(data, at, size)), at + size
 
@@ -397,7 +408,7 @@ _DECIMAL_CONSTANTS: Final = {
 }
 _FIXED: Final[dict[int, tuple[int, Callable[[bytes], Any]]]] = {
     _FLOAT: (8, _decode_float),
-    **{key.code: (key.size, key.read) for scalar in SCALARS if (key := scalar.fixed_key)},
+    **{part.code: (part.size, part.read) for part in FIXED_PARTS.values()},
 }
 _BODY_SIZES: Final = (
     dict.fromkeys(_CONSTANTS, 0)
