@@ -68,8 +68,11 @@ class NoExpiry(enum.Enum):
 NO_EXPIRY: Final = NoExpiry.NO_EXPIRY
 """As a `ttl`: the key never expires. A compare-and-swap needs this to remove an expiry; elsewhere None is the same."""
 
-TimeToLive = int | NoExpiry | None
-"""The argument `ttl` of a raw write: at least 1 second, or no expiry."""
+TimeToLive = int | datetime.timedelta | NoExpiry | None
+"""The argument `ttl` of a raw write: at least 1 second, a positive timedelta, or no expiry.
+
+A timedelta is rounded up to whole seconds.
+"""
 
 
 class KeyRange(NamedTuple):

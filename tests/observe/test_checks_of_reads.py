@@ -34,10 +34,11 @@ def test_metrics(registry):
 
 def test_traces(exporter):
     conflict_once()
-    other, failed, passed = [span.attributes for span in exporter.get_finished_spans() if span.name == "txn_commit"]
-    assert {"tikv.isolation", "tikv.phase.check_ms"}.isdisjoint(other)
-    assert (failed["error.type"], failed["tikv.isolation"]) == ("ReadConflict", "serializable")
-    assert "tikv.phase.check_ms" in passed
+    other, failed, passed = [span for span in exporter.get_finished_spans() if span.name == "txn_commit"]
+    assert {"tikv.isolation", "tikv.phase.check_ms"}.isdisjoint(other.attributes)
+    assert failed.attributes["tikv.isolation"] == "serializable"
+    assert failed.events[-1].attributes["tikv.conflict"] == "ReadConflict"
+    assert "tikv.phase.check_ms" in passed.attributes
 
 
 def test_a_profile():

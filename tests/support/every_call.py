@@ -192,6 +192,12 @@ async def savepoint(clients: Clients) -> None:
         await done(txn.put(b"a", b"1"))
 
 
+async def delete_own_write(clients: Clients) -> None:
+    async with inside(clients.db.begin()) as txn:
+        await done(txn.put(b"z", b"1"))
+        await done(txn.delete_prefix(b"z"))
+
+
 async def assertions(clients: Clients) -> None:
     async with inside(clients.db.begin(assertions="strict")) as txn:
         await done(txn.put(b"a", b"1"))
@@ -238,7 +244,7 @@ CALLS: dict[str, Use] = dict(
         *(raw(name, b"a") for name in ("get", "exists", "get_ttl")),
         *(raw(name, KEYS) for name in ("batch_get", "batch_get_ttl")),
         *(raw(name, b"z") for name in ("delete", "delete_prefix")),
-        *(raw(name) for name in ("checksum", "region_ranges")),
+        *(raw(name) for name in ("checksum", "region_ranges", "ping")),
         raw("put", b"a", b"1"),
         raw("put_if_absent", b"a", b"1"),
         raw("compare_and_swap", b"a", b"1", b"1", pytikv.KEEP),
@@ -275,6 +281,8 @@ CALLS: dict[str, Use] = dict(
         txn("batch_get", KEYS),
         txn("batch_put", dict.fromkeys(KEYS, b"1")),
         txn("batch_delete", [b"b", b"z"]),
+        txn("delete_range", b"b", b"j"),
+        ("Transaction.delete_prefix", delete_own_write),
         txn("scan", limit=5),
         txn("scan_prefix", b"s", batch_size=LONG),
         ("Transaction.insert Transaction.rollback Table.insert Table.insert_many", insert),
@@ -291,6 +299,7 @@ CALLS: dict[str, Use] = dict(
         ("Transaction.commit refused", failing(pytikv.WriteConflict, conflict)),
         *(admin(name) for name in ("current_timestamp", "safe_timestamp", "gc_state", "list_locks", "region_ranges")),
         *(admin(name, b"v", b"w") for name in ("delete_range", "resolve_locks")),
+        admin("ping"),
         admin("run", put_a),
         admin("mvcc", b"k"),
         admin("mvcc_by_start_ts", 1),

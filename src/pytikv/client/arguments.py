@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping
+from datetime import timedelta
 from itertools import repeat
 from operator import countOf
 from typing import Any, Final
@@ -58,7 +59,9 @@ def check_ttl(ttl: object) -> int:
     if ttl is None or ttl is NO_EXPIRY:
         return 0
     if isinstance(ttl, bool) or not isinstance(ttl, int):
-        raise WrongType(f"ttl must be whole seconds as an int, or None, not {_kind(ttl)}")
+        if not isinstance(ttl, timedelta):
+            raise WrongType(f"ttl must be whole seconds as an int, a timedelta, or None, not {_kind(ttl)}")
+        ttl = _whole_seconds(ttl)
     if ttl == 0:
         # This is usually the computed time of a key that is about to expire, and the store would keep it for ever.
         raise InvalidArgument(
@@ -68,6 +71,20 @@ def check_ttl(ttl: object) -> int:
     if not 0 < ttl <= _MAX_TTL:
         raise InvalidArgument(f"ttl must be between 1 and 2**63 - 1 seconds, not {ttl}")
     return ttl
+
+
+def check_barrier_ttl(name: str, ttl: object) -> int:
+    """Return the TTL of a GC barrier in seconds. Raises WrongType, InvalidArgument."""
+    if isinstance(ttl, timedelta):
+        ttl = _whole_seconds(ttl)
+    return check_count(name, ttl, high=MAX_BARRIER_TTL_S)
+
+
+def _whole_seconds(duration: timedelta) -> int:
+    """Round up, so that nothing expires early."""
+    # Subclasses, such as that of pendulum, have their own arithmetic.
+    seconds, rest = timedelta.__divmod__(duration, timedelta(seconds=1))
+    return seconds + 1 if rest else seconds
 
 
 def check_count(name: str, value: object, *, low: int = 1, high: int | None = None) -> int:
@@ -97,6 +114,14 @@ def check_range(start: object, end: object) -> tuple[bytes, bytes]:
     if end is not None:
         check_bytes("end", end)
     return start or b"", end or b""  # type: ignore[return-value]  # check_bytes has checked both
+
+
+def range_to_delete(prefix: bytes) -> tuple[bytes, bytes]:
+    """Return the range for `delete_prefix`. Raises WrongType, and InvalidArgument if the prefix is empty."""
+    check_bytes("prefix", prefix)
+    if not prefix:
+        raise InvalidArgument("the empty prefix would delete everything: use delete_range(None, None) for that")
+    return prefix, prefix_end(prefix)
 
 
 def check_keys(keys: object) -> list[bytes]:

@@ -10,7 +10,7 @@ import dataclasses
 import os
 from collections.abc import Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, NoReturn, Protocol, TypeVar
 
 from pytikv.calls.service_classes import Sla
 from pytikv.client.arguments import check_range
@@ -41,6 +41,9 @@ class OpenClient(Protocol):
 
 
 ConnectTarget = str | Sequence[str] | OpenClient
+
+PING_KEY: Final = b"\xff\xffpytikv/ping"
+"""The key that `ping` reads. Nothing writes it, so the read never waits for a lock."""
 
 BackendT = TypeVar("BackendT", bound=Backend)
 SelfT = TypeVar("SelfT", bound="AsyncBase[Any]")

@@ -24,12 +24,12 @@ from collections.abc import Callable
 from typing import Any, Final, Literal, TextIO
 
 from pytikv.calls.current import current_context
-from pytikv.errors import ConfigError, TransactionError, WrongType
+from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import telemetry
 from pytikv.observe.log_lines import FACTS, call_facts, call_ids, error_facts, error_text, line
 from pytikv.observe.slow_log import RateLimit
 from pytikv.observe.tables import table_of
-from pytikv.observe.telemetry import CallRecord, Sink, current_record
+from pytikv.observe.telemetry import CallRecord, Sink, current_record, is_conflict, is_retried
 from pytikv.rt.clock import ambient_clock
 
 MAX_ERRORS_PER_SECOND: Final = 10
@@ -79,9 +79,9 @@ class CallLog(Sink):
         error = record.error
         if table_of(record) is not None:
             logged = (record.extra or {}).pop(self._key, ())
-            if isinstance(error, Exception) and not _is_conflict(error) and not any(error is one for one in logged):
+            if isinstance(error, Exception) and not is_conflict(error) and not any(error is one for one in logged):
                 self._log_failure(record, error)
-        elif error is not None and not _is_retried(record, error):
+        elif error is not None and not is_retried(record):
             self._log_failure(record, error)
         elif self._every and logger.isEnabledFor(logging.INFO):
             text = record.method if error is None else f"{record.method} met a conflict: {error_text(error)}"
@@ -89,7 +89,7 @@ class CallLog(Sink):
 
     def on_give_up(self, error: BaseException) -> None:
         """Log the conflict that ends a transaction. Other errors were logged with their calls."""
-        if _is_conflict(error):
+        if is_conflict(error):
             self._warn("transaction", error, lambda: error_facts(error), ambient_clock.get()())
 
     def _log_failure(self, record: CallRecord, error: BaseException) -> None:
@@ -109,16 +109,6 @@ class CallLog(Sink):
         if suppressed is not None:
             extra = {FACTS: facts(), "suppressed": suppressed} if suppressed else {FACTS: facts()}
             logger.warning("%s failed: %s", what, error_text(error), extra=extra)
-
-
-def _is_retried(record: CallRecord, error: BaseException) -> bool:
-    """Tell whether the library answers the error of a call with another transaction."""
-    facts = record.attributes or ()
-    return "is_retried" in facts or (_is_conflict(error) and "retries_conflicts" in facts)
-
-
-def _is_conflict(error: BaseException) -> bool:
-    return isinstance(error, TransactionError) and error.retryable
 
 
 class JsonLogging:

@@ -11,6 +11,10 @@ named ``tikv.*``. Keys, values and tokens never become attributes; an error's te
         tikv.tenant_id  tikv.request_source  tikv.resource_group
     span of a table operation   "table_query order" for the table order, around the spans of its calls
         as above, and db.collection.name; of a query: tikv.index  tikv.rows_read  db.response.returned_rows
+    span of `run`   txn_run, around a txn_attempt for each attempt, which is around the spans of its calls
+        as above, and tikv.attempts; of an attempt: tikv.attempt, from 1
+    event of a conflict that is retried   conflict, in place of the error status and of error.type
+        tikv.conflict (the error's code)  tikv.detail
     span of an RPC   tikvpb.Tikv/KvGet
         rpc.*  server.address  server.port  tikv.region_id  tikv.server_ms  tikv.server_wait_ms
     span of a wait for a turn   "turn order" for the table order, or "turn" for keys of no table, within txn_turn
@@ -36,7 +40,7 @@ MAX_TEXT: Final = 256
 
 Value = str | int | float | bool | Sequence[str] | Sequence[int]
 
-_FROM_RECORD: Final = ("start_ts", "commit_ts", "mode", "isolation")
+_FROM_RECORD: Final = ("start_ts", "commit_ts", "mode", "isolation", "attempt", "attempts")
 _OF_TABLES: Final = {
     "table": "db.collection.name",
     "index": "tikv.index",

@@ -14,7 +14,10 @@ is then set.
 
 If the only sink has a method `is_idle` that returns True, calls run without a record.
 
-A call inside another one (`run` starts transactions, whose reads are calls) has its own record, with a `parent`.
+A call inside another one, such as a read inside an operation of a table, has its own record, with a `parent`.
+
+`run` and each of its attempts have a `RunRecord`. They are not calls, because they contain the application's code. So
+they are never a `parent`, and they reach only the sinks that override `on_run_begin` or `on_run_end`.
 
 A record keeps up to `MAX_STEPS` steps; `steps_dropped` counts the others, which sinks still receive. Times are values
 of the runtime's `now()`; `Telemetry.wall_time` converts them to Unix seconds.
@@ -32,7 +35,7 @@ from pytikv._support.context_vars import reset_variable
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.calls.context import CallContext
 from pytikv.calls.current import current_ambient
-from pytikv.errors import TikvError
+from pytikv.errors import TikvError, TransactionError
 from pytikv.rt.locks import mutex
 
 T = TypeVar("T")
@@ -88,6 +91,12 @@ class Sink:
     def on_end(self, record: CallRecord) -> None:
         """The call has ended. `status`, `error`, `ended` and the steps are set."""
 
+    def on_run_begin(self, record: RunRecord) -> None:
+        """`run` or one of its attempts starts."""
+
+    def on_run_end(self, record: RunRecord) -> None:
+        """`run` or one of its attempts has ended. `status`, `error` and `ended` are set."""
+
     def on_give_up(self, error: BaseException) -> None:
         """`run` raises an error that it would have retried if it could."""
 
@@ -103,6 +112,8 @@ _sinks: tuple[Sink, ...] = ()
 _on_begin: tuple[Callable[[CallRecord], None], ...] = ()
 _on_step: tuple[Callable[[CallRecord, CallStep], None], ...] = ()
 _on_end: tuple[Callable[[CallRecord], None], ...] = ()
+_on_run_begin: tuple[Callable[[RunRecord], None], ...] = ()
+_on_run_end: tuple[Callable[[RunRecord], None], ...] = ()
 _on_frame: tuple[Callable[[int], None], ...] = ()
 _is_idle: Callable[[], bool] | None = None
 _listeners: list[Callable[[bool], None]] = []
@@ -174,6 +185,38 @@ class CallRecord:
             self.attributes.update(facts)
 
 
+RUN: Final = "txn_run"
+ATTEMPT: Final = "txn_attempt"
+
+
+class RunRecord(CallRecord):
+    """A whole `run` (the method is `RUN`), or one of its attempts (`ATTEMPT`). It has no steps.
+
+    An attempt has the fact `attempt`, its number from 1. A run has `attempts`, their count.
+    """
+
+    def begin(self) -> None:
+        """Tell the sinks that the run or attempt starts."""
+        _tell(_on_run_begin, self)
+
+    def end(self, error: BaseException | None) -> None:
+        """Tell the sinks that the run or attempt has ended, in the thread or task that began it."""
+        if error is not None:
+            _fail(self, error)
+        self.ended = self.telemetry._now()
+        _tell(_on_run_end, self)
+        self.error = None
+
+
+def _tell(hooks: Sequence[Callable[[RunRecord], None]], record: RunRecord) -> None:
+    for hook in hooks:
+        try:
+            hook(record)
+        except Exception as error:
+            pass_interrupt()
+            _on_fault(hook, error)
+
+
 class Telemetry:
     """Creates the records of one client."""
 
@@ -192,6 +235,11 @@ class Telemetry:
     def wall_time(self, at: float) -> float:
         """Convert a value of `now()` to Unix seconds, by the current wall clock."""
         return at + (self._time() - self._now())
+
+    def run_record(self, method: str) -> RunRecord:
+        """Return the record of a `run` or an attempt that starts now."""
+        ambient = current_ambient()
+        return RunRecord(self, method, self._now(), _current.get(), None if ambient is None else ambient.context)
 
     def run(
         self,
@@ -280,6 +328,17 @@ def status_of(error: BaseException) -> str:
         return error.code
     # The `code` of other exceptions may be anything, so it is not used.
     return "error" if isinstance(error, Exception) else "cancelled"
+
+
+def is_conflict(error: BaseException | None) -> bool:
+    """Return True if another transaction has caused an error, and a retry may succeed."""
+    return isinstance(error, TransactionError) and error.retryable
+
+
+def is_retried(record: CallRecord) -> bool:
+    """Return True if the library answers the error of a call with another transaction, as long as it has time."""
+    facts = record.attributes or ()
+    return "is_retried" in facts or (is_conflict(record.error) and "retries_conflicts" in facts)
 
 
 def _on_fault(hook: Callable[..., None], error: Exception) -> None:
@@ -377,6 +436,11 @@ def sinks() -> tuple[Sink, ...]:
     return _sinks
 
 
+def records_runs() -> bool:
+    """Return True if a sink wants the records of `run`."""
+    return bool(_on_run_end)
+
+
 def install(sink: Sink) -> None:
     """Send all calls of all clients to `sink` from now on. Idempotent."""
     with _lock:
@@ -407,12 +471,19 @@ def on_change(listener: Callable[[bool], None]) -> None:
 
 
 def _set_sinks(sinks: tuple[Sink, ...]) -> None:
-    global _sinks, _on_begin, _on_step, _on_end, _on_frame, _is_idle
+    global _sinks, _on_begin, _on_step, _on_end, _on_run_begin, _on_run_end, _on_frame, _is_idle
+
+    def overridden(name: str) -> tuple[Any, ...]:
+        methods = (getattr(sink, name, None) for sink in sinks)
+        return tuple(one for one in methods if one and getattr(one, "__func__", None) is not getattr(Sink, name))
+
     _sinks = sinks
-    _on_begin = tuple(sink.on_begin for sink in sinks if getattr(type(sink), "on_begin", None) is not Sink.on_begin)
-    _on_step = tuple(sink.on_step for sink in sinks if getattr(type(sink), "on_step", None) is not Sink.on_step)
-    _on_end = tuple(sink.on_end for sink in sinks if getattr(type(sink), "on_end", None) is not Sink.on_end)
-    _on_frame = tuple(sink.on_frame for sink in sinks if getattr(type(sink), "on_frame", None) is not Sink.on_frame)
+    _on_begin = overridden("on_begin")
+    _on_step = overridden("on_step")
+    _on_end = overridden("on_end")
+    _on_run_begin = overridden("on_run_begin")
+    _on_run_end = overridden("on_run_end")
+    _on_frame = overridden("on_frame")
     _is_idle = getattr(sinks[0], "is_idle", None) if len(sinks) == 1 else None
 
 

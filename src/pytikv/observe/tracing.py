@@ -7,7 +7,10 @@ Each call has a span of kind CLIENT. RPCs and waits for timestamps, locks and tu
 before a retry, region look-ups, new connections, phases of a transaction, hedges) are events with a start time and
 `tikv.duration_ms`. Names and attributes: `observe.semconv`.
 
-**Parent**: the span of the surrounding call (`run`), otherwise the current span of OpenTelemetry, otherwise the trace
+`run` has a span too, with a child for each attempt. A conflict inside it is an event and sets no error status, because
+it is retried. If `run` gives up, its own span has the error.
+
+**Parent**: the span of the surrounding call, otherwise the current span of OpenTelemetry, otherwise the trace
 of `pytikv.context` (which `from_headers` reads from an incoming request). During a call, its span is the current span
 for OpenTelemetry and `pytikv.context`, so stores receive its ids: in `kvrpcpb.Context` and, for calls with their own
 stream, as `traceparent`.
@@ -26,9 +29,10 @@ on after a call, such as committing secondary keys, has child spans that start a
 
 from __future__ import annotations
 
-from contextvars import Token
+from contextvars import ContextVar, Token
 from typing import Any, Final
 
+from pytikv._support.context_vars import reset_variable
 from pytikv._support.interrupts import pass_interrupt
 from pytikv._version import __version__
 from pytikv.calls import current as ambient
@@ -36,7 +40,16 @@ from pytikv.errors import ConfigError, WrongType
 from pytikv.observe import telemetry
 from pytikv.observe.log_lines import error_text
 from pytikv.observe.semconv import MAX_TEXT, call_attributes, span_name, step_attributes, step_name, target_attributes
-from pytikv.observe.telemetry import MAX_STEPS, CallRecord, CallStep, Sink
+from pytikv.observe.telemetry import (
+    MAX_STEPS,
+    RUN,
+    CallRecord,
+    CallStep,
+    RunRecord,
+    Sink,
+    is_conflict,
+    is_retried,
+)
 from pytikv.rt.locks import mutex
 
 try:
@@ -69,6 +82,9 @@ _NOWHERE: Final = Context()
 _TRACE: Final = "trace"
 _STATE: Final = "tracing"
 
+_current_run: ContextVar[RunRecord | None] = ContextVar("pytikv_run", default=None)
+"""The innermost `run` or attempt that has a span."""
+
 
 class _Open:
     """The span of a running call and its context."""
@@ -96,11 +112,35 @@ class _Open:
             # An abandoned call is closed in another context, where there is nothing to restore.
             pass_interrupt()
             return
-        # `detach` would drop the exception of a signal handler. Only a plug-in's context has other tokens.
-        if type(self._token) is Token:
-            self._token.var.reset(self._token)
-        else:
-            contexts.detach(self._token)
+        _detach(self._token)
+
+
+class _OpenRun:
+    """The span of a running `run` or attempt.
+
+    It is the current span even if the sampler has dropped it, so that the calls inside start no traces of their own.
+    """
+
+    __slots__ = ("_run_token", "_token", "offset_s", "span")
+
+    def __init__(self, record: RunRecord, span: Span, offset_s: float) -> None:
+        self.span = span
+        self.offset_s = offset_s
+        self._token: Token[Context] = contexts.attach(trace.set_span_in_context(span))
+        self._run_token = _current_run.set(record)
+
+    def leave(self) -> None:
+        """Restore the context from before the span."""
+        if reset_variable(self._run_token):
+            _detach(self._token)
+
+
+def _detach(token: Token[Context]) -> None:
+    # `detach` would drop the exception of a signal handler. Only a plug-in's context has other tokens.
+    if type(token) is Token:
+        token.var.reset(token)
+    else:
+        contexts.detach(token)
 
 
 class Tracing(Sink):
@@ -133,28 +173,55 @@ class Tracing(Sink):
         self._is_awake = self._tracer.start_span("", _NOWHERE) is not INVALID_SPAN
         return not self._is_awake
 
-    def on_begin(self, record: CallRecord) -> None:
-        """Start the span of a call."""
+    def _start(self, record: CallRecord, kind: SpanKind) -> tuple[Span, dict[str, Any], float] | None:
+        """Start a span, and note its ids in `record.extra`. Return None if there is no provider.
+
+        Otherwise return the span, `record.extra`, and the seconds by which the wall clock is ahead of `now()`.
+        """
         if not self._is_awake and self.is_idle():
-            return
+            return None
         target = record.telemetry.target
         began = record.began
         offset_s = record.telemetry.wall_time(began) - began
         span = self._tracer.start_span(
             span_name(record),
             _parent(record),
-            SpanKind.CLIENT,
+            kind,
             target_attributes(target, record.method),
             start_time=int((began + offset_s) * 1e9),
         )
         context = span.get_span_context()
         if not context.is_valid:
-            return
-        ids = f"{context.trace_id:032x}", f"{context.span_id:016x}"
+            return None
         extra = record.extra = {} if record.extra is None else record.extra
-        extra[_TRACE] = ids
+        extra[_TRACE] = f"{context.trace_id:032x}", f"{context.span_id:016x}"
+        return span, extra, offset_s
+
+    def on_begin(self, record: CallRecord) -> None:
+        """Start the span of a call."""
+        started = self._start(record, SpanKind.CLIENT)
+        if started is None:
+            return
+        span, extra, offset_s = started
         if span.is_recording():
-            extra[_STATE] = _Open(span, ids, offset_s)
+            extra[_STATE] = _Open(span, extra[_TRACE], offset_s)
+
+    def on_run_begin(self, record: RunRecord) -> None:
+        """Start the span of a `run` or an attempt."""
+        started = self._start(record, SpanKind.CLIENT if record.method == RUN else SpanKind.INTERNAL)
+        if started is None:
+            return
+        span, extra, offset_s = started
+        extra[_STATE] = _OpenRun(record, span, offset_s)
+
+    def on_run_end(self, record: RunRecord) -> None:
+        """End the span of a `run` or an attempt."""
+        open_run = None if record.extra is None else record.extra.pop(_STATE, None)
+        if open_run is None:
+            return
+        open_run.leave()
+        if open_run.span.is_recording():
+            _end(open_run.span, record, open_run.offset_s, is_event=record.method != RUN and is_conflict(record.error))
 
     def on_step(self, record: CallRecord, step: CallStep) -> None:
         """Add a child span or an event."""
@@ -169,14 +236,14 @@ class Tracing(Sink):
             if record.ended is None:
                 open_span.span.add_event(step_name(step), step_attributes(step), began)
             return
+        attributes = step_attributes(step)
+        # A wait usually ends with a conflict. The span of the call tells whether an error is retried or raised.
+        if step.kind == "lock_wait" and _is_in_retry_loop(record):
+            attributes.pop("error.type", None)
         child = self._tracer.start_span(
-            step_name(step),
-            open_span.context,
-            _SPANS[step.kind],
-            step_attributes(step),
-            start_time=began,
+            step_name(step), open_span.context, _SPANS[step.kind], attributes, start_time=began
         )
-        if step.status != "ok":
+        if "error.type" in attributes:
             child.set_status(StatusCode.ERROR)
         child.end(open_span.at(step.ended))
 
@@ -187,14 +254,41 @@ class Tracing(Sink):
             return
         span = open_span.span
         open_span.leave()
-        attributes = call_attributes(record)
-        if attributes:
-            span.set_attributes(attributes)
         if open_span.children > MAX_STEPS:
             span.set_attribute("tikv.steps_dropped", open_span.children - MAX_STEPS)
-        if record.error is not None:
-            span.set_status(StatusCode.ERROR, error_text(record.error, MAX_TEXT))
-        span.end(open_span.at(record.ended if record.ended is not None else record.began))
+        _end(span, record, open_span.offset_s, is_event=_is_event(record))
+
+
+def _is_event(record: CallRecord) -> bool:
+    """Return True if a call has failed with an error that the library answers with a retry."""
+    if record.error is None:
+        return False
+    return is_retried(record) or (is_conflict(record.error) and _is_in_retry_loop(record))
+
+
+def _is_in_retry_loop(record: CallRecord) -> bool:
+    return "retries_conflicts" in (record.attributes or ()) or _running() is not None
+
+
+def _end(span: Span, record: CallRecord, offset_s: float, *, is_event: bool) -> None:
+    """End a span. With `is_event`, the record's error is a conflict that does not make the span fail."""
+    ended = int(((record.began if record.ended is None else record.ended) + offset_s) * 1e9)
+    attributes = call_attributes(record)
+    if record.error is not None:
+        text = error_text(record.error, MAX_TEXT)
+        if is_event:
+            span.add_event("conflict", {"tikv.conflict": attributes.pop("error.type"), "tikv.detail": text}, ended)
+        else:
+            span.set_status(StatusCode.ERROR, text)
+    if attributes:
+        span.set_attributes(attributes)
+    span.end(ended)
+
+
+def _running() -> RunRecord | None:
+    """Return the `run` or attempt around the caller, or None. A task may outlive the attempt that started it."""
+    record = _current_run.get()
+    return record if record is not None and record.ended is None else None
 
 
 def _state(record: CallRecord) -> _Open | None:
@@ -206,7 +300,9 @@ def _parent(record: CallRecord) -> Context | None:
     """Return the context of the parent span, or None for OpenTelemetry's current span."""
     around = _state(record.parent) if record.parent is not None else None
     if around is not None:
-        return around.context
+        # A `run` inside the surrounding call is nearer, and its span is the current span.
+        run = _running()
+        return None if run is not None and run.parent is record.parent else around.context
     whose = record.context
     if whose is None or whose.trace_id is None or whose.span_id is None:
         return None

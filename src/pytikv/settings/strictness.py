@@ -39,6 +39,10 @@ class Hazard(enum.Enum):
         "The start of a reverse scan is above its end.",
         "The bounds are computed, and may describe an empty range.",
     )
+    TABLE_IN_DELETED_RANGE = (
+        "`delete_range` or `delete_prefix` of a transaction would delete a key of a declared table.",
+        "A program removes the prefix of a tenant, with all the tables under it.",
+    )
     EXPIRE_AFTER_INCREMENT = (
         "`expire` follows an `increment` of the same client that has left the key without expiry.",
         "No other client increments the key.",

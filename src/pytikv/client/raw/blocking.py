@@ -241,6 +241,14 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         """
         return self._rt.run(self._core.coprocessor(name, version, listed(ranges), data))
 
+    def ping(self) -> None:
+        """Check that PD and the store of one region respond, for a readiness probe. Nothing is written.
+
+        Raises the error that an ordinary read would get, after `timeout` or at the deadline. Other stores may be down
+        although this call succeeds.
+        """
+        self._rt.run(self._core.ping())
+
     def gc(
         self, life_time: float = 600.0, *, timeout: float | None = None, on_progress: OnProgress | None = None
     ) -> GcReport:

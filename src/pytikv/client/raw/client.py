@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from pytikv.calls.current import deadline, end_of_call, seconds_of_call
 from pytikv.calls.iterators import note_committed, take_all
 from pytikv.calls.outcome import settle
 from pytikv.client.arguments import (
@@ -23,9 +24,9 @@ from pytikv.client.arguments import (
     check_range,
     check_ttl,
     check_value,
-    prefix_end,
+    range_to_delete,
 )
-from pytikv.client.base import AsyncBase
+from pytikv.client.base import PING_KEY, AsyncBase
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import ObservedPages, record_raw_page, recorded
 from pytikv.client.pages import Page, Pages, Paging, Pair, ScanSpec, Span, drain
@@ -358,10 +359,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
 
     async def delete_prefix(self, prefix: bytes) -> None:
         """Delete all keys that begin with `prefix`, which must not be empty. Otherwise like `delete_range`."""
-        check_bytes("prefix", prefix)
-        if not prefix:
-            raise InvalidArgument("the empty prefix would delete everything: use delete_range(None, None) for that")
-        await self.delete_range(prefix, prefix_end(prefix))
+        await self.delete_range(*range_to_delete(prefix))
 
     async def checksum(self, start: bytes | None = None, end: bytes | None = None) -> Checksum:
         """Return the checksum of `[start, end)`, as the stores compute it: CRC-64 of all pairs, their number and size.
@@ -392,7 +390,20 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         spans = [KeyRange(*check_range(start, end)) for start, end in _ranges(ranges)]
         return await self._backend.coprocessor(name, version, spans, data)
 
-    # --- garbage ------------------------------------------------------------------------------------------------------
+    # --- upkeep -------------------------------------------------------------------------------------------------------
+
+    @recorded
+    async def ping(self) -> None:
+        """Check that PD and the store of one region respond, for a readiness probe. Nothing is written.
+
+        Raises the error that an ordinary read would get, after `timeout` or at the deadline. Other stores may be down
+        although this call succeeds.
+        """
+        with deadline(seconds_of_call(self.config)):
+            backend = self._unobserved
+            pd = backend.txn_backend.with_config(self.config)
+            await pd.timestamp(end_of_call(pd.rt.now(), self.config))
+            await backend.get(PING_KEY)
 
     @recorded
     async def gc(

@@ -10,9 +10,12 @@ be used any more, and their locks expire.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, get_args
 
-from pytikv.client.arguments import check_count
+from pytikv.calls.current import deadline, seconds_of_call
+from pytikv.client.arguments import check_barrier_ttl, check_count
+from pytikv.client.base import PING_KEY
 from pytikv.client.batch_result import MAX_BYTES
 from pytikv.client.observed import recorded
 from pytikv.client.txn import engine
@@ -29,7 +32,7 @@ from pytikv.client.txn.retries.turns import Turns
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
-from pytikv.observe.telemetry import Telemetry
+from pytikv.observe.telemetry import Telemetry, records_runs
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, DefaultIsolation, view_options
 from pytikv.types import MAX_TIMESTAMP, Timestamp
@@ -48,7 +51,6 @@ Ts = TypeVarTuple("Ts")
 SelfT = TypeVar("SelfT", bound="AsyncTransactionClient")
 _USUAL_OPTIONS = {level: txn_options({"isolation": level}) for level in get_args(DefaultIsolation)}
 """The options of a transaction without arguments, by the client's isolation."""
-_MAX_ATTEMPTS = 1_000_000
 
 
 async def _open_with_engine(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
@@ -156,11 +158,13 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
             check_keywords(fn, args, options, strict, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
         wanted = self._txn_options(pessimistic, options)
-        return await self._run(fn, args, self._attempts(attempts), lambda: wanted)
+        factories, backend = self._factories, self._backend
+        if factories.recorded_run is None or not records_runs():
+            return await run_retried(factories.retried, backend, fn, args, self._attempts(attempts), lambda: wanted)
+        with factories.recorded_run(backend, attempts) as tries:
+            return await run_retried(factories.retried, backend, fn, args, tries, lambda: wanted)
 
     def _attempts(self, limit: int | None) -> Attempts:
-        if limit is not None:
-            check_count("attempts", limit, high=_MAX_ATTEMPTS)
         return Attempts(self._backend, limit)
 
     def _run(
@@ -202,7 +206,7 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         start_ts: int | None = None,
         ordered: bool = True,
         keep: str | None = None,
-        keep_ttl: int = 86_400,
+        keep_ttl: int | timedelta = 86_400,
         progress: float | None = None,
         buffer_bytes: int = 64 << 20,
         skip_source: int | None = None,
@@ -223,7 +227,7 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
             ordered: with False, each change comes as soon as it is committed, and only each key is in order.
             keep: the name of a GC barrier that keeps the changes until they are confirmed with `done`. Each reader in
                 the cluster needs its own name. The barrier is no stored position: pass `start_ts` to continue.
-            keep_ttl: how many seconds the barrier stays after the watch has ended.
+            keep_ttl: how long the barrier stays after the watch has ended, in seconds or as a timedelta.
             progress: `transactions` returns a progress mark after so many seconds without a change.
             buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores, and is
                 sorted in a temporary file when it is fetched. If `ordered`, a transaction may take 8 times as much.
@@ -244,13 +248,23 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
             start_ts=start_ts,
             ordered=ordered,
             keep=keep,
-            keep_ttl=keep_ttl,
+            keep_ttl=check_barrier_ttl("keep_ttl", keep_ttl),
             progress=progress,
             buffer_bytes=buffer_bytes,
             skip_source=skip_source,
             api_v1=api_v1,
             any_version=any_version,
         )
+
+    @recorded
+    async def ping(self) -> None:
+        """Check that PD and the store of one region respond, for a readiness probe. Nothing is written.
+
+        Raises the error that an ordinary read would get, after `timeout` or at the deadline. Other stores may be down
+        although this call succeeds.
+        """
+        with deadline(seconds_of_call(self.config)):
+            await AsyncSnapshot(self._backend, None, read_options({})).get(PING_KEY)
 
     @recorded
     async def current_timestamp(self) -> Timestamp:

@@ -8,7 +8,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 _OF_KEYS: Final = frozenset(
-    {"batch_delete", "batch_get", "batch_put", "delete", "get", "insert", "put", "scan", "scan_prefix", "set"}
+    {
+        "batch_delete",
+        "batch_get",
+        "batch_put",
+        "delete",
+        "delete_prefix",
+        "get",
+        "insert",
+        "put",
+        "scan",
+        "scan_prefix",
+        "set",
+    }
 )
 
 

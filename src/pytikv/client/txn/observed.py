@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
-from types import CoroutineType
+from types import CoroutineType, TracebackType
 from typing import Any, Final, TypeVar
 
 from pytikv.client.arguments import check_keys
@@ -24,11 +24,12 @@ from pytikv.client.txn.factories import Factories
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
+from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.lock_requests import Found, LockWish
 from pytikv.errors import KeyExists, KeyLocked
-from pytikv.observe.telemetry import Telemetry
+from pytikv.observe.telemetry import ATTEMPT, RUN, RunRecord, Telemetry
 from pytikv.types import Versioned
 
 T = TypeVar("T")
@@ -102,8 +103,7 @@ class ObservedTransaction(AsyncTransaction):
         wanted = check_keys(keys)
         return _record(self, "txn_batch_get", super().batch_get, wanted, keys=len(wanted))
 
-    def _pages(self, spec: ScanSpec) -> Pages:
-        pages = super()._pages(spec)
+    def _recorded(self, pages: Pages) -> Pages:
         return ObservedPages(pages, partial(_record, self, "txn_scan", pages.next_page))
 
     def commit(self) -> CoroutineType[Any, Any, None]:
@@ -169,4 +169,40 @@ class ObservedSnapshot(AsyncSnapshot):
         return ObservedPages(pages, partial(_record, self, "snapshot_scan", pages.next_page))
 
 
-OBSERVED: Final = Factories(ObservedTransaction, ObservedSnapshot, ObservedRetried)
+class ObservedRun(Attempts):
+    """The attempts of a call of `run`. As a context manager, it records the call and each attempt."""
+
+    _run: RunRecord
+    _attempt: RunRecord | None = None
+
+    def __enter__(self) -> Attempts:
+        self._run = self._backend.shared[Telemetry].run_record(RUN)
+        self._run.begin()
+        return self
+
+    def begin(self, txn: AsyncTransaction) -> None:
+        super().begin(txn)
+        self._attempt = self._run.telemetry.run_record(ATTEMPT)
+        self._attempt.note(attempt=self.made)
+        self._attempt.begin()
+
+    def failed(self, error: BaseException, txn: AsyncTransaction, fn: object, args: Sequence[Any]) -> bool:
+        self._end_attempt(error)
+        return super().failed(error, txn, fn, args)
+
+    def _end_attempt(self, error: BaseException | None) -> None:
+        attempt, self._attempt = self._attempt, None
+        if attempt is not None:
+            attempt.end(error)
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        try:
+            self._end_attempt(error)
+        finally:
+            self._run.note(attempts=self.made)
+            self._run.end(error)
+
+
+OBSERVED: Final = Factories(ObservedTransaction, ObservedSnapshot, ObservedRetried, ObservedRun)

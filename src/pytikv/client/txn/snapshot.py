@@ -25,7 +25,7 @@ from pytikv.types import Timestamp, Versioned
 
 class AsyncSnapshot(AsyncScans, ReadOnly):
     """The data as of one timestamp, to read only. Made by `AsyncTransactionClient.snapshot`. Any number of tasks may
-    share a snapshot.
+    share a snapshot. `async with` fetches the timestamp at the start of its block. A snapshot need not be closed.
 
     Reads raise SnapshotTooOld if garbage collection removed the data, and InvalidArgument for a timestamp in the
     future. If another transaction's lock prevents a read, the read waits, and raises KeyLocked when its time is up.
@@ -67,6 +67,12 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         """Fetch the timestamp now instead of at the first read, and return the snapshot."""
         yield from self._begin().__await__()
         return self
+
+    async def __aenter__(self) -> AsyncSnapshot:
+        return await self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Do nothing, because a snapshot holds no resources."""
 
     async def _begin(self) -> engine.SnapshotReader:
         """Fetch the timestamp, or check the given timestamp, once for all concurrent reads."""

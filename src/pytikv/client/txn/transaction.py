@@ -34,8 +34,10 @@ from pytikv.client.arguments import (
     check_key,
     check_keys,
     check_pairs,
+    check_range,
     check_seconds,
     check_value,
+    range_to_delete,
     refuse_unix_time,
 )
 from pytikv.client.pages import Pages, ScanSpec
@@ -43,6 +45,7 @@ from pytikv.client.scans import AsyncScans
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.missing_methods import HasNoSet
+from pytikv.client.txn.operations.range_deletes import delete_scanned
 from pytikv.client.txn.operations.reads import TransactionReads, TransactionScan
 from pytikv.client.txn.operations.writes import Disarmed, DropGuard, Retry, TransactionWrites
 from pytikv.client.txn.options import TxnOptions
@@ -324,7 +327,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         return self._backend.config.strict
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return TransactionScan(self._life, self._wait, self._start_scan, spec)
+        return self._recorded(TransactionScan(self._life, self._wait, self._start_scan, spec))
+
+    def _recorded(self, pages: Pages) -> Pages:
+        """Return a scan whose pages are recorded as calls, if the transaction is observed."""
+        return pages
 
     def _start_scan(self, spec: ScanSpec) -> Coroutine[Any, Any, Pages]:
         return self._reads().scan(spec)
@@ -380,6 +387,34 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """Delete keys. They need not exist. Otherwise like `batch_put`."""
         await self._write_all(dict.fromkeys(check_keys(keys)))
         self._note_source(keys)
+
+    async def delete_range(self, start: bytes | None, end: bytes | None) -> None:
+        """Delete all keys of `[start, end)`, including those that this transaction has written.
+
+        The call equals a scan of the keys and a `batch_delete`. If it fails, it deletes nothing. If another transaction
+        inserts a key into the range meanwhile, the commit of a serializable transaction raises ReadConflict. With other
+        isolation levels, that key survives.
+
+        Raises TransactionTooLarge if the keys exceed `max_txn_bytes`, and InvalidArgument in a pipelined transaction.
+        With `strict`, it also raises InvalidArgument if a key belongs to a table that this process declares.
+        """
+        low, high = check_range(start, end)
+        if self._options.pipelined:
+            raise InvalidArgument(
+                "a pipelined transaction cannot delete a range, because it cannot scan its own writes. Nothing was "
+                "deleted: scan the keys in a snapshot, and pass them to batch_delete"
+            )
+        spec = ScanSpec(low, high, limit=None, reverse=False, keys_only=True, paging=self._PAGING)
+        if not self._life.token:
+            await self._wait()
+        # This is one operation, so that no other task writes between the scan and the deletes.
+        with self._life:
+            pages = self._recorded(await self._start_scan(spec))
+            await delete_scanned(pages, self._writes, self._options.max_txn_bytes)
+
+    async def delete_prefix(self, prefix: bytes) -> None:
+        """Delete all keys that begin with `prefix`, which must not be empty. Otherwise like `delete_range`."""
+        await self.delete_range(*range_to_delete(prefix))
 
     async def _write_all(self, writes: Mapping[bytes, bytes | None]) -> None:
         """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""

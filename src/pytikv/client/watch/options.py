@@ -6,7 +6,6 @@ import dataclasses
 from typing import Final
 
 from pytikv.client.arguments import (
-    MAX_BARRIER_TTL_S,
     check_barrier_name,
     check_bytes,
     check_count,
@@ -74,7 +73,6 @@ class WatchPlan:
         check_flag("ordered", self.ordered)
         if self.keep is not None:
             check_barrier_name(self.keep)
-        check_count("keep_ttl", self.keep_ttl, high=MAX_BARRIER_TTL_S)
         if self.progress is not None and not check_seconds("progress", self.progress):
             raise InvalidArgument("progress must be more than 0 seconds, or None")
         check_count("buffer_bytes", self.buffer_bytes, low=MIN_BUFFER_BYTES)

@@ -4,7 +4,7 @@ find the other's rows. Their indexes may differ, as those of two releases do."""
 from __future__ import annotations
 
 import weakref
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from pytikv.introspection.import_log import IMPORT_LOG
@@ -12,7 +12,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
-from pytikv.observe.key_owners import OWNER_FINDERS
+from pytikv.observe.key_owners import OWNER_FINDERS, RANGE_FINDERS
 
 
 class Registration:
@@ -66,7 +66,15 @@ def owner_of(key: bytes) -> tuple[str, str | None] | None:
     return None if longest is None else heads[longest]
 
 
+def _declared_ranges() -> Iterator[tuple[str, bytes, bytes]]:
+    for registration in list(_registered.values()):
+        schema = registration.schema
+        for start, end in schema.place.ranges(schema.indexes):
+            yield schema.name, start, end
+
+
 OWNER_FINDERS.append(owner_of)
+RANGE_FINDERS.append(_declared_ranges)
 
 
 def _conflicts(place: tuple[bytes, str], schema: DeclaredTable) -> bool:

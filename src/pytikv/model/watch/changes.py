@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import enum
 from collections.abc import Sequence
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
 
 from pytikv._support.properties import cached_property
@@ -26,7 +27,7 @@ class WatchOptions(TypedDict, total=False):
     start_ts: int | None
     ordered: bool
     keep: str | None
-    keep_ttl: int
+    keep_ttl: int | timedelta
     progress: float | None
     buffer_bytes: int
     skip_source: int | None

@@ -35,7 +35,7 @@ from pytikv.observe.metrics.histogram import (
 )
 from pytikv.observe.redaction import without_keys
 from pytikv.observe.tables import METHOD_PREFIX
-from pytikv.observe.telemetry import CallRecord, CallStep, Sink, ids_of
+from pytikv.observe.telemetry import RUN, CallRecord, CallStep, RunRecord, Sink, ids_of
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
 
@@ -146,6 +146,16 @@ class Metrics(Sink, Collector):
             if (hits := _hits(record.steps)) > 0:
                 self._hit(hits)
             self._shared.on_end()
+
+    def on_run_end(self, record: RunRecord) -> None:
+        if record.method != RUN:
+            return
+        seconds = (record.ended or record.began) - record.began
+        cell = self._families.runs.cell(record.status)
+        cell.append(seconds)
+        if len(cell) >= FULL:
+            cell.settle()
+        _mark(cell, seconds, record)
 
     def on_frame(self, size: int) -> None:
         self._frames.append(size)
@@ -382,6 +392,12 @@ class Families:
         self.reloads = count("tikv_region_cache_reloads", "Look-ups at PD of regions that were cached before.")
         self.tso_wait = seconds("tikv_tso_wait_seconds", "Time that calls waited for a timestamp.")
         self.tso_batch = sizes("tikv_tso_batch_size", "Timestamps per request to PD.")
+        self.runs = CellHistogram(
+            "tikv_txn_run_duration_seconds",
+            "Duration of whole calls of run, with all attempts and waits, by result.",
+            ("status",),
+            buckets,
+        )
         self.phases = seconds("tikv_txn_phase_duration_seconds", "Duration of the phases of transactions.", "phase")
         self.txns = count("tikv_txn", "Ended transactions, by result and mode.", "result", "mode")
         self.conflicts = count("tikv_txn_conflicts", "Calls of transactions that failed because of a conflict.", "kind")

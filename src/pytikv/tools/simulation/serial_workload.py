@@ -1,7 +1,7 @@
 """A client that runs random transactions of all isolation levels on few keys, and records them (`serial_history`).
 
-Most are serializable. They get keys, scan in both directions with limits or stop early, lock, put, insert, delete and
-roll back savepoints. The others commit in every way, so that the checks meet all kinds of locks.
+Most are serializable. They get keys, scan in both directions with limits or stop early, lock, put, insert, delete keys
+and ranges, and roll back savepoints. The others commit in every way, so that the checks meet all kinds of locks.
 
 Some operations are crowds: several calls of `run` at once, which read and change the same range or row as the crowds of
 all other clients. So they conflict, take turns and are retried. Each attempt is a transaction of the history.
@@ -156,8 +156,8 @@ class SerialProcess:
         steps.append(Write(_CROWDED_ROW, value))
 
     async def _step(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
-        kinds = (self._get, self._scan, self._lock, self._write, self._insert, self._savepoint)
-        await self.rng.choices(kinds, (3, 4, 1.5, 5, 0.7, 0.7))[0](txn, steps)
+        kinds = (self._get, self._scan, self._lock, self._write, self._insert, self._delete_range, self._savepoint)
+        await self.rng.choices(kinds, (3, 4, 1.5, 5, 0.7, 0.7, 0.7))[0](txn, steps)
 
     async def _get(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         keys = self.rng.sample(KEYS, self.rng.choice([1, 1, 3]))
@@ -208,11 +208,25 @@ class SerialProcess:
         else:
             steps += [Exists(key, exists=False), Write(key, value)]
 
+    async def _delete_range(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
+        """Delete a few neighbouring keys. The replay checks that it has deleted exactly those that existed."""
+        first = self.rng.randrange(len(KEYS))
+        inside = KEYS[first : first + self.rng.randint(1, 4)]
+        start, end = inside[0], inside[-1] + b"\0"
+        buffer = txn._buffer
+        before = {key: buffer.written(key) for key in inside}
+        await txn.delete_range(start, end)
+        # A scan would show the keys too, but it would also enter the range into the read log in place of the call.
+        deleted = [key for key in inside if buffer.written(key) != before[key]]
+        found = [(key, b"") for key in deleted]
+        steps.append(Scan(start, end, reverse=False, keys_only=True, wanted=None, found=found))
+        steps += [Write(key, None) for key in deleted]
+
     async def _savepoint(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:
         inner: list[HistoryStep] = []
         with txn.savepoint() as savepoint:
             # An optimistic insert that is rolled back is never checked, so it shows nothing.
-            for kind in self.rng.choices((self._get, self._scan, self._lock, self._write), k=3):
+            for kind in self.rng.choices((self._get, self._scan, self._lock, self._write, self._delete_range), k=3):
                 await kind(txn, inner)
             savepoint.rollback()
         steps.append(Undone(inner))

@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import timedelta
 from typing import TYPE_CHECKING, TypeVar
 
 from pytikv.client.blocking_base import BlockingBase, listed
@@ -46,10 +47,11 @@ class Administration(BlockingBase[CoreT]):
         """Return the safe points that PD has now."""
         return self._rt.run(self._core.gc_state())
 
-    def set_gc_barrier(self, name: str, ts: int, ttl: int) -> None:
-        """Keep the data of the timestamp `ts` readable for `ttl` seconds. Replaces a barrier of the same name.
+    def set_gc_barrier(self, name: str, ts: int, ttl: int | timedelta) -> None:
+        """Keep the data of the timestamp `ts` readable for `ttl`, in seconds or as a timedelta.
 
-        Raises InvalidArgument if the safe point is already later, and for a name with `.` or `..` between slashes.
+        The call replaces a barrier of the same name. Raises InvalidArgument if the safe point is already later, and for
+        a name with `.` or `..` between slashes.
         """
         self._rt.run(self._core.set_gc_barrier(name, ts, ttl))
 
@@ -92,7 +94,7 @@ class Administration(BlockingBase[CoreT]):
 
         The call bypasses transactions, and snapshots lose the data too. The removal is not atomic: after an error, a
         part may be removed. Running backups, copies, exports and watches of these keys fail, and their followers end
-        for good.
+        for good. To delete a range as part of a transaction, use the transaction's `delete_range`.
         """
         self._rt.run(self._core.delete_range(start, end, on_progress=on_progress))
 

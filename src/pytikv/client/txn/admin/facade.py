@@ -8,12 +8,13 @@ says otherwise, `timeout` limits each step (a region, a store, a request to PD) 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from pytikv.calls.iterators import take_all
 from pytikv.client.arguments import (
-    MAX_BARRIER_TTL_S,
     check_barrier_name,
+    check_barrier_ttl,
     check_count,
     check_key,
     check_keys,
@@ -64,15 +65,15 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         return await self._backend.gc_state(self._deadline())
 
     @recorded
-    async def set_gc_barrier(self, name: str, ts: int, ttl: int) -> None:
-        """Keep the data of the timestamp `ts` readable for `ttl` seconds. Replaces a barrier of the same name.
+    async def set_gc_barrier(self, name: str, ts: int, ttl: int | timedelta) -> None:
+        """Keep the data of the timestamp `ts` readable for `ttl`, in seconds or as a timedelta.
 
-        Raises InvalidArgument if the safe point is already later, and for a name with `.` or `..` between slashes.
+        The call replaces a barrier of the same name. Raises InvalidArgument if the safe point is already later, and for
+        a name with `.` or `..` between slashes.
         """
         check_barrier_name(name)
         check_count("ts", ts, high=MAX_TIMESTAMP - 1)
-        check_count("ttl", ttl, high=MAX_BARRIER_TTL_S)
-        await self._backend.set_gc_barrier(name, ts, ttl, self._deadline())
+        await self._backend.set_gc_barrier(name, ts, check_barrier_ttl("ttl", ttl), self._deadline())
 
     @recorded
     async def delete_gc_barrier(self, name: str) -> None:
@@ -130,7 +131,7 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
         The call bypasses transactions, and snapshots lose the data too. The removal is not atomic: after an error, a
         part may be removed. Running backups, copies, exports and watches of these keys fail, and their followers end
-        for good.
+        for good. To delete a range as part of a transaction, use the transaction's `delete_range`.
         """
         from pytikv.client.txn.admin import ranges
 

@@ -11,6 +11,7 @@ the thread that iterates. `run` calls the program's own code, so it has its own 
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from pytikv.client.batch_result import MAX_BYTES
@@ -24,6 +25,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, plain_result, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.errors import WrongType
+from pytikv.observe.telemetry import records_runs
 from pytikv.types import Timestamp
 
 if TYPE_CHECKING:
@@ -125,8 +127,13 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
             strict = self.config.strict
             check_keywords(fn, args, options, strict, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
-        wanted = self._core._txn_options(pessimistic, options)
-        return self._run(fn, args, self._core._attempts(attempts), lambda: wanted)
+        core = self._core
+        wanted = core._txn_options(pessimistic, options)
+        recorded_run = core._factories.recorded_run
+        if recorded_run is None or not records_runs():
+            return self._run(fn, args, core._attempts(attempts), lambda: wanted)
+        with recorded_run(core._backend, attempts) as tries:
+            return self._run(fn, args, tries, lambda: wanted)
 
     # By hand: a blocking snapshot has its timestamp when this method returns.
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> Snapshot:
@@ -160,7 +167,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         start_ts: int | None = None,
         ordered: bool = True,
         keep: str | None = None,
-        keep_ttl: int = 86400,
+        keep_ttl: int | timedelta = 86400,
         progress: float | None = None,
         buffer_bytes: int = 64 << 20,
         skip_source: int | None = None,
@@ -181,7 +188,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
             ordered: with False, each change comes as soon as it is committed, and only each key is in order.
             keep: the name of a GC barrier that keeps the changes until they are confirmed with `done`. Each reader in
                 the cluster needs its own name. The barrier is no stored position: pass `start_ts` to continue.
-            keep_ttl: how many seconds the barrier stays after the watch has ended.
+            keep_ttl: how long the barrier stays after the watch has ended, in seconds or as a timedelta.
             progress: `transactions` returns a progress mark after so many seconds without a change.
             buffer_bytes: the memory for changes that were not read yet. A larger backlog stays in the stores, and is
                 sorted in a temporary file when it is fetched. If `ordered`, a transaction may take 8 times as much.
@@ -209,6 +216,14 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
             any_version=any_version,
         )
         return Watch(self._rt.run(core.__aenter__()), self._rt)
+
+    def ping(self) -> None:
+        """Check that PD and the store of one region respond, for a readiness probe. Nothing is written.
+
+        Raises the error that an ordinary read would get, after `timeout` or at the deadline. Other stores may be down
+        although this call succeeds.
+        """
+        self._rt.run(self._core.ping())
 
     def current_timestamp(self) -> Timestamp:
         """Return a new timestamp from PD, larger than all earlier timestamps."""

@@ -16,7 +16,7 @@ from pytikv.types import Timestamp, Versioned
 
 class Snapshot(Scans[AsyncSnapshot], ReadOnly):
     """The data as of one timestamp, to read only. Made by `TransactionClient.snapshot`. Any number of threads may share
-    it.
+    it. It may be used in a `with` statement, but need not be closed.
 
     Reads raise SnapshotTooOld if garbage collection removed the data. If another transaction's lock prevents a read, it
     waits, and raises KeyLocked when its time is up.
@@ -31,6 +31,12 @@ class Snapshot(Scans[AsyncSnapshot], ReadOnly):
 
     def __repr__(self) -> str:
         return repr(self._core).replace("Async", "", 1)
+
+    def __enter__(self) -> Snapshot:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Do nothing, because a snapshot holds no resources."""
 
     # By hand: a blocking snapshot always has a timestamp.
     @property

@@ -130,6 +130,22 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
         """Delete keys. They need not exist. Otherwise like `batch_put`."""
         self._rt.run(self._core.batch_delete(listed(keys)))
 
+    def delete_range(self, start: bytes | None, end: bytes | None) -> None:
+        """Delete all keys of `[start, end)`, including those that this transaction has written.
+
+        The call equals a scan of the keys and a `batch_delete`. If it fails, it deletes nothing. If another transaction
+        inserts a key into the range meanwhile, the commit of a serializable transaction raises ReadConflict. With other
+        isolation levels, that key survives.
+
+        Raises TransactionTooLarge if the keys exceed `max_txn_bytes`, and InvalidArgument in a pipelined transaction.
+        With `strict`, it also raises InvalidArgument if a key belongs to a table that this process declares.
+        """
+        self._rt.run(self._core.delete_range(start, end))
+
+    def delete_prefix(self, prefix: bytes) -> None:
+        """Delete all keys that begin with `prefix`, which must not be empty. Otherwise like `delete_range`."""
+        self._rt.run(self._core.delete_prefix(prefix))
+
     def savepoint(self) -> Savepoint:
         """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
 

@@ -18,6 +18,8 @@ _WRITES: Final = frozenset(
         "batch_put",
         "commit",
         "delete",
+        "delete_prefix",
+        "delete_range",
         "exists_for_update",
         "get_for_update",
         "insert",

@@ -24,6 +24,7 @@ from pytikv.calls.current import current_deadline, end_of_call
 from pytikv.calls.iterator_positions import has_position, watcher_of
 from pytikv.calls.iterators import UsedIterators, all_arguments
 from pytikv.calls.outcome import may_retry, settle
+from pytikv.client.arguments import check_count
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
@@ -54,6 +55,7 @@ from pytikv.observe.telemetry import gave_up
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
 
+_MAX_ATTEMPTS: Final = 1_000_000
 _FETCHED_AHEAD_BYTES: Final = 256 << 10
 
 
@@ -95,6 +97,8 @@ class Attempts:
 
         `is_own`: the library runs the transaction for itself, so it is never an inner transaction of the program.
         """
+        if limit is not None:
+            check_count("attempts", limit, high=_MAX_ATTEMPTS)
         self.is_own = is_own
         self._backend = backend
         self._limit = limit
