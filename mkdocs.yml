@@ -6,7 +6,7 @@ validation: { anchors: warn, omitted_files: warn }
 theme:
   name: material
   font: false
-  features: [navigation.tabs, navigation.footer, navigation.sections, navigation.indexes, navigation.top, content.code.copy, search.suggest]
+  features: [navigation.tabs, navigation.footer, navigation.sections, navigation.indexes, navigation.top, content.code.copy, content.tabs.link, search.suggest]
   palette:
     - scheme: default
       primary: indigo
@@ -38,6 +38,7 @@ markdown_extensions:
   - admonition
   - tables
   - toc: { permalink: true }
+  - pymdownx.blocks.tab: { alternate_style: true }
   - pymdownx.highlight
   - pymdownx.superfences
   - pymdownx.snippets: { check_paths: true }
@@ -48,10 +49,11 @@ nav:
           - Tutorial: tutorial.md
           - Connect and configure: howto/connect.md
           - Raw keys: howto/raw-keys.md
+          - Transactions: howto/transactions.md
+          - Design keys: howto/design-keys.md
       - Tables:
           - Tables and indexes: howto/tables.md
           - Queries: howto/queries.md
-          - Transactions: howto/transactions.md
           - Related rows: howto/related-rows.md
           - Change a table: howto/change-a-table.md
       - A reliable service:
