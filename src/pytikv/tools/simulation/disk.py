@@ -9,6 +9,8 @@ from pytikv.errors import Outcome, StorageError
 from pytikv.server.engine.interface import DELETE, PUT, Modify, WriteBatch
 from pytikv.server.engine.memory import MemoryEngine
 
+DISK_FULL_TEXT = "disk full"
+
 
 class DiskFull(StorageError):
     """A simulated disk has no space for a write."""
@@ -30,7 +32,7 @@ class Disk(MemoryEngine):
     def _append(self, modifies: Sequence[Modify]) -> None:
         self.writes_left -= 1
         if self.writes_left < 0:
-            raise DiskFull("disk full", outcome=Outcome.NOT_APPLIED)
+            raise DiskFull(DISK_FULL_TEXT, outcome=Outcome.NOT_APPLIED)
         self._unflushed.append(modifies)
 
     def put(self, cf: str, key: bytes, value: bytes) -> int:

@@ -33,7 +33,7 @@ from pytikv.server.config import ServeConfig
 from pytikv.server.serve import Server
 from pytikv.testing.seeded import SeededRandom
 from pytikv.testing.sim import Link, SimRuntime, World
-from pytikv.tools.simulation.disk import Disk, DiskFull
+from pytikv.tools.simulation.disk import DISK_FULL_TEXT, Disk
 
 SERVER: Final = "server"
 PD_ADDRESS: Final = "server:2379"
@@ -389,8 +389,8 @@ def errors_logged(failures: list[BaseException]) -> Iterator[None]:
 
     class Collector(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
-            if any(isinstance(argument, DiskFull) for argument in record.args or ()):
-                # A store reports an injected fault.
+            # A store reports an injected fault. The redaction of logs has replaced the error by its text.
+            if DISK_FULL_TEXT in (record.args or ()):
                 return
             error = record.exc_info[1] if record.exc_info else None
             failures.append(error or RuntimeError(record.getMessage()))
