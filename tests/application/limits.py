@@ -18,7 +18,7 @@ from unittest import mock
 
 import pytikv
 
-PACKAGES = ("client.txn", "model", "jobs")
+PACKAGES = ("client.txn", "codec.tuples", "model", "jobs")
 
 _DEFINITION = r"\n([A-Z_][A-Z_0-9]*)(?:: \S+)? = "
 _COUNT = (1, 2, 3, 8)
@@ -113,7 +113,8 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     "model.rows": {"_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
     "model.queries.running.index_scan": {"_CACHED_BYTES": _BYTES},
     "model.schemas": {"WIDTH": (20, 40)},
-    "model.storage": {"_FEW_ROWS": _COUNT, "_MANY_ROWS": (2, 3)},
+    "model.storage": {"_FEW_ROWS": _COUNT},
+    "codec.tuples": {"_MANY_ROWS": (2, 3)},
     "model.upkeep": dict.fromkeys(["_NOTES", "_KNOWN_ENTRIES", "_BUCKETS"], _COUNT) | {"_LIST_BYTES": _BYTES},
     "model.upkeep.orphans": {"_ORPHANS_SHOWN": _COUNT},
 }
@@ -132,7 +133,8 @@ FIXED: dict[str, dict[str, str]] = {
         "model.schemas": "FORMAT MAX_NUMBER MAX_RECORDS _DEPTHS",
         "model.expressions": "FORMAT",
         "model.records.wire": "_VARINT _DELIMITED _START_GROUP _END_GROUP",
-        "model.storage": "FIRST_SHARD _INSTANT_BYTES _LONGEST _DESCENDING",
+        "model.storage": "FIRST_SHARD _INSTANT_BYTES",
+        "codec.tuples": "_LONGEST _DESCENDING",
     },
     "beyond it, a load writes the rows of a cycle twice, and the truth cannot see which write is the first": {
         "model.loading.waiting_rows": "_SMALL_BYTES",
@@ -154,7 +156,8 @@ FIXED: dict[str, dict[str, str]] = {
         "model.migrations.runner": "_KEPT_VERSIONS _SAMPLE_ROWS _SAMPLE_BYTES _PAGE_ROWS",
         "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS",
         "model.references": "MAX_ROWS MAX_BYTES",
-        "model.storage": "MAX_SHARDS _MAX_DEPTH",
+        "model.storage": "MAX_SHARDS",
+        "codec.tuples": "_MAX_DEPTH",
     },
     "it is an estimate that counts toward another limit": {
         "client.txn": "_ROOM CHANGE_BYTES _ENTRY_BYTES PAIR_BYTES _PD_STREAMS",
@@ -254,8 +257,13 @@ def _importers() -> dict[tuple[str, str], list[str]]:
     return importers
 
 
+def _files_of(place: Path) -> list[Path]:
+    """Return the files of a package, or the file of a single module."""
+    return list(place.rglob("*.py")) if place.is_dir() else [place.with_suffix(".py")]
+
+
 @functools.cache
 def _sources() -> dict[str, str]:
     root = Path(pytikv.__file__).parent
-    paths = sorted(path for package in PACKAGES for path in root.joinpath(*package.split(".")).rglob("*.py"))
+    paths = sorted(path for package in PACKAGES for path in _files_of(root.joinpath(*package.split("."))))
     return {".".join(path.relative_to(root).with_suffix("").parts): path.read_text() for path in paths}
