@@ -61,6 +61,7 @@ _MANY_ROWS: Final = 6
 _DESCENDING: Final = 0xFE
 _DAMAGE: Final = (IndexError, struct.error, ArithmeticError, ValueError)
 """Raised while bytes that are no tuple are decoded."""
+_LONE_SURROGATES: Final = "a key cannot contain a str with lone surrogates"
 _float: Final = struct.Struct(">d")
 _int64: Final = struct.Struct(">Q")
 
@@ -102,8 +103,11 @@ def encode(parts: Iterable[Any]) -> bytes:
         kind = type(part)
         if kind is int:  # int and str are the most common, so avoid the lookup
             out += _SMALL[part] if 0 <= part < 256 else encode_int(part)
-        elif kind is str and part.isprintable():  # it has no zero and no lone surrogate
-            out += f"\x02{part}\0".encode()
+        elif kind is str and "\0" not in part:
+            try:
+                out += f"\x02{part}\0".encode()
+            except UnicodeEncodeError:
+                raise InvalidArgument(_LONE_SURROGATES) from None
         elif kind in _ENCODERS:
             out += _ENCODERS[kind](part)
         else:
@@ -170,7 +174,7 @@ def _encode_text(part: str | bytes, end: bytes) -> bytes:
     try:
         return b"\x02" + part.encode().replace(b"\0", b"\0\xff") + end
     except UnicodeEncodeError:
-        raise InvalidArgument("a key cannot contain a str with lone surrogates") from None
+        raise InvalidArgument(_LONE_SURROGATES) from None
 
 
 def encode_int(part: int) -> bytes:

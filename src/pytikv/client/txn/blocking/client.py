@@ -57,7 +57,8 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         self, fn: Callable[..., T], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
     ) -> T:
         """Like `run`, with options that are made for each attempt."""
-        rt, kind, backend = self._rt, self._core._factories.retried, self._core._backend
+        client = self._core
+        rt, kind, backend = self._rt, client._factories.retried, client._backend
         tries.note_arguments(fn, args)
         try:
             while True:
