@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import errno
 import json
 import os
 import select
@@ -257,10 +258,12 @@ def test_what_a_crash_left_is_cleared():
     assert not again.path.exists()
 
 
-def test_a_full_disk_stops_no_running_cluster():
+def test_a_full_disk_stops_no_running_cluster(monkeypatch):
+    def fsync(descriptor):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
     home, description = Home.claim("shop"), ClusterFile("shop", False, members=[dataclasses.replace(PD)])
-    # Now the description cannot be written.
-    (home.path / "cluster.json.new").mkdir()
+    monkeypatch.setattr(os, "fsync", fsync)
     launcher = Launcher(home, description, Programs(), ({}, {}), 1.0)
     launcher.mark(description.members[0], "exited")
     launcher.processes.close()

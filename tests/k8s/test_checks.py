@@ -14,7 +14,7 @@ from pytikv.k8s import TidbCluster
 from pytikv.k8s.checks import check_name, check_object, check_quantity
 from pytikv.k8s.configs import write_configs
 from pytikv.k8s.state import judge_tidb_cluster, wanted_image
-from pytikv.settings.toml_text import to_toml
+from pytikv.settings.documents import to_toml
 from tests.support.kube.api_server import HOME
 
 Json = dict[str, Any]
@@ -160,7 +160,7 @@ def test_the_operator_reads_the_settings_of_tikv() -> None:
 
 
 def test_what_toml_lacks_is_named() -> None:
-    with pytest.raises(InvalidArgument, match=r"log\.level is of type NoneType"):
+    with pytest.raises(InvalidArgument, match=r"the configuration cannot be written as TOML: .*NoneType"):
         to_toml({"log": {"level": None}})
 
 

@@ -18,8 +18,7 @@ from pytikv.k8s.plan import checked_overrides
 from pytikv.k8s.yaml_documents import load_document
 from pytikv.server.toml_file import load_toml
 from pytikv.settings import documents, toml_lines
-from pytikv.settings.documents import MAX_BYTES, MAX_DEPTH, MAX_NODES, LimitExceeded, check_limits, parse_toml
-from pytikv.settings.toml_text import to_toml
+from pytikv.settings.documents import MAX_BYTES, MAX_DEPTH, MAX_NODES, LimitExceeded, check_limits, parse_toml, to_toml
 from pytikv.tools.cli import project
 from pytikv.tools.cli.failures import Failure
 
@@ -134,9 +133,9 @@ def test_yaml_with_aliases_has_the_limits_of_its_expansion(tmp_path_factory, val
 
 @given(VALUES)
 def test_punctuation_in_toml_strings_is_no_structure(value):
-    text = to_toml({"first": [value], "last": 1})
+    text = to_toml({"first": [0, value], "last": 1})
     assert parse_toml(text) == tomllib.loads(text)
-    assert toml_lines.key_lines(text) == {("first",): 1, ("last",): 2}
+    assert toml_lines.key_lines(text) == {("first",): 1, ("last",): text.count("\n")}
 
 
 def test_each_toml_statement_is_parsed_once(monkeypatch):

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.dialects import DUMP, Given
-from pytikv.transfer.dump_text import as_plain_csv, csv_lines, read_dump
+from pytikv.transfer.dump_text import as_plain_csv, csv_lines
 from pytikv.transfer.opening import open_source
 from pytikv.transfer.readers import BadRow, RowSource, read_rows
 
@@ -49,11 +49,13 @@ def test_an_escaped_tab_at_the_end_of_a_record_adds_no_cell() -> None:
     assert list(csv.reader(csv_lines(["1\tRome\\\t\n"]), delimiter="\t")) == [["1", "Rome\t"]]
 
 
-def read(path: Path, text: str, delimiter: str | None = None, **options: Any) -> tuple[str, list[str]]:
+def read(
+    path: Path, text: str, delimiter: str | None = None, *, null: str | None = None, is_dump: bool = False
+) -> tuple[str, list[str]]:
     path.write_text(text, newline="")
     notes: list[str] = []
     with contextlib.closing(open_source(str(path))) as opened:
-        source = read_dump(opened, notes.append, delimiter, **options)
+        source = as_plain_csv(opened, Given("dump" if is_dump else None, delimiter, None, null), notes.append)
         return "".join(source.lines()), notes
 
 
@@ -134,7 +136,7 @@ def test_null_cells_of_a_dump_are_null_in_json_and_refused_elsewhere(tmp_path: P
 
     def rows(source: RowSource) -> list[Any]:
         opened = open_source(str(path))
-        dump = read_dump(opened, lambda text: None)
+        dump = as_plain_csv(opened, Given(), lambda text: None)
         with contextlib.closing(opened):
             return list(read_rows(dump, source))
 

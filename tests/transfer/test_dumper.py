@@ -11,8 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pytikv._support.atomic_files import replace_atomically
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.dumper import Checkpoint, dump, replace_atomically
+from pytikv.transfer.dumper import Checkpoint, dump
 from pytikv.transfer.readers import Row, RowSource, open_source, read_rows
 
 PAIRS = [(b"a\x00", b"1,2"), (b"b", b'"quoted"\n'), (b"c", b"")]

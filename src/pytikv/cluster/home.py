@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode
 
+from pytikv._support.atomic_files import replace_atomically
 from pytikv._version import __version__
 from pytikv.cluster.certificates import certificate_files
 from pytikv.cluster.errors import ClusterError
@@ -202,10 +203,10 @@ class Home:
     def write(self, description: ClusterFile) -> None:
         """Replace the cluster's description in one step. Raises ClusterError."""
         record: dict[str, Any] = {"format": _FORMAT, **dataclasses.asdict(description)}
-        new, path = self.path / "cluster.json.new", self.path / "cluster.json"
+        path = self.path / "cluster.json"
         try:
-            new.write_text(json.dumps(record, indent=2) + "\n")
-            new.replace(path)
+            with replace_atomically(path) as file:
+                file.write(json.dumps(record, indent=2).encode() + b"\n")
         except OSError as error:
             raise ClusterError(f"cannot write {path}: {error.strerror}") from error
 

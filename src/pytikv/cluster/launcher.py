@@ -34,7 +34,7 @@ from pytikv.codec.address import split_address
 from pytikv.rt.clock import monotonic
 from pytikv.rt.fault_proxy import FaultProxy
 from pytikv.rt.locks import mutex
-from pytikv.settings.toml_text import to_toml
+from pytikv.settings.documents import to_toml
 
 _PAUSE_S: Final = 0.05
 _REPORT_S: Final = 3.0

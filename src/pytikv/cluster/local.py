@@ -27,7 +27,7 @@ from pytikv.cluster.processes import place, reserved_ports
 from pytikv.cluster.servers import LocalServer, LocalStore
 from pytikv.rt.own_command import own_command
 from pytikv.settings.disk_support import require_disk_support
-from pytikv.settings.toml_text import to_toml
+from pytikv.settings.documents import to_toml
 
 if TYPE_CHECKING:
     from pytikv import RawClient

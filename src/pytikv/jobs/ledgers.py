@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
+from pytikv._support.atomic_files import replace_atomically
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.continuing import Restart, reason_to_restart
 from pytikv.jobs.fence import NO_FENCE, Fence
@@ -168,13 +168,9 @@ class FileLedger(MemoryLedger):
 
     def write(self, state: State) -> None:
         """Replace the file."""
-        draft = self._path.with_name(self._path.name + ".new")
-        with draft.open("w", encoding="utf-8") as file:
-            file.write(json.dumps({**state.record.to_json(), "format": FORMAT}) + "\n")
-            file.writelines(json.dumps(part.to_json()) + "\n" for part in state.parts)
-            file.flush()
-            os.fsync(file.fileno())
-        draft.replace(self._path)
+        lines = [{**state.record.to_json(), "format": FORMAT}, *(part.to_json() for part in state.parts)]
+        with replace_atomically(self._path) as file:
+            file.writelines(json.dumps(line).encode() + b"\n" for line in lines)
 
     def note(self, part: JobPart) -> None:
         with self._path.open("a", encoding="utf-8") as file:

@@ -11,9 +11,8 @@ from collections.abc import Mapping, MutableMapping
 from typing import Any, Generic, Self, TypeVar, get_origin, overload
 
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.settings.documents import LimitExceeded, parse_toml
+from pytikv.settings.documents import LimitExceeded, parse_toml, to_toml
 from pytikv.settings.kinds import relatives
-from pytikv.settings.toml_text import to_toml
 
 T = TypeVar("T")
 V = TypeVar("V", bound="View")

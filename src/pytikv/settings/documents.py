@@ -13,6 +13,8 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from pytikv.errors import ConfigError, InvalidArgument
+
 MAX_BYTES: Final = 8 << 20
 MAX_NODES: Final = 100_000
 """The most keys and values. A list or a mapping is a value too."""
@@ -82,6 +84,24 @@ def parse_toml(text: str) -> dict[str, Any]:
     table = tomllib.loads(text)
     check_limits(table)
     return table
+
+
+def to_toml(values: Mapping[str, Any], what: str = "the configuration") -> str:
+    """Return `values` as TOML. Raises ConfigError, or InvalidArgument with a message that begins with `what`."""
+    try:
+        import tomli_w
+    except ImportError:
+        raise ConfigError(
+            f'{what} cannot be written without tomli-w: install "pytikv[cluster]" or "pytikv[k8s]"'
+        ) from None
+    try:
+        check_limits(values)
+    except LimitExceeded as error:
+        raise InvalidArgument(f"{what} {error}") from None
+    try:
+        return tomli_w.dumps(values)
+    except (TypeError, ValueError) as error:
+        raise InvalidArgument(f"{what} cannot be written as TOML: {error}") from None
 
 
 def toml_marks(text: str) -> Iterator[tuple[str, int, int]]:

@@ -17,7 +17,7 @@ import math
 import operator
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple, TextIO
+from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
 
@@ -70,9 +70,8 @@ class _Reader:
     def __init__(self, lines: Iterator[str], delimiter: str, *, by_backslash: bool, skips_spaces: bool) -> None:
         allow_large_cells()
         self._lines = lines
-        self._delimiter = delimiter
         self._again: list[str] = []  # lines to read again, in reverse order
-        self._options = {"delimiter": delimiter, "skipinitialspace": skips_spaces, "strict": True}
+        self._options: dict[str, Any] = {"delimiter": delimiter, "skipinitialspace": skips_spaces, "strict": True}
         self._by_backslash = by_backslash
         if by_backslash:
             self._options["escapechar"] = "\\"
@@ -80,7 +79,7 @@ class _Reader:
 
     def records(self) -> Iterator[list[str]]:
         """Return the remaining records. After a csv.Error, call `push_back` and then this again."""
-        return csv.reader(self._feed(), **self._options)  # type: ignore[arg-type]  # the options differ in type
+        return csv.reader(self._feed(), **self._options)
 
     def _feed(self) -> Iterator[str]:
         keep = self.kept.append
@@ -104,22 +103,13 @@ class _Reader:
     def one_a_line(self, lines: list[str], width: int) -> list[list[str]] | None:
         """Parse lines, each of which is a whole record with `width` cells. Return None if they are not."""
         try:
-            records = self._split(lines)
+            records = list(csv.reader(lines, **self._options))
         except csv.Error:
             return None
         if len(records) != len(lines) or set(map(len, records)) != {width}:
             return None
         is_clear = all(map(str.strip, map(_first, records))) or all("".join(cells).strip() for cells in records)
         return records if is_clear or width == 1 else None
-
-    def _split(self, lines: list[str]) -> list[list[str]]:
-        delimiter = self._delimiter
-        bare = [line.rstrip("\r\n") for line in lines]
-        text = "".join(bare)
-        if '"' in text or "\r" in text or "\n" in text or not all(bare):
-            return list(csv.reader(lines, **self._options))  # type: ignore[arg-type]  # the options differ in type
-        # Without quotes, this has the same result in a fifth of the time.
-        return [line.split(delimiter) for line in bare]
 
 
 _first: Final = operator.itemgetter(0)

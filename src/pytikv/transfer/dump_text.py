@@ -25,13 +25,6 @@ _QUOTED_PAIR: Final = re.compile(r'[\\"](.)', re.DOTALL)
 _ESCAPES: Final = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "0": "\0"}
 
 
-def read_dump(
-    source: Source, note: Note, delimiter: str | None = None, *, null: str | None = None, is_dump: bool = False
-) -> Source:
-    """Like `as_plain_csv`, for a file with a header and detected escapes."""
-    return as_plain_csv(source, Given("dump" if is_dump else None, delimiter, None, null), note)
-
-
 def as_plain_csv(source: Source, given: Given, note: Note) -> Source:
     """Convert a dump to CSV. Other text stays. Raises InvalidArgument if the user must decide."""
     if source.again is not None or given.is_complete:

@@ -11,7 +11,6 @@ import gzip
 import io
 import json
 import os
-import secrets
 import shutil
 import sys
 import zipfile
@@ -19,6 +18,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, cast
 
+from pytikv._support.atomic_files import replace_atomically
 from pytikv.errors import InvalidArgument
 from pytikv.rt.clock import monotonic
 from pytikv.transfer.csv_writer import CsvWriter
@@ -153,42 +153,6 @@ def exported_file(path: Path) -> Iterator[BinaryIO]:
             archive.open(path.stem, "w", force_zip64=True) as member,
         ):
             yield cast("BinaryIO", member)
-
-
-@contextlib.contextmanager
-def replace_atomically(
-    path: Path, publish: Callable[[Path, Path], object] = Path.replace, *, mode: int = 0o666
-) -> Iterator[BinaryIO]:
-    """Open a temporary file that replaces `path` at the end of the block, synced. If the block raises, delete it.
-
-    `publish` gives the temporary file its final name. The umask applies to `mode`.
-    """
-    # The process id is not unique: threads share it, and a container that starts again after a kill has the same one.
-    # All releases know the temporary files in a backup's folder by this name.
-    temporary = path.with_name(f".{path.name}.{secrets.randbits(32)}.part")
-    try:
-        with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as out:
-            yield out
-            out.flush()
-            os.fsync(out.fileno())
-        publish(temporary, path)
-    except OSError as error:
-        if error.filename == str(temporary):
-            error.filename = str(path)
-        raise
-    finally:
-        temporary.unlink(missing_ok=True)
-    sync_directory(path.parent)
-
-
-def sync_directory(directory: Path) -> None:
-    """Make the rename durable. Not possible, and not needed, where directories cannot be opened."""
-    with contextlib.suppress(OSError):
-        handle = os.open(directory, os.O_RDONLY)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)
 
 
 # --- checkpoint -------------------------------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 import pytikv
 from pytikv.cluster.binaries import find_binaries
 from pytikv.cluster.members import merged, store_settings
-from pytikv.settings.toml_text import to_toml
+from pytikv.settings.documents import to_toml
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
 from tests.support.kube.certificates import Authority

@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple, Self
 import fsspec  # type: ignore[import-untyped]  # it has no annotations
 from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-untyped]  # no annotations
 
+from pytikv._support.atomic_files import replace_atomically, sync_directory
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.connections import GuardedFileSystem, open_file_system
@@ -25,7 +26,6 @@ from pytikv.backup.folder.s3 import S3FileSystem
 from pytikv.backup.format.parts import PART_NAME
 from pytikv.backup.plan.requests import Location
 from pytikv.errors import ConfigError, InvalidArgument, WrongType
-from pytikv.transfer.dumper import replace_atomically, sync_directory
 
 TEMPORARY: Final = re.compile(r"\.(.+)\.[0-9]+\.part")
 """The name of a file while it is written. The group is its final name."""

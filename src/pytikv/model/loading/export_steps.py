@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
+from pytikv._support.atomic_files import replace_atomically
 from pytikv._support.properties import cached_property
 from pytikv.client.txn.admin.deletion_notes import is_deleted_since
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -45,7 +46,6 @@ from pytikv.model.storage.layout import Span
 from pytikv.model.table import Table
 from pytikv.transfer.csv_rows import QuotedText
 from pytikv.transfer.csv_writer import CsvWriter
-from pytikv.transfer.dumper import replace_atomically
 
 PIECE_ROWS = 20_000
 _PIECE_BYTES: Final = 32 << 20

@@ -10,6 +10,7 @@ from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any, Final
 
+from pytikv._support.atomic_files import sync_directory
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
@@ -41,7 +42,7 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
 from pytikv.transfer.csv_writer import formulas_note
-from pytikv.transfer.dumper import check_target, exported_file, standard_output, sync_directory
+from pytikv.transfer.dumper import check_target, exported_file, standard_output
 
 
 async def export_to_stdout(

@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from pytikv._support.atomic_files import replace_atomically
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
@@ -138,10 +139,8 @@ class KeyFile:
         """Drop the keys of the rows that will be loaded again, and what a crash has cut off."""
         if not self._path.exists():
             return
-        draft = self._path.with_name(self._path.name + ".new")
-        with draft.open("wb") as file:
+        with replace_atomically(self._path) as file:
             file.writelines(step.encode() for step in filter(Coverage(parts).admit, self.read()))
-        draft.replace(self._path)
 
     def remove(self) -> None:
         """Delete the file."""

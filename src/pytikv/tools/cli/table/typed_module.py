@@ -29,8 +29,8 @@ def types(
     Import the tables from that module. Editors then complete their columns, and mypy and pyright report misspelt
     fields, wrong values and wrong keys. The command needs no store.
     """
+    from pytikv._support.atomic_files import replace_atomically
     from pytikv.tools.table_types.module import is_same_code, module_text
-    from pytikv.transfer.dumper import replace_atomically
 
     old = _present_text(out)
     homes = _homes(modules_of(tables))
