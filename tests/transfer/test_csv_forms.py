@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import csv
 import gzip
 import io
@@ -15,11 +14,10 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer import csv_rows
 from pytikv.transfer.csv_head import DELIMITERS, Wanted, find_head, head_of_columns
 from pytikv.transfer.csv_rows import BadRow, CsvRecords, QuotedText, escapes_by_backslash, null_texts
 from pytikv.transfer.csv_writer import CsvWriter
-from pytikv.transfer.opening import check_encoding, find_encoding
+from pytikv.transfer.opening import check_encoding
 from pytikv.transfer.readers import Row, RowSource, open_source, read_rows
 
 PEOPLE = Wanted(("id", "name", "city"), ("id",))
@@ -51,7 +49,7 @@ def test_the_header_is_found(text: str, delimiter: str, lines: int) -> None:
 
 
 def test_lines_above_the_header_are_reported() -> None:
-    assert find_head(["Customers,,\n", "id,name\n"], PEOPLE).notes == ("line 1 is above the header and is ignored",)
+    assert find_head(["Customers,,\n", "id,name\n"], PEOPLE).above == ((1, ["Customers", "", ""]),)
 
 
 def test_an_exact_name_is_preferred_to_another_case() -> None:
@@ -158,36 +156,6 @@ def test_written_lines_round_trip() -> None:
     assert [None if type(cell) is str and cell == "" else str(cell) for cell in found] == cells
 
 
-@pytest.mark.parametrize(
-    ("data", "encoding"),
-    [
-        (b"id,name\n", "utf-8"),
-        ("id,José\n".encode(), "utf-8"),
-        (b"\xef\xbb\xbfid\n", "utf-8-sig"),
-        ("id,name\n".encode("utf-16"), "utf-16"),
-        ("id,name\n".encode("utf-16-le"), "utf-16-le"),
-        ("id,name\n".encode("utf-16-be"), "utf-16-be"),
-        ("id,name\n1,José\n2,“François”\n3,5 €\n".encode("cp1252"), "cp1252"),
-    ],
-)
-def test_the_encoding_is_found(data: bytes, encoding: str) -> None:
-    assert find_encoding([data]).name == encoding
-    assert find_encoding([data[:7], data[7:]]).name == encoding
-
-
-@pytest.mark.parametrize(("text", "encoding"), [("1,Москва", "cp1251"), ("1,Łódź", "cp1250"), ("1,東京", "shift_jis")])
-def test_other_code_pages_are_refused(text: str, encoding: str) -> None:
-    with pytest.raises(InvalidArgument, match=r"line 2 is not UTF-8.*encoding="):
-        find_encoding([b"id,name\n" + text.encode(encoding)])
-
-
-@pytest.mark.parametrize("cut", [0, 12])
-def test_a_file_in_two_encodings_is_refused(cut):
-    data = "1,Müller\n2,".encode() + "José\n".encode("cp1252")
-    with pytest.raises(InvalidArgument, match=r"line 2 is not UTF-8, unlike earlier.*encoding="):
-        find_encoding([data[:cut], data[cut:]])
-
-
 def test_names_of_encodings() -> None:
     assert check_encoding("latin1") == "iso8859-1"
     for name in ("klingon", "hex", "rot13"):
@@ -208,20 +176,14 @@ def rows_of_file(path: Path, encoding: str | None = None, **options: object) -> 
 def test_description_of_how_a_file_is_read(tmp_path: Path) -> None:
     path = tmp_path / "x.csv"
     path.write_bytes("Title;\nkey;value\na;José\n".encode("cp1252"))
-    rows, notes = rows_of_file(path)
-    assert rows == [Row(3, b"a", "José".encode())]
-    assert [note.split(":")[0] for note in notes] == [
-        "line 3 is not UTF-8",
-        "line 1 is above the header and is ignored",
-    ]
     rows, notes = rows_of_file(path, "cp1250")
-    assert (rows, len(notes)) == ([Row(3, b"a", "José".encode())], 1)
+    assert (rows, notes) == ([Row(3, b"a", "José".encode())], ["line 1 is above the header and is ignored"])
 
 
 def test_a_wrong_encoding_is_named(tmp_path: Path) -> None:
     path = tmp_path / "x.csv"
     path.write_bytes(b"key,value\na,\xe9\n")
-    with pytest.raises(InvalidArgument, match=r"byte E9.*encoding="):
+    with pytest.raises(InvalidArgument, match=r"line 2 is not UTF-8.*encoding="):
         rows_of_file(path, "utf-8")
 
 
@@ -269,12 +231,3 @@ def test_what_is_written_is_read_back_without_options(tmp_path_factory, cells, d
     path = tmp_path_factory.mktemp("csv") / "x.csv"
     path.write_text(writer.line(names) + writer.line(cells))
     assert rows_of_file(path, value=names[-1])[0] == [Row(2, cells[0].encode(), cells[-1].encode())]
-
-
-@pytest.mark.long
-@given(st.lists(st.text('a;, "\r\n\0\\', max_size=6).map(lambda line: line + "\n"), min_size=1, max_size=3))
-def test_lines_are_split_as_the_csv_module_splits_them(lines: list[str]) -> None:
-    reader = csv_rows._Reader(iter(()), ";", by_backslash=False, skips_spaces=False)
-    with contextlib.suppress(csv.Error):
-        found = reader._split(lines)
-        assert found == list(csv.reader(lines, delimiter=";", strict=True))

@@ -169,11 +169,21 @@ def test_a_line_feed_is_text_where_rows_end_in_crlf():
     assert converted_rows(text, has_header=False) == [["1", "a\nb", "c"], ["2", "d\r\n", "e\n"]]
 
 
-@pytest.mark.parametrize("delimiter", [",", ";"])
-def test_a_stream_with_escapes_and_another_separator_names_the_option(tmp_path, delimiter):
-    path, notes = tmp_path / "x.csv", []
-    path.write_text(f"1{delimiter}a\n")
+def streamed(path, text, **options):
+    path.write_text(text)
     with contextlib.closing(open_source(str(path))) as stream:
         stream.again = None
-        assert "".join(as_plain_csv(stream, Given(escapes="backslash"), notes.append).lines()) == path.read_text()
-    assert ["delimiter=';'" in note for note in notes] == [True] * (delimiter == ";")
+        return "".join(as_plain_csv(stream, Given(**options), lambda _: None).lines())
+
+
+def test_a_stream_with_escapes_and_another_separator_names_the_option(tmp_path):
+    assert streamed(tmp_path / "x.csv", "1,a\n", escapes="backslash") == "1,a\n"
+    with pytest.raises(InvalidArgument, match="delimiter=';'"):
+        streamed(tmp_path / "x.csv", "1;a\n", escapes="backslash")
+
+
+def test_a_stream_stops_when_it_turns_out_to_be_a_dump(tmp_path):
+    text = "id\tnote\n1\ta\\nb\n2\t\\N\n"
+    with pytest.raises(InvalidArgument, match=r"line 3 .* format='dump'.* escapes='none'"):
+        streamed(tmp_path / "x.csv", text)
+    assert streamed(tmp_path / "x.csv", text, escapes="none") == text

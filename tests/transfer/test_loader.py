@@ -170,7 +170,7 @@ def test_rows_with_the_same_key_are_written_in_order() -> None:
         written.append(pairs.get(b"same", b"-"))
 
     several = [Row(n, b"same" if n % 2 == 0 else b"other%d" % n, b"%d" % n) for n in range(8)]
-    report = Loader(put, LoadOptions(batch_rows=2, jobs=4)).run(several)
+    report = Loader(put, LoadOptions(batch_rows=2, jobs=4, keep_last=True)).run(several)
     assert report.complete
     assert written == [b"0", b"2", b"4", b"6"]
 
@@ -247,7 +247,7 @@ def test_resuming_at_the_acknowledged_row_equals_one_complete_run(
 
     skip = attempts = 0
     while True:
-        options = LoadOptions(batch_rows=batch_rows, jobs=jobs, skip=skip, stop_on_bad_row=not skip_bad)
+        options = LoadOptions(batch_rows=batch_rows, jobs=jobs, skip=skip, stop_on_bad_row=not skip_bad, keep_last=True)
         report = Loader(put, options).run(numbered)
         attempts += 1
         assert attempts < 60

@@ -12,7 +12,8 @@ used during the load, since every row is written in a transaction.
 *Acknowledged* is the number of rows, from the start of the source, that were written or reported. `checkpoint` names a
 file that stores this number after each wave, so that the same call continues there after a crash. Rows that are written
 twice do no harm. The keys of the rows go into a second file, `.NAME.keys`, so that the continued load finds a repeated
-key without reading the earlier rows. Both files are removed when the load is complete.
+key without reading the earlier rows. Both files are removed when the load is complete. A text file or a
+workbook may be corrected in between, but the load stops if the rows that it would skip have changed.
 
 *References within the table.* A row whose parent is missing *waits*, in a temporary file if there are many, until the
 source has ended. The waiting rows are then written parents first (`loading.waiting_rows`), and only then is a missing
@@ -103,6 +104,7 @@ def load(
     date_format: str | None = None,
     time_zone: str | None = None,
     sheet: str | None = None,
+    spreadsheet: bool = True,
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
@@ -132,6 +134,7 @@ def load(
     date_format: str | None = None,
     time_zone: str | None = None,
     sheet: str | None = None,
+    spreadsheet: bool = True,
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
@@ -160,6 +163,7 @@ def load(
     date_format: str | None = None,
     time_zone: str | None = None,
     sheet: str | None = None,
+    spreadsheet: bool = True,
     max_errors: int = 0,
     checkpoint: str | Path | None = None,
     split: int = 0,
@@ -185,11 +189,12 @@ def load(
         columns: Names of the columns, for CSV or a sheet without a header.
         null: The only text that means None in CSV; "" is the empty cell. None: an empty cell, `NULL` or `\\N`.
         escapes: "backslash" if a backslash begins an escape, as in MySQL's CSV, or "none". None: detected.
-        encoding: Character encoding. None: UTF-8, UTF-16 or Windows-1252, whichever the file has.
+        encoding: Character encoding, such as "cp1252" or "utf-16". None: UTF-8, with or without a BOM.
         decimal: Decimal mark, `.` or `,`. None: detected per column.
         date_format: `DD/MM/YYYY` or `MM/DD/YYYY`. None: detected per column.
         time_zone: Zone of the times that name none: `Europe/Berlin`, `+01:00`. Without one, they cannot be in keys.
         sheet: Name or number (from 1) of the sheet in a workbook. None: the only one with the needed columns.
+        spreadsheet: Whether to remove the apostrophe that `export` puts before a formula in CSV.
         max_errors: Number of bad rows to skip, in all runs of a continued load together.
         checkpoint: File that stores the progress, so that the same call continues. The rows must have their ids.
         split: Number of regions to create before loading, 0 for none. The rows are then read twice.
@@ -213,6 +218,8 @@ def load(
         OSError: The file cannot be read.
     """
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
+    if not spreadsheet:
+        reading = reading._replace(spreadsheet=False)
     options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency, null)
     return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor, rate))
 
@@ -246,7 +253,7 @@ def _load(db: Any, table: Table[Any], rows: Any, reading: Reading, options: Load
     async def resume(path: Path, terms: LoadTerms) -> KeptStream:
         parts = PartSource.of_stream(source)
         ledger = LoadLedger(path, shared, source.name, terms)
-        return KeptStream(parts, ledger, await ledger.find(parts.parts), table.rows)
+        return KeptStream(parts, ledger, await ledger.find(parts.parts, by_number=source.is_text), table.rows)
 
     return _load_in_caller(db, shared, reading, course, source, resume)
 
@@ -319,13 +326,12 @@ def _load_files(db: Any, shared: Load, name: str, reading: Reading, course: _Cou
     files, found = find_files(name, reading, shared.release)
     reader, place = PartReader(files, shared.release), shared.table.schema.place
     label = load_label(place, files.top)
-    parts = PartSource.of_files(
-        files, reader, reader.surveyed(reader.parts(found), parts_in(course.progress_file, label))
-    )
+    surveyed = reader.surveyed(reader.parts(found), parts_in(course.progress_file, label))
+    parts = PartSource.of_files(files, reader, surveyed, has_digest=files.is_continued_by_number)
 
     async def resume(path: Path, terms: LoadTerms) -> KeptStream:
         ledger = LoadLedger(path, shared, files, terms)
-        earlier = await ledger.find(parts.parts, by_number=not files.is_folder)
+        earlier = await ledger.find(parts.parts, by_number=files.is_continued_by_number)
         return KeptStream(parts, ledger, earlier, shared.table.rows)
 
     # This load takes the place of one that workers have left unfinished.

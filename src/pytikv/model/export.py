@@ -57,7 +57,7 @@ def export(
     ts: int | None = None,
     concurrency: int = CONCURRENCY,
     on_progress: OnExport | None = None,
-    spreadsheet: bool = False,
+    spreadsheet: bool = True,
     executor: Executor | None = None,
     rate: float | None = None,
 ) -> ExportReport: ...
@@ -74,7 +74,7 @@ def export(
     ts: int | None = None,
     concurrency: int = CONCURRENCY,
     on_progress: OnExport | None = None,
-    spreadsheet: bool = False,
+    spreadsheet: bool = True,
     executor: Executor | None = None,
     rate: float | None = None,
 ) -> Coroutine[Any, Any, ExportReport]: ...
@@ -90,7 +90,7 @@ def export(
     ts: int | None = None,
     concurrency: int = CONCURRENCY,
     on_progress: OnExport | None = None,
-    spreadsheet: bool = False,
+    spreadsheet: bool = True,
     executor: Executor | None = None,
     rate: float | None = None,
 ) -> Any:
@@ -108,8 +108,8 @@ def export(
         ts: Timestamp of the data. None: now.
         concurrency: Number of parts that are read at once, 1 to 64.
         on_progress: Function that is called with the report as it grows.
-        spreadsheet: Whether to put an apostrophe before each text of CSV that would run as a formula. A load keeps the
-            apostrophe, so such a file is no copy of the data.
+        spreadsheet: Whether to put an apostrophe before each text of CSV that would run as a formula. `load` removes it
+            again. Pass False for a file that another program reads.
         executor: Runs the parts, in place of `concurrency`. Its workers must see the directory that contains the
             target, under the same path.
         rate: The most rows per second, of all parts together. None: no limit.
@@ -126,8 +126,6 @@ def export(
     check_rate(rate, "rows")
     name = str(target)
     chosen = output_format(name, format)
-    if spreadsheet and chosen != "csv":
-        raise InvalidArgument(f"only CSV can be written for a spreadsheet, not {chosen}")
     if types and chosen != "parquet":
         raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
     if executor is not None and name == "-":

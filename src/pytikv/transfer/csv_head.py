@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.transfer.csv_rows import BadRow, Note, Piece
+from pytikv.transfer.csv_rows import BadRow, Note, Piece, refusing
 
 DELIMITERS: Final = (",", ";", "\t", "|")
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?,*\s*', re.IGNORECASE)
@@ -66,7 +66,8 @@ class Head(NamedTuple):
         columns: The same names, but in the reader's spelling if they match one of its columns.
         lines: Number of lines before the first record.
         is_padded: Whether cells have extra spaces around them.
-        notes: Remarks for the user.
+        above: The records above the header, each with its line.
+        quotes: Number of quotes in the header.
     """
 
     delimiter: str
@@ -74,7 +75,8 @@ class Head(NamedTuple):
     columns: tuple[str, ...]
     lines: int = 0
     is_padded: bool = False
-    notes: tuple[str, ...] = ()
+    above: tuple[tuple[int, Sequence[str]], ...] = ()
+    quotes: int = 0
 
 
 def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] = DELIMITERS) -> Head:
@@ -124,11 +126,26 @@ def head_of_rows(rows: Sequence[tuple[int, Sequence[str]]], wanted: Wanted) -> H
     line, cells = rows[at]
     head = _named(cells, "", line, wanted)
     _refuse_twice(head)
-    return head._replace(notes=_ignored([line for line, _ in rows[:at]]))
+    return head._replace(above=tuple(rows[:at]))
 
 
-def _ignored(lines: Sequence[int]) -> tuple[str, ...]:
-    return tuple(f"line {line} is above the header and is ignored" for line in lines)
+def check_above(head: Head, note: Note, is_row: Callable[[Sequence[str]], bool]) -> None:
+    """Report the titles above a header. Raises InvalidArgument for a record that `is_row` takes for data."""
+    width = len(head.names)
+    for line, cells in head.above:
+        if len(cells) >= width and not any(cells[width:]) and is_row(cells[:width]):
+            raise InvalidArgument(
+                f"line {line} looks like a row, but is above the header in line {head.lines}: move the header to the "
+                "top, or delete the line if it is a title"
+            )
+    for line, _ in head.above:
+        note(f"line {line} is above the header and is ignored")
+
+
+def is_filled(cells: Sequence[str]) -> bool:
+    """Return True if most cells have a value, or the first value is a whole number. Titles seldom look like this."""
+    values = [cell.strip() for cell in cells if cell.strip()]
+    return 2 * len(values) > len(cells) or (bool(values) and values[0].isdigit())
 
 
 def _score(sample: Sequence[str], delimiter: str, width: int) -> tuple[float, float]:
@@ -143,16 +160,17 @@ def _score(sample: Sequence[str], delimiter: str, width: int) -> tuple[float, fl
 def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> Head | None:
     """Return the first record with the needed columns, or None."""
     reader = csv.reader(sample[above:], delimiter=delimiter, skipinitialspace=True)
-    passed: list[int] = []
+    passed: list[tuple[int, Sequence[str]]] = []
     start = above
     for cells in itertools.islice(reader, MAX_ABOVE):
         end = above + reader.line_num
         head = _named(cells, delimiter, end, wanted)
         if any(head.names) and wanted.is_met_by(head.columns):
             bare = _QUOTED.sub('""', "".join(sample[start:end]))
-            return head._replace(is_padded=head.is_padded or f"{delimiter} " in bare, notes=_ignored(passed))
+            is_padded = head.is_padded or f"{delimiter} " in bare
+            return head._replace(is_padded=is_padded, above=tuple(passed), quotes=sample[start].count('"'))
         if any(head.names):
-            passed.append(start + 1)
+            passed.append((start + 1, cells))
         start = end
     return None
 
@@ -181,12 +199,16 @@ def refuse_rivals(names: Sequence[str], columns: Sequence[str], subject: str = "
             )
 
 
-def unexpected_header(line: int, cells: Sequence[str], columns: Sequence[str]) -> list[str]:
-    """Return a note if the first record of a source spells the `columns` that the caller has named."""
-    letters = list(map(letters_of, cells))
-    if not any(letters) or letters != list(map(letters_of, columns)):
-        return []
-    return [f"line {line} looks like a header, but is read as a row: name the columns only if there is none"]
+def without_unexpected_header(pieces: Iterator[Piece | BadRow], columns: Sequence[str]) -> Iterator[Piece | BadRow]:
+    """Yield the records of a source whose `columns` the caller has named. A first one that spells them is bad."""
+
+    def find(piece: Piece) -> list[int]:
+        letters = [letters_of(str(cell)) for cell in piece[1][0]]
+        return [0] if any(letters) and letters == list(map(letters_of, columns)) else []
+
+    reason = "the row looks like a header: name the columns only if there is none"
+    yield from refusing(itertools.islice(pieces, 1), find, reason)
+    yield from pieces
 
 
 def _refuse_twice(head: Head) -> None:

@@ -5,6 +5,9 @@ Quotes inside quoted cells are doubled, or escaped by a backslash if the whole f
 
 Null is written as a bare word or an empty cell. If the cell is quoted (``""``, ``"NULL"``), it is text and is returned
 as `QuotedText`.
+
+A record with the names of the header is bad, because it comes from joined files. An export that has such a row quotes
+it differently from its header, and then it is data.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from pytikv.errors import InvalidArgument
 _PIECE_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
 """Cells that mean null by default."""
+_AROUND_NAME: Final = '\ufeff" \t'
 _BACKSLASH: Final = re.compile(r'\\(["\\\r\n]?)')
 
 
@@ -62,6 +66,63 @@ class QuotedText(str):
 
 Piece = tuple[Sequence[int], Sequence[list[str]]]
 """Some records in a row: the lines on which they end, and their cells."""
+
+
+def is_blank(cell: object) -> bool:
+    """Return True if a cell is empty and not quoted."""
+    return type(cell) is str and not cell
+
+
+def refusing(
+    pieces: Iterable[Piece | BadRow], find: Callable[[Piece], Sequence[int]], reason: str
+) -> Iterator[Piece | BadRow]:
+    """Yield the records of some pieces, with a `BadRow` for each at the positions that `find` returns, in order."""
+    for piece in pieces:
+        if isinstance(piece, BadRow) or not (positions := find(piece)):
+            yield piece
+            continue
+        lines, rows = piece
+        start = 0
+        for at in (*positions, len(rows)):
+            if start < at:
+                yield lines[start:at], rows[start:at]
+            if at < len(rows):
+                yield BadRow(lines[at], reason)
+            start = at + 1
+
+
+REPEATED_HEADER: Final = "the row has the names of the columns: remove the line, or load joined files one by one"
+
+
+class Header:
+    """Recognizes the records that have the names of the columns, in any order. `quotes`: how many its line has."""
+
+    def __init__(self, names: Sequence[str], quotes: int = 0) -> None:
+        self.quotes = quotes
+        # In a single column, the name in another case is a likely value.
+        self._fold: Callable[[str], str] = str.casefold if len(names) > 1 else str
+        self._names = self._sorted(names)
+        self._starts = {self._fold(name.strip(_AROUND_NAME)) for name in names}
+
+    def _sorted(self, cells: Sequence[str]) -> list[str]:
+        return sorted(filter(None, (self._fold(cell.strip(_AROUND_NAME)) for cell in cells)))
+
+    def is_among(self, records: Sequence[Sequence[str]]) -> bool:
+        """Return True if one of some records has the names. Each must have a cell."""
+        firsts = map(str.strip, map(_first, records), itertools.repeat(_AROUND_NAME))
+        if self._starts.isdisjoint(map(self._fold, firsts)):
+            return False
+        return any(map(self.is_spelled_by, records))
+
+    def is_spelled_by(self, cells: Sequence[str]) -> bool:
+        """Return True if the cells are the names."""
+        if not cells or self._fold(cells[0].strip(_AROUND_NAME)) not in self._starts:
+            return False
+        return self._sorted(cells) == self._names
+
+    def is_repeated_by(self, cells: Sequence[str], line: str) -> bool:
+        """Like `is_spelled_by`, unless the quotes in the record's line mark it as data."""
+        return self.is_spelled_by(cells) and (line.count('"') in (0, self.quotes) or line.startswith("\ufeff"))
 
 
 class _Reader:
@@ -128,7 +189,8 @@ class CsvRecords:
 
     `line`: number of lines before the next record. `width`: number of columns. Each record has that many cells: missing
     ones are empty, but a record with fewer than `min_width` is bad. Blank records are skipped, unless a cell is quoted.
-    `is_pipe`: return each record before the next line is read.
+    `is_pipe`: return each record before the next line is read. An empty cell in quotes is a `QuotedText`, whatever the
+    `nulls` are. Reading raises InvalidArgument if the text ends within a record.
     """
 
     lines: Iterator[str]
@@ -140,10 +202,12 @@ class CsvRecords:
     is_padded: bool = False
     nulls: frozenset[str] = frozenset()
     is_pipe: bool = False
+    header: Header = dataclasses.field(default_factory=lambda: Header(()))
 
     def __post_init__(self) -> None:
         self._reader = _Reader(self.lines, self.delimiter, by_backslash=self.by_backslash, skips_spaces=self.is_padded)
         self._is_usual = not self.by_backslash and not self.is_padded
+        self._told_apart = self.nulls | {""}
 
     def pieces(self) -> Iterator[Piece | BadRow]:
         """Yield records by the hundreds, as long as each is one complete line, and all others one by one."""
@@ -152,11 +216,11 @@ class CsvRecords:
             return
         while lines := self._reader.take(_PIECE_LINES):
             records = self._reader.one_a_line(lines, self.width) if self._is_usual else None
-            if records is None:
+            if records is None or self.header.is_among(records):
                 self._reader.push_back(lines)
                 yield from self._one_by_one(self.line + len(lines))
                 continue
-            if self.nulls and '"' in "".join(lines):
+            if '"' in "".join(lines):
                 records = [self._with_nulls(cells, [line]) for cells, line in zip(records, lines, strict=True)]
             first = self.line + 1
             self.line += len(lines)
@@ -200,12 +264,19 @@ class CsvRecords:
         has_quoted_text = '"' in lines[0] and (self.nulls or any(cells))
         if not ("".join(cells).strip() or (cells and width == 1) or has_quoted_text):
             return
-        if not self.min_width <= len(cells) <= width:
+        if len(cells) < width and not lines[-1].endswith(("\n", "\r")):
+            raise InvalidArgument(
+                f"the file seems to be cut off: its last line, {self.line}, has {len(cells)} of {width} fields and no "
+                "line end. If the file is complete, add the line end"
+            )
+        if self.header.is_repeated_by(cells, lines[0]):
+            yield BadRow(self.line, REPEATED_HEADER)
+        elif not self.min_width <= len(cells) <= width:
             yield BadRow(self.line, f"{len(cells)} fields, but the header has {width}")
         else:
             cells = self._with_nulls(cells, lines)
             if self.is_padded:
-                cells = [cell.strip() for cell in cells]
+                cells = [cell if type(cell) is QuotedText else cell.strip() for cell in cells]
             if len(cells) < width:
                 short = ShortRow(cells + [""] * (width - len(cells)))
                 cells, short.width = short, len(cells)
@@ -213,11 +284,11 @@ class CsvRecords:
 
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
         """Replace quoted cells that look like null by `QuotedText`."""
-        if not self.nulls or '"' not in lines[0] or self.nulls.isdisjoint(cells):
+        if '"' not in lines[0] or self._told_apart.isdisjoint(cells):
             return cells
         found = _cell_pattern(self.delimiter).finditer("".join(lines))
         return [
-            QuotedText(cell) if cell in self.nulls and match[1] is not None else cell
+            QuotedText(cell) if cell in self._told_apart and match[1] is not None else cell
             for cell, match in zip(cells, found, strict=False)
         ]
 

@@ -1,25 +1,20 @@
-"""Write CSV that reads back the same, or that is safe to open in a spreadsheet.
+"""Write CSV that reads back the same, and is safe to open in a spreadsheet.
 
 A cell is quoted if it is blank or contains the separator, a quote or a line end. If a file has nulls, texts that look
 like null are quoted too, so that pytikv and PostgreSQL can distinguish them. With `\\N` as null, so are texts with a
-backslash.
-
-A spreadsheet runs a cell that begins with `=`, `+`, `-` or `@` as a formula, whether it is quoted or not. An apostrophe
-before the cell prevents that. Source: OWASP, "CSV Injection".
+backslash. A row with the names of the columns is quoted, because a reader would take it for a second header.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_head import DELIMITERS
-from pytikv.transfer.csv_rows import FILE_NULLS
-
-_FORMULA: Final = re.compile(r"\s*[=+\-@]")
-_NUMBER: Final = re.compile(r"[+-](?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
+from pytikv.transfer.csv_rows import FILE_NULLS, Header
+from pytikv.transfer.formulas import is_formula, marked
 
 
 class _ByName(str):
@@ -38,16 +33,17 @@ def delimiter_for(name: str, delimiter: str) -> str:
     return "\t" if delimiter is BY_NAME and is_tsv else delimiter
 
 
-def formulas_note(count: int) -> str:
-    """Return the warning for a file with so many cells that are not safe to open."""
-    cells = "1 cell" if count == 1 else f"{count:,} cells"
-    return f"a spreadsheet would run {cells} as a formula; spreadsheet=True prevents that"
-
-
 class CsvWriter:
-    """Formats records as lines. `null`: how to write None. `spreadsheet`: keep every text from being a formula."""
+    """Formats records as lines. `null`: how to write None. `spreadsheet`: pass each text through `mark`."""
 
-    def __init__(self, delimiter: str = ",", null: str | None = None, *, spreadsheet: bool = False) -> None:
+    def __init__(
+        self,
+        delimiter: str = ",",
+        null: str | None = None,
+        *,
+        spreadsheet: bool = True,
+        mark: Callable[[str], str] = marked,
+    ) -> None:
         special = delimiter + '"\r\n'
         if null and not set(special).isdisjoint(null):
             raise InvalidArgument(f"the text for None must not contain the separator, a quote or a line end: {null!r}")
@@ -60,33 +56,50 @@ class CsvWriter:
         self._delimiter = delimiter
         self._null = null or ""
         self._nulls = frozenset[str]() if null is None else FILE_NULLS | {null}
-        self._spreadsheet = spreadsheet
-        self.variant = delimiter.replace(",", "") + ("'" if spreadsheet else "") + (f" null={null}" if null else "")
+        self._mark = mark if spreadsheet else None
+        self._header = Header(())
+        # pytikv 0.6 has one apostrophe here, for marks that a load cannot undo.
+        self.variant = delimiter.replace(",", "") + ("''" if spreadsheet else "") + (f" null={null}" if null else "")
         """Tells apart lines that must not be joined in one file."""
         self.formulas = 0
-        """Number of cells so far that a spreadsheet would run."""
+        """Number of cells so far that were marked, or without `spreadsheet`, that would run as formulas."""
 
     def header(self, names: Sequence[str]) -> str:
         """Return the first line. Its quotes tell a file with tabs and `\\N` from the text dump of a database."""
-        if (self._delimiter, self._null) == ("\t", r"\N"):
-            return "\t".join(f'"{name}"' for name in names) + "\n"
-        return self.line(names)
+        is_like_dump = (self._delimiter, self._null) == ("\t", r"\N") and len(names) > 1
+        cells = [_quoted(name) if is_like_dump else self._cell(name, len(names) == 1) for name in names]
+        line = self._delimiter.join(cells) + "\n"
+        self._header = Header(names, line.count('"'))
+        return line
 
     def line(self, cells: Sequence[str | None]) -> str:
         """Return the line of a record."""
         is_alone = len(cells) == 1
-        return self._delimiter.join([self._cell(text, is_alone) for text in cells]) + "\n"
+        written = [self._cell(text, is_alone) for text in cells]
+        if self._header.is_spelled_by(written):
+            written = self._unlike_header(written)
+        return self._delimiter.join(written) + "\n"
+
+    def _unlike_header(self, written: list[str]) -> list[str]:
+        quoted = [cell if cell == self._null or cell.startswith('"') else _quoted(cell) for cell in written]
+        if "".join(quoted).count('"') != self._header.quotes:
+            return quoted
+        return [quoted[0], *written[1:]]
 
     def _cell(self, text: str | None, is_alone: bool) -> str:
         if text is None:
             return self._null
-        if _FORMULA.match(text) and not _NUMBER.fullmatch(text):
-            if self._spreadsheet:
-                text = "'" + text
-            else:
-                self.formulas += 1
+        if self._mark is None:
+            self.formulas += is_formula(text)
+        elif (safe := self._mark(text)) != text:
+            text = safe
+            self.formulas += 1
         # The header of a single column does not show the separator, so a reader may take any.
         may_be_split = is_alone and any(one in text for one in DELIMITERS)
         if text in self._nulls or self._must_quote(text) or text.isspace() or may_be_split:
-            return '"' + text.replace('"', '""') + '"'
+            return _quoted(text)
         return text
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace('"', '""') + '"'

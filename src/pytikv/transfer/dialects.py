@@ -93,6 +93,15 @@ def choose_dialects(files: Sequence[Signs], given: Given, note: Note) -> dict[st
     return chosen
 
 
+def refuse_text_dump(stream: Signs, given: Given) -> None:
+    """Raise InvalidArgument if a file with the lines of a stream would be read as a dump with tabs."""
+    if _fit_tabs([stream]) and not stream.quoted and _evident([stream], given):
+        raise InvalidArgument(
+            rf"line {stream.null} has \N, like the text dump of a database, but a stream is not detected as one: "
+            f"pass format='dump'; {_AS_IT_IS}"
+        )
+
+
 def advice_for(dialect: Dialect | None) -> str:
     """Return the options with which every file is read in a dialect."""
     if dialect is None:

@@ -16,7 +16,7 @@ from typing import Final
 
 from pytikv.errors import InvalidArgument
 from pytikv.transfer.csv_rows import MAX_ROW_CHARS, Note, first_lines, null_texts, too_long
-from pytikv.transfer.dialects import DUMP, Dialect, Given, choose_dialect, doubt_about
+from pytikv.transfer.dialects import DUMP, Dialect, Given, choose_dialect, doubt_about, refuse_text_dump
 from pytikv.transfer.dump_signs import IN_QUOTES, NULL, SAMPLE_LINES, Signs, guess_delimiter, signs_of
 from pytikv.transfer.opening import Source
 
@@ -36,15 +36,17 @@ def as_plain_csv(source: Source, given: Given, note: Note) -> Source:
     dialect = Dialect(given.delimiter or ",", quotes, True, given.null)
     plain = converted(source, dialect, given)
     if given.delimiter is None:
-        plain.convert = lambda lines: csv_lines(_noting_delimiter(lines, note), dialect)
+        plain.convert = lambda lines: csv_lines(_with_commas(lines), dialect)
     return plain
 
 
-def _noting_delimiter(lines: Iterator[str], note: Note) -> Iterator[str]:
+def _with_commas(lines: Iterator[str]) -> Iterator[str]:
     sample = first_lines(lines, SAMPLE_LINES)
     if (found := guess_delimiter(sample)) != ",":
         name = "tab" if found == "\t" else found
-        note(f"a stream with escapes is split at commas: if that is not its separator, pass delimiter={name!r}")
+        raise InvalidArgument(
+            f"a stream with escapes is split at commas, but seems to have another separator: pass delimiter={name!r}"
+        )
     yield from itertools.chain(sample, lines)
 
 
@@ -68,16 +70,19 @@ def converted(source: Source, dialect: Dialect | None, given: Given) -> Source:
 
 
 def _watched(lines: Iterator[str], given: Given, note: Note) -> Iterator[str]:
-    """Yield the lines of a stream, and report the first doubtful one."""
+    """Yield the lines of a stream, and report the first doubtful one. Raises InvalidArgument for a dump."""
     sample = first_lines(lines, SAMPLE_LINES)
     signs = Signs(given.delimiter or guess_delimiter(sample))
     rest = itertools.chain(sample, lines)
+    doubt = None
     for number, line in enumerate(rest, 1):
         signs.look(number, line)
-        if doubt := doubt_about([signs], given, is_stream=True):
+        if signs.null:
+            refuse_text_dump(signs, given)
+        if doubt is None and (doubt := doubt_about([signs], given, is_stream=True)):
             note(doubt)
         yield line
-        if doubt or signs.foreign:
+        if signs.foreign or (doubt and signs.delimiter != "\t"):
             break
     yield from rest
 
@@ -151,7 +156,8 @@ class _Converter:
             return "\n"
         record = "".join([*self._kept, body])
         self._kept, self._kept_chars = [], 0
-        return self._as_csv(record) + "\n"
+        # The reader of CSV needs to see that the last line has no end.
+        return self._as_csv(record) + ("" if body == line else "\n")
 
     def unfinished(self) -> str:
         """Return the record within which the file has ended, if any."""

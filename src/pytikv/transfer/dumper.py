@@ -23,6 +23,8 @@ from pytikv.errors import InvalidArgument
 from pytikv.rt.clock import monotonic
 from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.escape import printable
+from pytikv.transfer.formulas import escaped, marked
+from pytikv.transfer.row_digest import changed_input
 from pytikv.transfer.template import ENCODERS, EXPIRES
 
 Pair = tuple[bytes, bytes]
@@ -52,13 +54,19 @@ def dump(
     with _text(name, format) as text:
         line = _json_line
         if format == "csv":
-            line = (csv or CsvWriter()).line
-            text.write(line(("key", "value", EXPIRES) if with_expiry else ("key", "value")))
+            csv = csv or pair_writer(",", encoding)
+            line = csv.line
+            text.write(csv.header(("key", "value", EXPIRES) if with_expiry else ("key", "value")))
         for count, cells in enumerate(_encoded(pairs, ENCODERS[encoding]), 1):
             text.write(line(cells))
             if progress is not None and count % 1000 == 0:
                 progress(count)
     return count
+
+
+def pair_writer(delimiter: str, encoding: str, *, spreadsheet: bool = True) -> CsvWriter:
+    """Return the writer of CSV for pairs in an `encoding`."""
+    return CsvWriter(delimiter, spreadsheet=spreadsheet, mark=escaped if encoding == "escaped" else marked)
 
 
 def _encoded(pairs: Iterable[Pair | TimedPair], encode: Callable[[bytes], str]) -> Iterator[Sequence[str]]:
@@ -164,21 +172,21 @@ def exported_file(path: Path) -> Iterator[BinaryIO]:
 # times a second, and always *after* the rows were acknowledged. A crash in between can make the next run write some
 # rows again, but never skip one. The file is removed when the load is complete.
 #
-# The input may change between two runs, because that is how a bad row is corrected. The user is told of it, since rows
-# are skipped by their number.
+# The input may change between two runs, because that is how a bad row is corrected. So the file also has a checksum of
+# the acknowledged rows; see `row_digest`. Without one, as from pytikv 0.6, the input must be unchanged.
 
 _INTERVAL_SECONDS = 0.5
 _FORMAT = 1
 
 
 class Checkpoint:
-    """The progress file `path` for the input `source`. `note` is told if the input's `file` has changed."""
+    """The progress file `path` for the input `source`, which is read from `file`."""
 
-    def __init__(
-        self, path: Path, source: str, *, file: str | None = None, note: Callable[[str], None] = lambda _: None
-    ) -> None:
+    def __init__(self, path: Path, source: str, *, file: str | None = None) -> None:
         self._stamp = _stamp_of(file)
-        self._note = note
+        self._is_stream = file is not None and self._stamp is None and not os.path.isdir(file)
+        self.digest: list[int] | None = None
+        """The checksum that `load` has found. The caller must compare it with the rows that it skips."""
         self._path = path
         self._source = source
         self._written_at = 0.0
@@ -186,7 +194,7 @@ class Checkpoint:
         """Whether `load` has found the file, or `save` has written it."""
 
     def load(self) -> int:
-        """Return the number of rows that an earlier run acknowledged. Raises InvalidArgument for another file."""
+        """Return the number of rows that an earlier run acknowledged. Raises InvalidArgument."""
         try:
             state = json.loads(self._path.read_bytes())
             source, rows = state["source"], int(state["acknowledged"])
@@ -201,30 +209,23 @@ class Checkpoint:
                 f"{self._path} belongs to an import of {source}, not {self._source}: choose another file"
             )
         self.exists = True
-        if rows and state.get("stamp", self._stamp) != self._stamp:
-            self._note(changed_input_note(rows, self._path))
+        self.digest = state.get("digest")
+        if rows and self.digest is None and (self._is_stream or state.get("stamp", self._stamp) != self._stamp):
+            raise changed_input()
         return rows
 
-    def save(self, acknowledged: int, *, now: bool = False) -> None:
+    def save(self, acknowledged: int, digest: list[int] | None = None, *, now: bool = False) -> None:
         """Store the number of acknowledged rows. Without `now`, do so at most every half second."""
         if not now and monotonic() - self._written_at < _INTERVAL_SECONDS:
             return
         state = {"source": self._source, "acknowledged": acknowledged, "stamp": self._stamp, "format": _FORMAT}
         with replace_atomically(self._path) as out:
-            out.write(json.dumps(state).encode())
+            out.write(json.dumps(state | {"digest": digest}).encode())
         self._written_at, self.exists = monotonic(), True
 
     def remove(self) -> None:
         """Remove the file, because the load is complete."""
         self._path.unlink(missing_ok=True)
-
-
-def changed_input_note(rows: int, path: Path) -> str:
-    """Return the remark for a load that skips the first rows of an input that has changed."""
-    return (
-        f"the input has changed since the earlier run, but rows up to {rows:,} are skipped: "
-        f"if they differ too, load it again without {path}"
-    )
 
 
 def _stamp_of(file: str | None) -> list[int] | None:

@@ -150,6 +150,10 @@ class Duplicates:
         self.count += rows - len(distinct) + len(self._seen.known(distinct))
         self._seen.update(distinct)
 
+    def known(self, keys: Collection[bytes]) -> set[bytes]:
+        """Return those of some keys that occurred before."""
+        return self._seen.known(keys)
+
     def remember(self, key: bytes) -> None:
         """Note the key of a row that an earlier run has counted."""
         self._seen.put(key, b"")

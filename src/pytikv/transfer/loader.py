@@ -1,7 +1,8 @@
 """Write a stream of rows to a store in parallel batches, and report exactly which rows were written.
 
 Rows are numbered from 1 in input order, including bad ones. Worker threads write the batches, at most `2 * jobs` at a
-time. Rows with the same key are written in input order: a batch waits for earlier batches that share a key with it.
+time. A repeated key stops the load before its batch. With `keep_last`, a batch waits for earlier batches that share a
+key with it instead.
 `acknowledged` is the largest number for which *all* rows up to it were written or reported as bad. `--skip
 acknowledged` resumes the load there. Some later rows may have been written too, and writing them again does no harm.
 
@@ -43,6 +44,7 @@ class LoadOptions:
         skip: Number of rows to skip.
         stop_on_bad_row: Whether the first bad row ends the load.
         max_bad: Otherwise, the number of bad rows to report and skip before the load ends.
+        keep_last: Whether a row may replace an earlier one with the same key.
     """
 
     batch_rows: int = 1000
@@ -51,13 +53,14 @@ class LoadOptions:
     skip: int = 0
     stop_on_bad_row: bool = True
     max_bad: int = 1000
+    keep_last: bool = False
 
 
 @dataclasses.dataclass(slots=True)
 class LoadReport:
     """The result of a load. `rows` is the number of written rows, `skipped` that of rows skipped at the start.
 
-    `duplicates` counts the written rows whose key an earlier row had, and `expired` the rows that were left out
+    `duplicates` counts the rows whose key an earlier row had, and `expired` the rows that were left out
     because their expiry time has passed.
     """
 
@@ -149,10 +152,12 @@ class Loader:
                     batch = next(batches)
             except (StopIteration, KeyboardInterrupt):
                 return
-            except InvalidArgument as error:
-                if not self._report.acknowledged and not self._pending:
-                    raise  # the input could not be read at all
+            except TikvError as error:
+                if self._report.acknowledged == self._report.skipped and not self._pending:
+                    raise  # nothing was written
                 self._report.error = error
+                if not isinstance(error, InvalidArgument):
+                    settle(error, self._report.rows + len(self._pending))
                 return
             if not self._wait_for_room(batch):
                 return
@@ -176,6 +181,8 @@ class Loader:
                 report.expired += 1
                 batch.last += 1
                 continue
+            if key in batch.pairs and not options.keep_last:
+                raise _repeated_key(line)
             batch.pairs[key] = value
             batch.lines[key] = line
             batch.expires[key] = expires
@@ -183,9 +190,17 @@ class Loader:
             batch.rows += 1
             batch.payload_bytes += len(key) + len(value)
             if batch.rows >= options.batch_rows or batch.payload_bytes >= options.batch_bytes:
-                yield batch
+                yield self._checked(batch)
                 batch = _Batch(batch.last)
-        yield batch
+        yield self._checked(batch)
+
+    def _checked(self, batch: _Batch) -> _Batch:
+        """Remember the keys of a batch. Raises InvalidArgument if an earlier row had one, unless `keep_last`."""
+        duplicates = self._report.duplicates
+        if not self._options.keep_last and (repeated := duplicates.known(batch.pairs)):
+            raise _repeated_key(min(batch.lines[key] for key in repeated))
+        duplicates.add(batch.pairs, batch.rows)
+        return batch
 
     def _note_bad(self, row: BadRow) -> bool:
         """Report a bad row. Return whether it ends the load."""
@@ -257,17 +272,16 @@ class Loader:
             return
         refused = future.result()
         report.rows += batch.rows - len(refused)
-        try:
-            report.duplicates.add(batch.pairs, batch.rows)
-        except TikvError as failure:
-            settle(failure, report.rows)
-            report.error, self._halted = report.error or failure, True
         report.payload_bytes += batch.payload_bytes
         for row in refused:
             if self._note_bad(row):
                 self._halted = self._has_gap = True
         if not self._has_gap:
             report.acknowledged = batch.last
+
+
+def _repeated_key(line: int) -> InvalidArgument:
+    return InvalidArgument(f"line {line} has the key of an earlier row: remove one of them, or pass keep_last=True")
 
 
 def _with_ttls(

@@ -1,6 +1,7 @@
-"""Open a text file or standard input: decompress it, detect its encoding and track the position.
+"""Open a text file or standard input: decompress it, decode it and track the position.
 
-A file is read once in advance to determine its encoding. For standard input, only the first piece can be checked.
+The text is UTF-8 unless the caller names another encoding. A file is read once in advance, so that a wrong encoding is
+refused before the first row is written.
 """
 
 from __future__ import annotations
@@ -10,21 +11,20 @@ import contextlib
 import dataclasses
 import gzip
 import io
-import re
 import stat
 import sys
 import zipfile
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path, PurePosixPath
-from typing import Any, BinaryIO, Final, NamedTuple, cast
+from typing import Any, BinaryIO, Final, cast
 
 from pytikv.errors import InvalidArgument
-from pytikv.observe.redaction import with_values
 from pytikv.transfer.csv_rows import bounded_lines
 
 _FORMATS: Final = {".csv": "csv", ".tsv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "jsonl"}
 _PIECE_BYTES: Final = 1 << 17
+_UTF_8: Final = "utf-8-sig"
 
 
 @dataclasses.dataclass(slots=True)
@@ -36,7 +36,6 @@ class Source:
         size_bytes: Size on disk, or None if unknown.
         position: Returns how many of these bytes were read.
         close: Closes the input.
-        note: A remark about the encoding, for the user.
         name: Name of the file, or of the member in an archive.
         again: Opens the same text once more. None for a stream.
         may_escape_quotes: Whether the text contains a backslash before a quote. `read_csv` clears it if that is no
@@ -51,7 +50,6 @@ class Source:
     size_bytes: int | None
     position: Callable[[], int]
     close: Callable[[], None]
-    note: str | None = None
     name: str = ""
     again: Callable[[], Source] | None = None
     may_escape_quotes: bool = True
@@ -63,18 +61,6 @@ class Source:
     def lines(self) -> Iterator[str]:
         """Return the lines of the text. One that is too long raises InvalidArgument before it is read whole."""
         return self.convert(bounded_lines(self.text))
-
-
-def _refuse_bytes(error: UnicodeError) -> tuple[str, int]:
-    assert isinstance(error, UnicodeDecodeError)
-    data = error.object[error.start : error.start + 1].hex().upper()
-    raise InvalidArgument(
-        f"the file contains the byte {data}, which is not {error.encoding}: name its encoding, as in encoding='cp1252'"
-    )
-
-
-_REFUSING: Final = "pytikv.refuse"
-codecs.register_error(_REFUSING, _refuse_bytes)  # decoding errors become InvalidArgument
 
 
 def guess_format(name: str) -> str:
@@ -94,56 +80,45 @@ def open_source(
 ) -> Source:
     """Open a file, or standard input for ``-``. `.gz` and `.zip` are decompressed; a `.zip` must contain one file.
 
-    `encoding` None: detect it. `keep_bytes`: preserve bytes that are not UTF-8 (surrogateescape). If an earlier
-    reader has found the `encoding` and `may_escape_quotes`, a file is not read in advance. Raises InvalidArgument,
-    OSError.
+    `encoding` None: UTF-8. `keep_bytes`: preserve bytes that cannot be decoded (surrogateescape). If an earlier reader
+    has found `may_escape_quotes`, a file is not read in advance. Raises InvalidArgument, OSError.
     """
-    given = check_encoding(encoding) if encoding else None
-    errors = "surrogateescape" if keep_bytes else _REFUSING
+    codec = check_encoding(encoding) if encoding else _UTF_8
+
+    def text_of(data: BinaryIO) -> io.TextIOWrapper:
+        if keep_bytes:
+            return io.TextIOWrapper(data, codec, "surrogateescape", newline="")
+        return io.TextIOWrapper(io.BufferedReader(_Decodable(data, codec)), codec, newline="")
+
     if name == "-" or not stat.S_ISREG(Path(name).stat().st_mode):
         stream, close = _stream(name)
-        found = FoundEncoding(given) if given else find_encoding([stream.peek(_PIECE_BYTES)], keep_bytes=keep_bytes)
-        text = io.TextIOWrapper(stream, encoding=found.name, errors=errors, newline="")
-        return Source(text, None, lambda: 0, close, found.note, name)
-    if given and may_escape_quotes is not None:
-        found, may_escape = FoundEncoding(given), may_escape_quotes
-    else:
-        found, may_escape = _look_through(name, given, keep_bytes=keep_bytes)
+        return Source(text_of(stream), None, lambda: 0, close, name)
+    if may_escape_quotes is None:
+        with _unpacked(name) as (_, data, _), text_of(data) as text:
+            may_escape_quotes = _has_escaped_quote(text)
 
     def opened() -> Source:
         stack = contextlib.ExitStack()
         raw, data, inner = stack.enter_context(_unpacked(name))
-        text = io.TextIOWrapper(data, encoding=found.name, errors=errors, newline="")
-        return Source(text, size, raw.tell, stack.close, found.note, inner, opened, may_escape)
+        return Source(text_of(data), size, raw.tell, stack.close, inner, opened, may_escape_quotes)
 
     size = Path(name).stat().st_size
     return opened()
 
 
-def _stream(name: str) -> tuple[io.BufferedReader, Callable[[], None]]:
+def _stream(name: str) -> tuple[BinaryIO, Callable[[], None]]:
     """Open standard input or a pipe. Return it and the function that closes it."""
     stream: Any = sys.stdin.buffer if name == "-" else Path(name).open("rb")  # noqa: SIM115  # closed by the Source
-    buffered = stream if hasattr(stream, "peek") else io.BufferedReader(stream)
-    return buffered, (lambda: None) if name == "-" else buffered.close
+    return stream, (lambda: None) if name == "-" else stream.close
 
 
-def _look_through(name: str, given: str | None, *, keep_bytes: bool) -> tuple[FoundEncoding, bool]:
-    """Return the encoding of a file, and whether it contains a backslash before a quote."""
-    may_escape = False
-
-    def pieces(data: BinaryIO) -> Iterator[bytes]:
-        nonlocal may_escape
-        while piece := data.read(_PIECE_BYTES):
-            may_escape = may_escape or b'\\"' in piece
-            yield piece
-
-    with _unpacked(name) as (_, data, _):
-        read = pieces(data)
-        found = FoundEncoding(given) if given else find_encoding(read, keep_bytes=keep_bytes)
-        for _piece in read:  # the rest, if the encoding was clear before the end
-            if may_escape:
-                break
-    return found, may_escape or found.name.startswith("utf-16")
+def _has_escaped_quote(text: io.TextIOWrapper) -> bool:
+    """Decode a whole text, and return True if it contains a backslash before a quote."""
+    is_found, last = False, ""
+    while piece := text.read(_PIECE_BYTES):
+        is_found = is_found or '\\"' in last + piece
+        last = piece[-1]
+    return is_found
 
 
 class _Checked(io.RawIOBase):
@@ -205,103 +180,49 @@ def _is_of_macos(member: str) -> bool:
 
 
 # --- encodings --------------------------------------------------------------------------------------------------------
-# Detect the character encoding of a text file: UTF-8, UTF-16, UTF-32 or Windows-1252.
-#
-# Text that is neither UTF-8 nor plausible as Windows-1252, such as Cyrillic or Chinese in an old code page, is refused,
-# and the error names the option for the encoding. Guessing between code pages would often be wrong.
 
 
-class FoundEncoding(NamedTuple):
-    """The name of a codec, and a remark for the user. None for UTF-8."""
+class _Decodable(io.RawIOBase):
+    """Passes bytes on, and raises InvalidArgument for those that are invalid in an encoding.
 
-    name: str
-    note: str | None = None
-
-
-_KEPT_BYTES: Final = FoundEncoding(
-    "utf-8", "the file is not UTF-8, and its bytes are kept: if it is text, convert it first"
-)
-_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF32_LE, "utf-32"),  # before UTF-16, whose mark is a prefix of this one
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
-_LOOK_AHEAD: Final = 64
-_MOST_ODD: Final = 0.1  # accepted share of implausible characters among those beyond ASCII
-# Rare in Western European text: three characters beyond ASCII in a row, a capital after a small letter, a sign between
-# letters.
-_IMPLAUSIBLE: Final = re.compile(
-    "[\u0080-\uffff]{3}|[a-zß-öø-ÿ][À-ÖØ-ÞŠŒŽŸ]|[^\\W\\d_][ƒˆ‰‹†‡¢£¤¥¦§¨¬¯¶¸¹÷×¿¡‚„±µ][^\\W\\d_]|[^\\W\\d_][‚„]"
-)
-
-_BEYOND_ASCII: Final = re.compile("[\u0080-\uffff]+")
-_WORD: Final = re.compile("\\w{0,20}[\u0080-\uffff]\\w{0,20}")
-
-
-def find_encoding(pieces: Iterable[bytes], *, keep_bytes: bool = False) -> FoundEncoding:
-    """Return the encoding of a file. Raises InvalidArgument if it cannot be determined.
-
-    `keep_bytes`: the values may be binary, so the file is not converted from Windows-1252.
+    The error of `TextIOWrapper` would not name the line.
     """
-    try:
-        found = _detected(pieces)
-    except InvalidArgument:
-        if keep_bytes:
-            return _KEPT_BYTES
-        raise
-    return _KEPT_BYTES if keep_bytes and found.name == "cp1252" else found
 
+    def __init__(self, data: BinaryIO, encoding: str) -> None:
+        self._data: Any = data
+        self._encoding = encoding
+        self._decoder = codecs.getincrementaldecoder(encoding)()
+        self._line = 1
+        self._is_at_start = True
 
-def _detected(pieces: Iterable[bytes]) -> FoundEncoding:
-    decoder = codecs.getincrementaldecoder("utf-8")()
-    line = 1
-    is_ascii = True
-    for at, piece in enumerate(pieces):
-        if at == 0 and (marked := _marked(piece)):
-            return marked
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data: bytes = self._data.read1(len(buffer))
+        _, flags = self._decoder.getstate()
         try:
-            is_ascii &= decoder.decode(piece).isascii()
+            text = self._decoder.decode(data, final=not data)
         except UnicodeDecodeError as error:
-            data: bytes = error.object
-            start = data.rfind(b"\n", 0, error.start) + 1
-            line += data.count(b"\n", 0, start)
-            if is_ascii and data[:start].isascii():
-                return _western(data[start:], line)
-            raise InvalidArgument(
-                f"line {line} is not UTF-8, unlike earlier lines: correct it, or name the file's encoding, as in "
-                "encoding='cp1252'"
-            ) from None
-        line += piece.count(b"\n")
-    return FoundEncoding("utf-8")
+            self._decoder.setstate((b"", flags))
+            valid = self._decoder.decode(error.object[: error.start])
+            raise self._refusal(self._line + valid.count("\n")) from None
+        except UnicodeError:
+            raise self._refusal(self._line) from None
+        # UTF-16 without a byte order mark can be valid UTF-8, with a zero byte beside each letter.
+        if self._is_at_start and "\0" in text[:2]:
+            raise self._refusal(1)
+        self._is_at_start = False
+        self._line += text.count("\n")
+        buffer[: len(data)] = data
+        return len(data)
 
-
-def _marked(start: bytes) -> FoundEncoding | None:
-    for mark, name in _MARKS:
-        if start.startswith(mark):
-            return FoundEncoding(name, None if name == "utf-8-sig" else f"the file is read as {name.upper()}")
-    even, odd = start[0:_LOOK_AHEAD:2], start[1:_LOOK_AHEAD:2]
-    if len(odd) > 1 and not any(odd) and all(even):
-        return FoundEncoding("utf-16-le", "the file is read as UTF-16")
-    if len(odd) > 1 and not any(even) and all(odd):
-        return FoundEncoding("utf-16-be", "the file is read as UTF-16")
-    return None
-
-
-def _western(rest: bytes, line: int) -> FoundEncoding:
-    """Return Windows-1252 if the text is plausible in it. `rest` begins with the first line that is not UTF-8."""
-    text = rest.decode("cp1252", "replace")
-    word = _WORD.search(text)
-    shown = word[0] if word else text[:20]
-    odd = sum(1 for _ in _IMPLAUSIBLE.finditer(text))
-    if "\ufffd" in text or odd > _MOST_ODD * sum(1 for _ in _BEYOND_ASCII.finditer(text)):
-        raise InvalidArgument(
-            f"line {line} is not UTF-8 and would be {shown!r} in Windows-1252: name the file's encoding, as in "
-            "encoding='cp1251'"
+    def _refusal(self, line: int) -> InvalidArgument:
+        name = "UTF-8" if self._encoding == _UTF_8 else self._encoding
+        return InvalidArgument(
+            f"line {line} is not {name}: name the file's encoding, as in encoding='cp1252'. The usual ones are cp1252 "
+            "(Western Europe, America), cp1250 (Central Europe), cp1251 (Cyrillic), gb18030, cp932 and utf-16"
         )
-    note = f"line {line} is not UTF-8: the file is read as Windows-1252 (cp1252), as in {shown!r}"
-    return FoundEncoding("cp1252", with_values(note, repr(shown)))
 
 
 def check_encoding(name: str) -> str:
@@ -311,4 +232,4 @@ def check_encoding(name: str) -> str:
         "".encode(name)  # fails for codecs that are not character encodings
     except (LookupError, ValueError):
         raise InvalidArgument(f"{name!r} is not a known encoding: use a name such as utf-8, utf-16 or cp1252") from None
-    return "utf-8-sig" if info.name == "utf-8" else info.name
+    return _UTF_8 if info.name == "utf-8" else info.name

@@ -16,7 +16,6 @@ import dataclasses
 import datetime
 import itertools
 import json
-import operator
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, TextIO
@@ -27,25 +26,31 @@ from pytikv.transfer.csv_head import (
     DELIMITERS,
     Head,
     Wanted,
+    check_above,
     find_head,
     head_of_columns,
+    is_filled,
     match_names,
     noting_stray_quotes,
     some_of,
-    unexpected_header,
+    without_unexpected_header,
 )
 from pytikv.transfer.csv_rows import (
     MAX_ROW_CHARS,
     BadRow,
     CsvRecords,
+    Header,
     Note,
     Piece,
     allow_large_cells,
     bounded_lines,
     escapes_by_backslash,
     first_lines,
+    is_blank,
+    refusing,
     too_long,
 )
+from pytikv.transfer.formulas import without_marks
 from pytikv.transfer.opening import Source, guess_format, open_source
 from pytikv.transfer.template import DECODERS, EXPIRES, compile_spec, json_object, spec_columns
 from pytikv.transfer.workbooks import Sheet
@@ -53,9 +58,8 @@ from pytikv.transfer.workbooks import Sheet
 __all__ = ["BadRow", "Row", "RowSource", "Source", "guess_format", "open_source", "read_rows", "sheet_rows"]
 
 _SAMPLE_LINES: Final = 200
-_BOM: Final = "\ufeff"
 _UNIX_TIME: Final = re.compile(r"[1-9][0-9]{0,19}")
-_first: Final = operator.itemgetter(0)
+EMPTY_KEY: Final = 'the key is empty: give the row a key, or remove it. In CSV, an empty text is written as ""'
 
 
 class Row(NamedTuple):
@@ -74,6 +78,7 @@ class RowSource:
     `key` and `value` are field specs (see `template`). `whole_row` stores the whole row as a JSON object instead of
     `value`. `encoding` None: ``escaped`` for files written by `export`, with columns ``key`` and ``value``, otherwise
     ``text``. `delimiter` None: detect it. `with_expiry`: read the column `EXPIRES`, if there is one.
+    `spreadsheet`: remove the marks of formulas from CSV, unless it is ``escaped``.
     """
 
     format: str = "csv"
@@ -84,6 +89,7 @@ class RowSource:
     delimiter: str | None = None
     columns: tuple[str, ...] | None = None
     with_expiry: bool = True
+    spreadsheet: bool = True
 
     @property
     def text_encoding(self) -> str:
@@ -103,13 +109,13 @@ def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None)
 
     `note` receives remarks about how the file is read.
     """
-    if opened.note:
-        note(opened.note)
     if source.format != "csv":
         return _json_rows(opened.text, source, note)
     null = opened.null
     nulls = frozenset[str]() if null is None else frozenset((null,))
     head, pieces = read_csv(opened, source.wanted(), note, source.delimiter, source.columns, nulls)
+    if source.spreadsheet and source.text_encoding != "escaped" and opened.delimiter is None:
+        pieces = without_marks(pieces, nulls)
     return _csv_rows(head, pieces, source, null, note)
 
 
@@ -130,8 +136,11 @@ def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
         except ValueError as error:
             raise ValueError(f"column {name!r}: {error}") from None
 
-    for lines, rows in sheet.pieces():
-        for line, cells in zip(lines, rows, strict=True):
+    for piece in sheet.pieces():
+        if isinstance(piece, BadRow):
+            yield piece
+            continue
+        for line, cells in zip(*piece, strict=True):
             try:
                 yield (line,), (list(map(text_of, head.columns, cells)),)
             except ValueError as error:
@@ -201,14 +210,12 @@ def read_csv(
     `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
     `QuotedText` if they are quoted. A row that ends before a required column may have been cut off, so it is bad,
     unless that column is `optional`. The records begin after `after_line`, on which one must end. Raises
-    InvalidArgument if there are no column names.
+    InvalidArgument if there are no column names. The caller must pass the header to `check_above`.
     """
     lines = opened.lines()
     # The sample is small, so that the first rows of a pipe are processed soon.
     sample = first_lines(lines, _SAMPLE_LINES)
     head = _head(sample, opened, wanted, opened.delimiter or delimiter, columns)
-    for remark in head.notes:
-        note(remark)
     needed = [at for at, name in enumerate(head.columns, 1) if name in wanted.required and name not in optional]
     opened.may_escape_quotes = opened.may_escape_quotes and _escapes_by_backslash(opened, sample, head)
     start = max(head.lines, after_line)
@@ -222,10 +229,11 @@ def read_csv(
         is_padded=head.is_padded,
         nulls=nulls,
         is_pipe=opened.again is None,
+        header=Header(head.names, head.quotes),
     )
-    pieces = _noting_headers(head, records.pieces(), note)
+    pieces = records.pieces()
     if columns and not after_line:
-        pieces = _noting_unexpected_header(head, pieces, note)
+        pieces = without_unexpected_header(pieces, columns)
     # The quotes in a converted dump are our own.
     if opened.delimiter is None:
         pieces = noting_stray_quotes(pieces, head.delimiter, note)
@@ -280,9 +288,15 @@ def _csv_rows(
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
     decode = DECODERS[source.text_encoding]
     expires_at = head.columns.index(EXPIRES) if source.with_expiry and EXPIRES in head.columns else None
+    check_above(head, note, is_filled)
+    in_key = [head.columns.index(name) for name in spec_columns(source.key)]
+
+    def empty_keys(piece: Piece) -> list[int]:
+        doubtful = [at for at, cells in enumerate(piece[1]) if not cells[in_key[0]]] if in_key else []
+        return [at for at in doubtful if all(is_blank(piece[1][at][column]) for column in in_key)]
 
     def rows() -> Iterator[Row | BadRow]:
-        for piece in _empty_cells(source, note).watched(head, pieces):
+        for piece in _empty_cells(source, note).watched(head, refusing(pieces, empty_keys, EMPTY_KEY)):
             if isinstance(piece, BadRow):
                 yield piece
                 continue
@@ -294,34 +308,6 @@ def _csv_rows(
                     yield BadRow(line, str(error))
 
     return rows()
-
-
-def _noting_unexpected_header(head: Head, pieces: Iterator[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
-    """Yield the records of a file whose columns the caller has named, and report a first one with these names."""
-    for piece in itertools.islice(pieces, 1):
-        for line, cells in () if isinstance(piece, BadRow) else itertools.islice(zip(*piece, strict=True), 1):
-            # `_noting_headers` reports the exact names.
-            for text in () if tuple(cells) == head.names else unexpected_header(line, cells, head.names):
-                note(text)
-        yield piece
-    yield from pieces
-
-
-def _noting_headers(head: Head, pieces: Iterable[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
-    """Yield the records of a file, and report the first one that has the names of the columns, in any order.
-
-    Joined files have such a record. It is not dropped, because an exported row can look the same.
-    """
-    starts = {start for name in head.names for start in (name, _BOM + name, f'{_BOM}"{name}"')}
-    names = sorted(head.names)
-    for piece in pieces:
-        if not isinstance(piece, BadRow) and not starts.isdisjoint(map(_first, piece[1])):
-            for line, cells in zip(*piece, strict=True):
-                if sorted(cell.strip(_BOM + '" ') for cell in cells) == names:
-                    note(f"line {line} repeats the header, but is read as a row: load joined files one by one")
-                    starts.clear()
-                    break
-        yield piece
 
 
 # --- JSON -------------------------------------------------------------------------------------------------------------

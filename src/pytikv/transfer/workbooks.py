@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Final
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.observe.redaction import quoting
 from pytikv.transfer.cells import LongNumber, cell_text, is_exact_integer, significant
-from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names, unexpected_header
-from pytikv.transfer.csv_rows import Note
+from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names, without_unexpected_header
+from pytikv.transfer.csv_rows import REPEATED_HEADER, BadRow, Header, Note, Piece, refusing
 
 if TYPE_CHECKING:
     from pytikv.transfer.misread.values import Corrections
@@ -45,8 +45,18 @@ class Sheet:
         """Return the share of `size_bytes` that stands for the rows that were read."""
         return int(self.size_bytes * self._line // (self._cells.end[0] + 1))
 
-    def pieces(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
-        """Yield the records by the hundreds: their lines and their cells. Empty rows are left out."""
+    def pieces(self) -> Iterator[Piece | BadRow]:
+        """Yield the records by the hundreds: their lines and their typed cells. Empty rows are left out."""
+        header = Header(self.head.names)
+
+        def headers(piece: Piece) -> list[int]:
+            texts = [(at, cells) for at, cells in enumerate(piece[1]) if all(type(cell) is str for cell in cells)]
+            return [at for at, cells in texts if header.is_spelled_by(cells)]
+
+        pieces = self._pieces() if self.head.lines else without_unexpected_header(self._pieces(), self.head.names)
+        return refusing(pieces, headers, REPEATED_HEADER)
+
+    def _pieces(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
         rows = (row for row in _rows(self._cells, self._corrections) if row[0] > self.head.lines)
         missing = [""] * (len(self.head.names) - self._cells.width)
         while piece := list(itertools.islice(rows, _PIECE_ROWS)):
@@ -109,14 +119,11 @@ def read_sheet(
         cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
         corrections = Corrections(finder.find(file, cells))
     if columns:
-        notes = [text for line, row in _texts(cells)[:1] for text in unexpected_header(line, row, columns)]
-        head = Head("", tuple(columns), tuple(columns), notes=tuple(notes))
+        head = Head("", tuple(columns), tuple(columns))
         if cells.width > len(columns):
             raise InvalidArgument(f"sheet {cells.name!r} has {cells.width} columns, but {len(columns)} are named")
     else:
         head = head_of_rows(_texts(cells), wanted)
-    for line in head.notes:
-        note(line)
     return Sheet(cells, head, corrections, path.stat().st_size, note)
 
 

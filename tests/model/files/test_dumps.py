@@ -213,41 +213,37 @@ def write(folder, *texts, suffix="csv"):
 
 
 ALIKE = {
-    "null": ("id\ttext\n1\t\n", "id\ttext\n2\t\\N\n", Note(1, "")),
-    "escapes": ('id,text\n1,"a\\\\b"\n', 'id,text\n2,"24\\" wide"\n', Note(1, "a\\b")),
-    "numbers": ("id;price\n1;1.250\n", "price;id\n2,5;2\n", Note(1, price=Decimal(1250))),
+    "numbers": ("id;price\n1;1,250\n", "price;id\n2,5;2\n", Note(1, price=Decimal("1.25"))),
     "dates": ("id,day\n1,03/04/2026\n", "id,day\n2,03/25/2026\n", Note(1, day=date(2026, 3, 4))),
-    "json": ('{"id": 1, "price": "1.250"}', '{"id": 2, "price": "2,5"}', Note(1, price=Decimal(1250))),
+    "json": ('{"id": 1, "price": "1,250"}', '{"id": 2, "price": "2,5"}', Note(1, price=Decimal("1.25"))),
 }
 
 
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("case", ALIKE)
-@pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
-def test_a_later_file_shows_how_the_first_is_written(db, notes, tmp_path, case):
+def test_a_later_file_shows_how_an_ambiguous_one_is_written(db, notes, tmp_path, case):
     *texts, first = ALIKE[case]
     report = load(db, notes, write(tmp_path, *texts, suffix="jsonl" if case == "json" else "csv"))
     assert (report.rows, notes.get(db, 1)) == (2, first)
-    assert re.search("text dump" if case == "null" else r" 0\.\w+.* 1\.\w+: .*separately", "\n".join(report.notes))
+    assert re.search(r" 0\.\w+.* 1\.\w+: .*separately", "\n".join(report.notes))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_large", [False, True])
-@pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_workers_read_the_files_alike(new_place, notes, tmp_path, monkeypatch, is_large):
     if is_large:
         monkeypatch.setattr(parallel_load, "_CALLER_BYTES", 0)
         monkeypatch.delattr(PartReader, "_surveyed_here")
-    write(tmp_path, "id\ttext\tprice\n1\t\t1.250\n", "id\ttext\tprice\n2\t\\N\t2,5\n")
+    write(tmp_path, "id\ttext\tprice\n1\ta\t1,250\n", "id\ttext\tprice\n2\t\\N\t2,5\n")
     with TransactionClient.connect(new_place("served v2").url) as db:
         load(db, notes, tmp_path, executor=Elsewhere())
-        assert notes.get(db, 1) == Note(1, "", Decimal(1250))
+        assert notes.get(db, 1) == Note(1, "a", Decimal("1.25"))
 
 
 APART = {
     "separators": {"a.csv": "id,price\n1,1.250\n", "b.csv": "id;price\n2;3,5\n"},
     "formats": {"a.jsonl": '{"id": 1, "price": "1.250"}', "b.csv": 'id,price\n2,"3,5"\n'},
-    "marks": {"a.csv": "id;price\n1;1.250\n2;1.5\n", "b.csv": "id;price\n3;2,5\n", "c.csv": "id;price\n4;1.250\n"},
+    "marks": {"a.csv": "id;price\n1;1.250\n2;1.5\n", "b.csv": "id;price\n3;2,5\n"},
     "another column": {"a.csv": "id;price\n1.0;1.250\n", "b.csv": "id;price\n2;3,5\n"},
     "orders": {"a.csv": "id,day\n1,03/04/2026\n2,03/25/2026\n", "b.csv": "id,day\n3,03/04/2026\n4,25/03/2026\n"},
     "quotes": {"a.tsv": "id\ttext\n1\t\\N\n2\ta\\nb\n", "b.tsv": 'id\ttext\n3\t"Rain"\n'},

@@ -201,7 +201,6 @@ def test_wrong_arguments_of_an_export(db, tmp_path):
     for options, words in [
         ({"concurrency": 0}, "concurrency"),
         ({"concurrency": 65}, "concurrency"),
-        ({"spreadsheet": True}, "only CSV"),
         ({"types": {"number": "int8"}}, "only Parquet"),
     ]:
         with pytest.raises(InvalidArgument, match=words):
@@ -269,7 +268,7 @@ def test_an_export_of_an_earlier_version_is_resumed(db, tmp_path, is_first_relea
     (work / "00001.csv").write_text(expected[1])
     load(db, sharded, made(30))
 
-    report = export(db, sharded, tmp_path / name, format="csv")
+    report = export(db, sharded, tmp_path / name, format="csv", spreadsheet=False)
     assert (report.rows, report.formulas, report.ts) == (20, 0 if is_first_release else 3, whole.ts)
     assert "".join(path.read_text().removeprefix(header) for path in report.files) == "".join(expected)
     assert not work.exists()

@@ -267,13 +267,11 @@ def test_null_in_a_text_column_is_reported_once(db: Any, tmp_path: Path) -> None
     assert notes_of(report) == ["NULL in column 'name' is read as None: to keep it as text, pass null=''"]
 
 
-@pytest.mark.parametrize(("cell", "is_reported"), [("NULL", True), ('"NULL"', False)])
-def test_null_that_is_read_as_base64_is_reported_once(db: Any, tmp_path: Path, cell: str, is_reported: bool) -> None:
+def test_the_word_null_is_base64_only_in_quotes(db: Any, tmp_path: Path) -> None:
     photos = Table("photo", dataclasses.make_dataclass("Photo", [("id", int), ("data", bytes)]), key="id")
-    rows, report = loaded(db, photos, tmp_path / "x.csv", f"id,data\n1,{cell}\n2,\n3,{cell}\n4,YQ==\n")
-    assert [row.data for row in rows] == [b"5B\xcb", b"", b"5B\xcb", b"a"]
-    note = "NULL in column 'data' is read as base64, because the field allows no None: to refuse it, pass null='NULL'"
-    assert notes_of(report) == [note] * is_reported
+    rows, report = loaded(db, photos, tmp_path / "x.csv", 'id,data\n1,"NULL"\n2,\n3,NULL\n4,YQ==\n', max_errors=1)
+    assert [row.data for row in rows] == [b"5B\xcb", b"", b"a"]
+    assert [(line, "allows no null" in reason) for line, reason in report.errors] == [(4, True)]
 
 
 @pytest.mark.parametrize("kind", TABLES)
@@ -332,15 +330,6 @@ def test_a_column_of_times_with_points_is_not_read_as_fractions_of_seconds(db, t
     text = "id;updated\n1;2026-03-25 09.30\n2;2026-03-25 09:30:00.5\n"
     rows, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", text, max_errors=1)
     assert ([row.id for row in rows], [line for line, _ in report.errors]) == ([2], [2])
-
-
-@pytest.mark.parametrize(
-    ("amount", "share", "notes"),
-    [("1.250", "2,5", 1), ("1.250", "980", 1), ("1.250-", "", 1), ("1.250", "2.5", 0), ("1.25", "2,5", 0)],
-)
-def test_a_point_that_may_separate_thousands_is_reported_unless_the_file_settles_it(db, tmp_path, amount, share, notes):
-    _, report = loaded(db, TABLES["Order"], tmp_path / "x.csv", f"id;amount;share\n1;{amount};{share}\n")
-    assert ["decimal='comma'" in note for note in notes_of(report)] == [True] * notes
 
 
 @pytest.mark.parametrize("row", ["1", "1,", "1,,", "1,,,"])
@@ -425,14 +414,3 @@ def test_a_column_has_one_decimal_mark_in_every_source(
     else:
         assert [float(row.amount) for row in rows] == amounts
         assert {row.share for row in rows} <= {1.234, None}
-
-
-@pytest.mark.parametrize(
-    "hint", [list[datetime.datetime], dataclasses.make_dataclass("At", [("at", datetime.datetime)])]
-)
-def test_times_that_the_time_zone_does_not_reach_are_reported(db, tmp_path, hint):
-    cls = dataclasses.make_dataclass("Row", [("id", int), ("at", datetime.datetime | None), ("seen", hint | None)])
-    table, text = Table("row", cls, key="id"), '{"id": 1, "at": null, "seen": null}'
-    assert notes_of(loaded(db, table, tmp_path / "x.jsonl", text)[1]) == []
-    (note,) = notes_of(loaded(db, table, tmp_path / "x.jsonl", text, time_zone="UTC")[1])
-    assert "field 'seen'" in note

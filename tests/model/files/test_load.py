@@ -331,8 +331,8 @@ class Price:
 def test_rows_after_one_that_is_no_object_decide_the_form_and_are_loaded(db, tmp_path):
     table, path = Table("price", Price, key="id"), tmp_path / "rows.json"
     path.write_text('[{"id":1,"amount":"1.250"},\n5,\n{"id":2,"amount":"2,5"},{"id":"3","amount":1.250}]', "utf-16")
-    report = load(db, table, path, max_errors=1)
-    assert (report.errors, report.notes) == ([(2, "not a JSON object")], ["the file is read as UTF-16"])
+    report = load(db, table, path, max_errors=1, encoding="utf-16")
+    assert (report.errors, report.notes) == ([(2, "not a JSON object")], [])
     assert [row.amount for row in table.select().iter(db)] == [1250, 2.5, 1.25]
 
 

@@ -1,8 +1,7 @@
-"""A load of a folder warns before its first write if a file's values differ from those that it has alone."""
+"""A load of a folder stops before its first write if a file's values would differ from those that it has alone."""
 
 import dataclasses
 import tempfile
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -27,9 +26,9 @@ class Item:
 items = Table("item", Item, key="id")
 DUMP = "id\tnote\n1\t\\N\n"
 OUTFILE = 'id,note,name\n1,\\N,"24\\" wide"\n'
-COMMA = "id;kg\n1;7,5\n"
+COMMA = "id|kg\n1|7,5\n"
 CASES = {
-    "number": (COMMA, "id;kg\n2;9.876\n", "kg", {"decimal": "comma"}),
+    "number": (COMMA, "id|kg\n2|9.876\n", "kg", {"decimal": "comma"}),
     "escape": (DUMP, "id\tnote\n2\t876\\new\n", "note", {"format": "dump"}),
     "empty cell": (DUMP, "note\tid\n\t2\n", "note", {"format": "dump"}),
     "quoted escape": (OUTFILE, 'id,name\n2,"876\\\\b"\n', "name", {"format": "csv", "escapes": "backslash"}),
@@ -43,22 +42,17 @@ def write(folder, witness, follower):
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_warning_names_file_column_and_options_but_no_value(tmp_path, case):
+def test_the_error_names_file_column_and_options_but_no_value(tmp_path, case):
     witness, follower, column, options = CASES[case]
     write(tmp_path, witness, follower)
     with pytikv.connect("embedded://:memory:") as db:
-        with warnings.catch_warnings(action="error"), pytest.raises(UserWarning):
+        with pytest.raises(pytikv.InvalidArgument, match=f"column '{column}' of b.csv") as caught:
             load(db, items, tmp_path)
         assert items.select().count(db) == 0
-        with pytest.warns(UserWarning, match=f"column '{column}' of b.csv") as caught:
-            assert load(db, items, tmp_path).rows == 2
-        (warning,) = caught
-        text, followed = str(warning.message), items.get(db, 2)
-        assert warning.filename == __file__
+        text = str(caught.value)
         assert not any(value in text for value in ("876", "7,5", "wide"))
         assert all(f"{name}='{value}'" in text for name, value in options.items())
-        load(db, items, tmp_path, **options)
-        assert items.get(db, 2) == followed
+        assert load(db, items, tmp_path, **options).rows == 2
 
 
 CELLS = st.sampled_from(["a", "", "NULL", "\\N", "C:\\new", "C:\\windows", "a\\\\b", '"a\\\\b"', '"a"', '""'])
@@ -67,10 +61,10 @@ CELLS = st.sampled_from(["a", "", "NULL", "\\N", "C:\\new", "C:\\windows", "a\\\
 @pytest.mark.long
 @settings(max_examples=200)
 @given(
-    st.sampled_from([(DUMP, "\t"), (OUTFILE, ","), (COMMA, ";"), ("id;kg\n1;7.5\n", ";")]),
+    st.sampled_from([(DUMP, "\t"), (OUTFILE, ","), (COMMA, "|"), ("id|kg\n1|7.5\n", "|")]),
     st.tuples(CELLS, CELLS, CELLS, st.sampled_from(["1", "1.5", "1.250"])),
 )
-def test_it_warns_exactly_if_a_value_changes(neighbour, cells):
+def test_a_file_has_the_same_values_as_alone_or_the_load_stops(neighbour, cells):
     witness, delimiter = neighbour
     lines = [("id", "note", "name", "unused", "kg"), ("2", *cells)]
     options = {"drop_columns": True, "reset_fields": True, "delimiter": delimiter}
@@ -78,19 +72,21 @@ def test_it_warns_exactly_if_a_value_changes(neighbour, cells):
         write(folder, witness, "".join(delimiter.join(line) + "\n" for line in lines))
         load(db, items, Path(folder, "b.csv"), **options)
         alone = items.get(db, 2)
-        with warnings.catch_warnings(record=True, action="always") as caught:
+        try:
             load(db, items, folder, **options)
-        assert bool(caught) == (items.get(db, 2) != alone)
+        except pytikv.InvalidArgument as error:
+            assert "would be read differently" in str(error)  # noqa: PT017 (the load need not raise)
+        assert items.get(db, 2) == alone
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("case", ["number", "escape"])
-def test_the_caller_warns_once_of_all_that_workers_have_found(new_place, tmp_path, monkeypatch, case):
+def test_the_error_counts_all_that_workers_have_found(new_place, tmp_path, monkeypatch, case):
     monkeypatch.setattr(parallel_load, "_CALLER_BYTES", 0)
     witness, follower, *_ = CASES[case]
     write(tmp_path, witness, follower)
     (tmp_path / "c.csv").write_text(follower.replace("2", "3"))
     with pytikv.connect(new_place("served v2").url) as db, ThreadPoolExecutor(2) as executor:
-        with pytest.warns(UserWarning, match=r"b.csv \(files with such values: 2\)") as caught:
-            assert load(db, items, tmp_path, executor=executor).rows == 3
-        assert [warning.filename for warning in caught] == [__file__]
+        with pytest.raises(pytikv.InvalidArgument, match=r"b.csv \(files with such values: 2\)"):
+            load(db, items, tmp_path, executor=executor)
+        assert items.select().count(db) == 0

@@ -181,9 +181,3 @@ def test_an_export_in_parts_loads_back(db, sales, tmp_path):
     copy = Table("copy", Sale, key="id")
     assert load(db, copy, tmp_path).is_complete
     assert rows_of(db, copy) == [Sale(1, None, 5)]
-
-
-def test_other_formats_say_that_they_ignore_the_folder(db, sales, tmp_path):
-    (tmp_path / "country=NO").mkdir()
-    (path := tmp_path / "country=NO/a.csv").write_text("id\n1\n")
-    assert [note.split(":")[0] for note in notes_of(load(db, sales, path))] == ["the folder country=... is ignored"]

@@ -139,12 +139,11 @@ def test_an_export_of_a_named_moment_continues_without_a_warning(db, shops, tmp_
     assert export(db, shops, target, ts=ts).notes == []
 
 
-def test_an_export_warns_of_formulas(call, shops, tmp_path, caplog):
+def test_an_export_counts_formulas(call, shops, tmp_path):
     call(load, shops, [Shop(1, "=1+1")])
     for target in (tmp_path / "shops.csv", "-"):
-        call(export, shops, target, format="csv")
-        call(export, shops, target, format="csv", spreadsheet=True)
-    assert caplog.text.count("would run 1 cell as a formula; spreadsheet=True prevents that") == 2
+        assert call(export, shops, target, format="csv").formulas == 1
+        assert call(export, shops, target, format="csv", spreadsheet=False).formulas == 1
 
 
 @pytest.mark.parametrize("decorate", [dataclasses.dataclass, pydantic.dataclasses.dataclass])

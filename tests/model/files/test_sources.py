@@ -132,11 +132,11 @@ def test_one_given_format_leaves_the_other_to_be_detected(tmp_path):
 def test_a_stream_goes_on_after_a_bad_line_but_not_after_a_second_decimal_mark(monkeypatch):
     def piped(data):
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BufferedReader(io.BytesIO(data))))
-        return read("-", format="csv", delimiter=";")[0]
+        return read("-", format="csv", delimiter="|")[0]
 
-    assert piped(b"id;size\n1;2\n1;2;3\n2;2,5\n")[4] == Row(2, 2.5)
+    assert piped(b"id|size\n1|2\n1|2|3\n2|2,5\n")[4] == Row(2, 2.5)
     with pytest.raises(InvalidArgument, match=r"'1\.250' and '2,5'"):
-        piped(b"id;size\n1;1.250\n2;2,5\n")
+        piped(b"id|size\n1|1.250\n2|2,5\n")
 
 
 def test_an_interval_beyond_pythons_range_is_one_bad_value():

@@ -146,11 +146,11 @@ def test_the_advice_for_a_header_names_aliases_and_not_columns(db, tmp_path):
     assert "columns=" not in text
 
 
-def test_a_header_in_a_file_with_given_columns_is_reported(db, tmp_path):
+def test_a_header_in_a_file_with_given_columns_is_a_bad_row(db, tmp_path):
     people = Table("person", dataclasses.make_dataclass("P", [("first_name", str), ("email", str)]), key="email")
     (tmp_path / "rows.csv").write_text("First Name,E-Mail\nKim,kim@example.org\n")
-    report = load(db, people, tmp_path / "rows.csv", columns=["first_name", "email"])
-    assert "header" in " ".join(report.notes)
+    report = load(db, people, tmp_path / "rows.csv", columns=["first_name", "email"], max_errors=1)
+    assert (report.rows, "header" in report.errors[0].reason) == (1, True)
 
 
 def spellings(*fields):
@@ -233,5 +233,5 @@ def test_a_workbook_gets_the_notes_on_its_header(db, tmp_path, header):
     people = Table("person", dataclasses.make_dataclass("P", [("first_name", str), ("email", str)]), key="email")
     path = write_workbook(tmp_path / "rows.xlsx", [header, ["Kim", "kim@example.org"]])
     assert len(load(db, people, path).notes) == 2 * (header[1] != "email")
-    (note,) = load(db, people, path, columns=["first_name", "email"]).notes
-    assert note.startswith("line 1 looks like a header")
+    ((line, reason),) = load(db, people, path, columns=["first_name", "email"], max_errors=1).errors
+    assert (line, "looks like a header" in reason) == (1, True)

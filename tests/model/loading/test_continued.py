@@ -124,10 +124,12 @@ def test_a_continued_load_neither_detects_formats_again_nor_parses_earlier_lines
     path.write_text("id;price\n0;1,5\n" + "".join(f"{number};1,250\n" for number in range(1, 90)))
     with pytest.raises(Stop):
         load(db, lines, path, checkpoint=tmp_path / "state", max_bytes=400, on_progress=stop_at(70))
-    parsed, split = [], csv_rows._Reader._split
-    monkeypatch.setattr(csv_rows._Reader, "_split", lambda self, some: parsed.extend(some) or split(self, some))
+    parsed, parse = [], csv_rows._Reader.one_a_line
+    monkeypatch.setattr(
+        csv_rows._Reader, "one_a_line", lambda self, some, width: parsed.extend(some) or parse(self, some, width)
+    )
     monkeypatch.delattr(ColumnForms, "of_file")
-    monkeypatch.delattr(opening, "_look_through")
+    monkeypatch.delattr(opening, "_has_escaped_quote")
     report = load(db, lines, path, checkpoint=tmp_path / "state")
     assert (len(parsed) < report.rows + 3 < 25, lines.get(db, 89)) == (True, Line(89, 1.25))
 
@@ -152,12 +154,12 @@ def test_a_reader_with_a_bookmark_gives_the_rows_of_one_without(tmp_path_factory
     data = "".join(["id,name\n", *lines]).replace(",", delimiter).encode("cp1252")
     path = tmp_path_factory.getbasetemp() / ("marked.csv.gz" if is_packed else "marked.csv")
     path.write_bytes(gzip.compress(data) if is_packed else data)
-    reading = row_source.Reading(delimiter=delimiter)
+    reading = row_source.Reading(delimiter=delimiter, encoding="cp1252")
     texts = row_source.file_texts(release_of(items, lambda _: None), reading)
-    with row_source.open_file(texts, str(path), reading, 0, None) as opened:
+    with row_source.open_file(texts, str(path), reading, row_source.FileStart()) as opened:
         rows, held = list(opened.rows), None
     for skip in range(len(rows) + 1):
-        with row_source.open_file(texts, str(path), reading, skip, held) as opened:
+        with row_source.open_file(texts, str(path), reading, row_source.FileStart(skip, held)) as opened:
             assert list(opened.rows) == rows[skip:]
             held = opened.bookmark.at(skip + 1)
 

@@ -174,7 +174,7 @@ def test_a_source_may_reuse_its_mapping(db):
 )
 def test_a_short_line_and_a_cell_that_stands_for_the_default(db, tmp_path, line, stored, name):
     path = tmp_path / "items.csv"
-    path.write_text(f"id,name,stock,note,label,size\n2,milk,7,,,\n{line}")
+    path.write_text(f"id,name,stock,note,label,size\n2,milk,7,,,\n{line}\n")
     assert_protected(db, items, Item(1, "a", **stored), path, name)
 
 

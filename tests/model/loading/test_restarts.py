@@ -110,8 +110,8 @@ class Parcel:
 
 
 parcels = Table("restarted_parcel", Parcel, key=("id", "day"))
-HEAD = "id;day;kg;tag\n"
-PARCELS = HEAD + "".join(f"p{id:02};2027-01-01;1.250;NA\n" for id in range(30))
+HEAD = "id|day|kg|tag\n"
+PARCELS = HEAD + "".join(f"p{id:02}|2027-01-01|1.250|NA\n" for id in range(30))
 
 
 @pytest.fixture(autouse=True)
@@ -135,7 +135,7 @@ def weights(db):
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("change", [{"decimal": "comma"}, {"delimiter": ";", "escapes": "none"}])
+@pytest.mark.parametrize("change", [{"decimal": "comma"}, {"delimiter": "|", "escapes": "none"}])
 def test_an_option_that_keeps_the_keys_is_accepted(db, tmp_path, way, change):
     with options_for(way, tmp_path) as options:
         load(db, parcels, interrupted(db, tmp_path, options), **change, **options)
@@ -158,24 +158,24 @@ def test_one_key_that_would_change_is_found(db, tmp_path, way, id):
     pytest.mark.parametrize("is_folder", [True, False]),
     pytest.mark.parametrize("is_in_key", [False, True]),
 )
-@pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_a_correction_changes_what_earlier_rows_mean(db, tmp_path, way, is_folder, is_in_key):
     table, folder = Table("restarted_weight", Parcel, key=("id", "kg")) if is_in_key else parcels, tmp_path / "in"
     folder.mkdir()
-    (folder / "a.csv").write_text(PARCELS)
+    doubtful = PARCELS.replace("1.250", "1,250")
+    (folder / "a.csv").write_text(doubtful)
     last = folder / "b.csv"
-    last.write_text((HEAD if is_folder else PARCELS) + "q;soon;3,5;x\n")
+    last.write_text((HEAD if is_folder else doubtful) + "q|soon|3,5|x\n")
     source = folder if is_folder else last
     with options_for(way, tmp_path) as options:
         with pytest.raises(IncompleteWrite):
             load(db, table, source, **options)
-        last.write_text(last.read_text().replace("soon;3,5", "2027-01-01;3.5"))
+        last.write_text(last.read_text().replace("soon|3,5", "2027-01-01|3.5"))
         if is_in_key:
             with pytest.raises(InvalidArgument, match=r"decimal is now detected.*other keys"):
                 load(db, table, source, **options)
             table.truncate(db)
         assert "again" in "".join(load(db, table, source, **options).notes)
-    assert [row.kg for row in table.select().all(db)] == [Decimal("1.25")] * 30 + [Decimal("3.5")]
+    assert [row.kg for row in table.select().all(db)] == [Decimal(1250)] * 30 + [Decimal("3.5")]
 
 
 @pytest.mark.long(after=1)
@@ -208,18 +208,17 @@ def test_the_word_for_null_is_not_kept_as_a_generated_value(db, tmp_path):
 
 @pytest.mark.long(after=1)
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.filterwarnings("ignore:.* is read differently in this folder")
 def test_a_continued_load_keeps_the_survey_of_its_unchanged_folder(db, tmp_path, monkeypatch, way):
     folder = tmp_path / "in"
     folder.mkdir()
-    for name, text in enumerate([PARCELS, HEAD + "q;2027-01-01;1.250;x\n", HEAD + "r;2027-01-01;3,5;x\n"]):
-        (folder / f"{name}.csv").write_text(text)
+    for name, text in enumerate([PARCELS, HEAD + "q|2027-01-01|1.250|x\n", HEAD + "r|2027-01-01|3,5|x\n"]):
+        (folder / f"{name}.csv").write_text(text.replace("1.250", "1,250"))
     with options_for(way, tmp_path) as options:
         with pytest.raises(Stop):
             load(db, parcels, folder, on_progress=stop_at(5), **options)
         monkeypatch.delattr(file_sets, "take_look")
         assert load(db, parcels, folder, **options).skipped
-    assert weights(db) == [1250] * 31 + [3.5]
+    assert weights(db) == [1.25] * 31 + [3.5]
 
 
 def table_with(*names):
@@ -243,7 +242,7 @@ def test_rows_are_loaded_again_if_a_dropped_column_becomes_a_field(db, tmp_path,
         with pytest.raises(Stop):
             load(db, table_with(), source, drop_columns=dropped, on_progress=stop_at(5), **options)
         users = table_with(added)
-        report = load(db, users, source, drop_columns=dropped, **options)
+        report = load(db, users, source, drop_columns=dropped if added == "other" else True, **options)
     assert [getattr(row, "phone", "555") for row in users.select().all(db)] == ["555"] * 60
     assert bool(report.skipped) == (added == "other")
 

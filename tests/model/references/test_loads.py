@@ -350,8 +350,9 @@ def test_a_row_without_an_id_cannot_be_deferred(db):
     assert (report.rows, "needs its own id" in report.errors[0].reason) == (0, True)
 
 
-def test_a_field_in_drop_columns_is_loaded_and_reported(db):
+def test_a_reference_in_drop_columns_is_refused_with_advice(db):
     people = declare()
-    report = load(db, people, [{"id": 1, "boss": 1, "x": 1}], drop_columns=["boss", "x", "boss.x"], reset_fields=True)
-    assert [note.split(",")[0] for note in report.notes] == ["'boss' is a field"]
+    with pytest.raises(pytikv.InvalidArgument, match=r"'boss' is a field.*defer_fields"):
+        load(db, people, [{"id": 1, "boss": 1, "x": 1}], drop_columns=["boss", "x"], reset_fields=True)
+    load(db, people, [{"id": 1, "boss": 1, "x": 1}], drop_columns=["x", "boss.x"], reset_fields=True)
     assert people.get(db, 1).boss == 1

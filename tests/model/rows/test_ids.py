@@ -188,9 +188,9 @@ def test_no_row_of_a_load_replaces_another_through_its_default_id(db, default, k
 def test_a_load_tells_of_a_row_that_it_stores_under_the_default_id(db, tmp_path):
     cls = dataclasses.make_dataclass("Line", [("text", str), ("id", int, 0)])
     table = Table("line", cls, key="id", ids=Sequence("line"))
-    (tmp_path / "rows.csv").write_text("text,id\na,1\nb,2\nc,\n")
+    (tmp_path / "rows.csv").write_text("text,id\na,1\nb,2\nc,0\n")
     (note,) = bulk.load(db, table, tmp_path / "rows.csv").notes
-    assert "a row whose 'id' is empty or has its default is stored under that default" in note
+    assert "a row whose 'id' has its default is stored under that default" in note
 
 
 def test_a_source_may_reuse_its_record_while_the_load_looks_ahead(db):

@@ -66,7 +66,7 @@ def test_advice_names_only_options_of_the_command(run, command, argument, advice
         ("a.csv", b"at\n2026-03-25 11:00", "time_zone='UTC'", "--time-zone UTC"),
         ("a.csv", b"at,note\n2026-03-25T11:00Z,NULL", "null=''", "--null ''"),
         ("a.csv", b"2026-03-25T11:00Z,1", "columns=", "--columns"),
-        ("a.csv", "at,note\nx,Привет мир".encode("cp1251"), "encoding='cp1251'", "--encoding cp1251"),
+        ("a.csv", "at,note\nx,Привет мир".encode("cp1251"), "encoding='cp1252'", "--encoding cp1252"),
         ("a.data", b"at", "format='csv'", "--format csv"),
     ],
 )

@@ -148,18 +148,17 @@ def test_formulas_are_reported_or_made_texts(run, fill, tmp_path, command):
     def cells():
         return [row[1] for row in csv.reader(io.StringIO((tmp_path / "out.csv").read_text()))][1:]
 
-    assert run(*words).err.count("would run 6 cells as a formula") == 1
+    assert run(*words, "--no-spreadsheet").err.count("would run 6 cells as a formula") == 1
     assert cells() == [*FORMULAS, *HARMLESS]
-    assert "would run" not in run(*words, "--spreadsheet").err
-    assert cells() == [*("'" + text for text in FORMULAS), *HARMLESS]
-    assert run(*command, str(tmp_path / "out.jsonl"), "--spreadsheet").code == 2
+    assert "7 cells marked" in run(*words).err
+    assert cells() == [*("'" + text for text in FORMULAS), "-1.5e3", "a=b", "''=1"]
 
 
 def test_a_tsv_file_gets_tabs_unless_a_separator_is_given(run, fill, url, tmp_path):
     fill("a,b")
     path = tmp_path / "out.tsv"
     run("table", "export", "post", f"{path}.gz")
-    assert gzip.decompress((tmp_path / "out.tsv.gz").read_bytes()).startswith(b"id\ttitle\tat\tscore\n1\ta,b\t")
+    assert gzip.decompress((tmp_path / "out.tsv.gz").read_bytes()).startswith(b'id\ttitle\tat\tscore\n1\t"a,b"\t')
     run("export", str(path))
     assert path.read_text() == "key\tvalue\tkey_expires\n"
     with pytikv.TransactionClient.connect(url) as db:

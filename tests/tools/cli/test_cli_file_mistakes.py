@@ -53,9 +53,9 @@ def saved(folder, text, name="in.csv"):
         [["import", "--key", "card", "--value", "name"], LOAD],
     ),
 )
-def test_a_repeated_header_is_reported(run, folder, command, header):
+def test_a_repeated_header_is_a_bad_row(run, folder, command, header):
     done = run(*command, saved(folder, f"card,name\n2,Bo\n{header}\n3,Cy\n"))
-    assert "line 3 repeats the header" in done.err
+    assert (done.code, "line 3: the row has the names of the columns" in done.err) == (1, True)
 
 
 def test_a_cell_like_its_column_is_no_header(run, folder):
@@ -87,9 +87,9 @@ def test_an_export_loads_without_notes(db, folder, name):
     assert load(db, members, folder / name).notes == []
 
 
-def test_an_empty_key_is_reported(run, folder):
+def test_an_empty_key_is_a_bad_row(run, folder):
     done = run(*LOAD, saved(folder, "card,name\n2,Bo\n,Total: 1\n"))
-    assert "line 3: column 'card' is empty, but is a part of the key" in done.err
+    assert (done.code, "line 3: the key is empty" in done.err) == (1, True)
 
 
 @pytest.mark.parametrize("max_bytes", [1, 1 << 20])

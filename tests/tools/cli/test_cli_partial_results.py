@@ -41,12 +41,16 @@ def test_a_resumed_export_says_that_its_rows_are_older(run, db, tmp_path):
 
 
 @pytest.mark.parametrize("command", [["import"], ["table", "load", "pair", "--tables", __name__]])
-def test_a_resumed_load_says_if_the_file_has_changed(run, tmp_path, command):
+def test_a_resumed_load_stops_if_the_skipped_rows_have_changed(run, tmp_path, command):
     path = tmp_path / "rows.csv"
     words = [*command, str(path), "--resume", str(tmp_path / "state")]
     path.write_text("key,value\na,1\nb,2,3\n")
     assert run(*words).code == 1
-    assert "has changed" not in run(*words).err
+    assert run(*words).code == 1
     path.write_text("key,value\nx,1\ny,2\n")
     done = run(*words)
-    assert (done.code, "has changed" in done.err) == (0, True)
+    assert (done.code, "other rows there" in done.err) == (2, True)
+    assert run(*words).code == 2
+    path.write_text("key,value\na,1\nb,2\n")
+    done = run(*words, "--json").json()
+    assert (done["skipped"], done["rows"], done["complete"]) == (1, 1, True)

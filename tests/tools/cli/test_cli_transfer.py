@@ -163,13 +163,13 @@ def test_export_into_a_missing_directory_names_the_file(run: Run, tmp_path: Path
 @pytest.mark.parametrize(
     ("name", "text", "line"),
     [
-        ("rows.csv", "iata,name\nNRT,a\n,b\n,c\n", 3),
+        ("rows.csv", 'iata,name\nNRT,a\n"",b\n"",c\n', 3),
         ("rows.jsonl", '{"iata":"NRT","name":"a"}\n{"iata":"","name":"b"}\n{"iata":"","name":"c"}\n', 2),
     ],
 )
 def test_import_reports_empty_and_duplicate_keys(run: Run, tmp_path: Path, name: str, text: str, line: int) -> None:
     (tmp_path / name).write_text(text)
-    arguments = ("import", str(tmp_path / name), "--key", "airport/{iata}", "--value", "name", "--batch-rows", "2")
+    arguments = ("import", str(tmp_path / name), "--key", "airport/{iata}", "--value", "name", "--keep-last")
     done = run(*arguments)
     assert done.code == 0, done.err
     assert f"line {line}: column 'iata' is empty, but is a part of the key" in done.err
@@ -182,16 +182,16 @@ def test_import_reports_empty_and_duplicate_keys(run: Run, tmp_path: Path, name:
 def test_plain_text_is_imported_in_any_unicode_encoding(run, tmp_path, charset):
     path = tmp_path / "depots.csv"
     path.write_text("key,value\nKöln,C:\\Müller\n", encoding=charset)
-    done = run("import", str(path), "--encoding", "text")
-    assert (done.code, "is read as" in done.err) == (0, not charset.startswith("utf-8"))
+    done = run("import", str(path), "--encoding", "text", "--encoding", charset)
+    assert (done.code, done.err) == (0, "")
     assert run("get", "Köln", "--encoding", "text").out == "C:\\Müller\n"
 
 
 @pytest.mark.parametrize("value", [b"\xff\x81", b"K\xf6ln"])
-def test_plain_text_that_is_not_unicode_keeps_its_bytes_and_is_reported(run, tmp_path, value):
+def test_plain_text_that_is_not_unicode_keeps_its_bytes(run, tmp_path, value):
     path = tmp_path / "bytes.csv"
     path.write_bytes(b"key,value\na," + value + b"\n")
-    assert "bytes are kept" in run("import", str(path), "--encoding", "text").err
+    assert run("import", str(path), "--encoding", "text").code == 0
     assert run("get", "a", "--encoding", "hex").out == value.hex() + "\n"
 
 
@@ -208,3 +208,40 @@ def test_the_escapes_and_the_null_of_a_dump_can_be_named(run: Run) -> None:
     batch = "key\tvalue\nb\tNULL\n"
     assert "add --null 'NULL'" in run("import", "-", "--format", "dump", stdin=batch).err
     assert "is null" in run("import", "-", "--format", "dump", "--null", "NULL", stdin=batch).err
+
+
+@pytest.mark.parametrize("batch_rows", ["1", "9"])
+def test_a_repeated_key_stops_an_import(run, tmp_path, batch_rows):
+    (path := tmp_path / "rows.csv").write_text("key,value\na,1\nb,2\na,3\n")
+    done = run("import", str(path), "--batch-rows", batch_rows, "--on-bad", "skip")
+    assert done.code == 2
+    assert "line 4 has the key of an earlier row: remove one of them, or add --keep-last" in " ".join(done.err.split())
+    assert run("get", "a").out != "3\n"
+    assert (run("import", str(path), "--keep-last").code, run("get", "a").out) == (0, "3\n")
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("iata,name\nNRT,Narita\n,Total: 1\n", "line 3: the key is empty"),
+        ("CDG,Paris\niata,name\nNRT,Narita\n", "line 1 looks like a row"),
+        ("iata,name\nNRT,Narita\nCD", "cut off"),
+    ],
+)
+def test_import_stops_at_what_a_load_stops_at(run, tmp_path, text, reason):
+    (path := tmp_path / "rows.csv").write_text(text)
+    done = run("import", str(path), "--key", "airport/{iata}", "--value-json")
+    assert (done.code > 0, reason in done.err) == (True, True)
+
+
+@pytest.mark.parametrize(("encoding", "cell"), [("escaped", r"\x3d1+1"), ("text", "'=1+1"), ("base64", "'+A==")])
+def test_exported_pairs_are_no_formulas_and_come_back(run, tmp_path, encoding, cell):
+    run("put", "key", "value")
+    run("put", "a", r"\xf8" if encoding == "base64" else "=1+1")
+    run("put", "b", "'t")
+    before, path = run("scan").out, tmp_path / "pairs.csv"
+    assert "1 cell marked" in run("export", str(path), "--encoding", encoding, "--no-expiry").err
+    assert f",{cell}\n" in path.read_text()
+    assert "would run 1 cell" in run("export", "-", "--encoding", encoding, "--no-spreadsheet").err
+    run("delete", "--prefix", "", "--yes")
+    assert (run("import", str(path), "--encoding", encoding).code, run("scan").out) == (0, before)

@@ -1,6 +1,6 @@
 """What a reader has learned about a text file, so that a later reader can begin in its middle. No I/O.
 
-Detecting the encoding, the quoting and the formats of columns each takes a pass over the whole file. Finding a row of
+Detecting the quoting and the formats of columns each takes a pass over the whole file. Finding a row of
 CSV by its number takes parsing all rows before it, but finding a line does not.
 """
 

@@ -7,6 +7,7 @@ load stops as soon as a column shows that this was wrong.
 from __future__ import annotations
 
 import collections
+import contextlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -32,7 +33,7 @@ class ColumnForm:
         self._clear: dict[str, str] = {}  # an example of each format
         self.has_dates = has_dates
         self.pointed = ""
-        """A value such as `1.250`. Its point is taken for a decimal mark, unless the column has a decimal comma."""
+        """A value such as `1.250`. Its point is a decimal mark, unless something suggests a decimal comma."""
 
     def look(self, texts: Sequence[str]) -> None:
         """Take some values into account."""
@@ -105,7 +106,10 @@ def pointed_note(column: ColumnForm) -> str:
 class ColumnForms:
     """Detects date orders and decimal marks that are not `given`. Raises UnclearColumn for an ambiguous column."""
 
-    def __init__(self, records: Records[Any], columns: Sequence[str], given: Form) -> None:
+    def __init__(
+        self, records: Records[Any], columns: Sequence[str], given: Form, *, has_semicolons: bool = False
+    ) -> None:
+        self._has_semicolons = has_semicolons
         self.given = dict.fromkeys(columns, given)
         self._zone = given.zone
         self._looks: list[tuple[int, ColumnForm]] = []
@@ -142,7 +146,31 @@ class ColumnForms:
 
     def decided(self) -> dict[str, Form]:
         """Return the format of each column, after `look`."""
+        self.refuse_points()
+        self._refuse_points_with_semicolons()
         return self.given | {one.name: one.form()._replace(zone=self._zone) for one in self.columns}
+
+    def _pointed(self) -> ColumnForm | None:
+        """Return a column with a value such as `1.250`, and none that shows its decimal mark."""
+        return next((one for _, one in self._looks if one.pointed and not one.shown and not one.is_ambiguous), None)
+
+    def refuse_points(self) -> None:
+        """Raise UnclearColumn if the point of `1.250` may separate thousands, because another column has `2,5`."""
+        column = self._pointed()
+        other = next((one for one in self.columns if "," in one.shown), None) if column else None
+        if column and other:
+            raise UnclearColumn(
+                f"column {column.name!r} contains {column.pointed!r}, but column {other.name!r} has a decimal comma, "
+                f"as in {other.shown[',']!r}: {WHICH_MARK}"
+            )
+
+    def _refuse_points_with_semicolons(self) -> None:
+        # Spreadsheets write semicolons where the comma is the decimal mark.
+        column = self._pointed() if self._has_semicolons else None
+        if column and not any("." in one.shown for one in self.columns):
+            raise UnclearColumn(
+                f"column {column.name!r} contains {column.pointed!r} in a file with semicolons: {WHICH_MARK}"
+            )
 
     def to_json(self, forms: Mapping[str, Form]) -> dict[str, list[str | None]]:
         """Return what `of_file` has detected, as values of JSON."""
@@ -155,11 +183,13 @@ class ColumnForms:
         return self.given | {look.name: Form(*held[look.name])._replace(zone=self._zone) for _, look in self._looks}
 
     def check(self, cells: Sequence[str]) -> None:
-        """Raise UnclearColumn if this row of a stream and an earlier one disagree on the decimal mark."""
+        """Raise UnclearColumn if the rows of a stream so far leave the meaning of a point in doubt."""
         for at, look in self._looks:
             if not look.has_dates and ("." in cells[at] or "," in cells[at]):
                 look.look([cells[at]])
                 look.check_stream()
+        self.refuse_points()
+        self._refuse_points_with_semicolons()
 
     def checked(self, pieces: Pieces) -> Iterator[Any]:
         """Yield the pieces of a stream, each after its `check`."""
@@ -172,34 +202,34 @@ class ColumnForms:
 # --- folder forms -----------------------------------------------------------------------------------------------------
 # Decide on the formats of numbers and dates in several files with the same format and separator.
 #
-# A file that shows its format keeps it. Any other file follows those that do, if they agree.
+# A file that shows its format keeps it. Any other file follows those that do, if they agree and if that
+# changes no value which the file has alone.
 
 _ByFile = dict[str, ColumnForm]
 
 
-def forms_of_files(files: Mapping[str, ColumnForms], note: Note, warn: Note) -> dict[str, Any]:
-    """Return the formats of each file, as `ColumnForms.to_json` does. Raises UnclearColumn.
-
-    `warn` is told of columns that get other values than their file has alone.
-    """
+def forms_of_files(files: Mapping[str, ColumnForms], note: Note) -> dict[str, Any]:
+    """Return the formats of each file, as `ColumnForms.to_json` does. Raises UnclearColumn."""
     clear = collections.defaultdict[tuple[str, str], _ByFile](dict)
     undecided = collections.defaultdict[tuple[str, str], _ByFile](dict)
     for name, file in files.items():
+        with _naming(name):
+            file.refuse_points()
         for column in file.columns:
             if len(column.shown) == 1:
                 clear[_kind(column)][name] = column
         for column in file.undecided():
             undecided[_kind(column)][name] = column
     for kind in clear | undecided:
-        _decide_column(clear[kind], undecided[kind], note, warn)
+        _decide_column(clear[kind], undecided[kind], note)
     return {name: _decided(name, file) for name, file in files.items()}
 
 
-def change_warning(column: str, files: Sequence[str], cause: str, advice: str) -> str:
-    """Return the warning for a column that follows other files. It may be logged, so it quotes no value."""
+def changed_by_neighbours(column: str, files: Sequence[str], cause: str, advice: str) -> UnclearColumn:
+    """Return the error for a column that has other values if it follows other files."""
     more = f" (files with such values: {len(files):,})" if len(files) > 1 else ""
-    return (
-        f"column {column!r} of {files[0]}{more} is read differently in this folder than alone: {cause}. "
+    return UnclearColumn(
+        f"column {column!r} of {files[0]}{more} would be read differently in this folder than alone: {cause}. "
         f"If all files are written that way, {advice}; otherwise load them separately"
     )
 
@@ -209,7 +239,7 @@ def _kind(column: ColumnForm) -> tuple[str, str]:
     return column.name, re.sub(r"\d", "", column.example)[:1] if column.has_dates else ""
 
 
-def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note, warn: Note) -> None:
+def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note) -> None:
     witnesses = {form: name for name, column in clear.items() for form in column.shown}
     examples = " and ".join(f"{clear[name].example!r} in {name}" for name in witnesses.values())
     cells = [repr(clear[name].example) for name in witnesses.values()]
@@ -223,29 +253,35 @@ def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note, warn: Note) -
     if not undecided:
         return
 
+    # An ambiguous file has no values by itself, because its load is refused.
+    if "," in witnesses and (changed := [name for name, column in undecided.items() if not column.is_ambiguous]):
+        cause = f"its points may separate thousands, because {witnesses[',']} has a decimal comma"
+        raise changed_by_neighbours(undecided[changed[0]].name, changed, cause, "pass decimal='comma'")
     name = (ambiguous or list(undecided))[0]
-    if len(witnesses) != 1:
+    if not witnesses:
         if not ambiguous:
             note(pointed_note(undecided[name]))
         return
     # A point is a decimal mark also without a witness.
-    if ambiguous or "." not in witnesses:
+    if ambiguous:
         more = f" (files with such values: {len(undecided):,})" if len(undecided) > 1 else ""
         text = (
             f"{subject} contains {undecided[name].example!r} in {name}{more}, which is read in the format of "
             f"{examples}: if their formats differ, load the files separately"
         )
         note(with_values(text, repr(undecided[name].example), *cells))
-    # An ambiguous file has no values by itself, because its load is refused.
-    if "," in witnesses and (changed := [name for name, column in undecided.items() if not column.is_ambiguous]):
-        cause = f"its points separate thousands, because {witnesses[',']} has a decimal comma"
-        warn(change_warning(undecided[name].name, changed, cause, "pass decimal='comma'"))
     for column in undecided.values():
         column.follow(next(iter(clear.values())))
 
 
 def _decided(name: str, file: ColumnForms) -> Any:
-    try:
+    with _naming(name):
         return file.to_json(file.decided())
+
+
+@contextlib.contextmanager
+def _naming(name: str) -> Iterator[None]:
+    try:
+        yield
     except UnclearColumn as error:
         raise UnclearColumn(f"{name}: {error}. If other files have another format, load them separately") from None

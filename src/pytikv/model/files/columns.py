@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import json
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from pytikv._support.properties import cached_property
@@ -16,7 +16,7 @@ from pytikv.model.files.releases import Release
 from pytikv.model.files.text_values import has_texts
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
-from pytikv.transfer.csv_rows import FILE_NULLS, BadRow, Note, ShortRow
+from pytikv.transfer.csv_rows import FILE_NULLS, BadRow, Note, ShortRow, is_blank
 
 R = TypeVar("R")
 Numbered = tuple[int, Any]
@@ -30,6 +30,13 @@ EXTRAS: Final = "model_extra"
 """Stands for the extra fields of a pydantic model in CSV. pydantic reserves the name."""
 _UNUSUAL: Final = (ValueError, TypeError, LookupError, ArithmeticError)
 """Raised by the readers of columns for a cell that must be read on its own."""
+
+
+class Keyless(NamedTuple):
+    """A `Numbered` record whose key the source has left empty. It is bad unless the load gives all rows their ids."""
+
+    line: int
+    record: Any
 
 
 class UnclearColumn(InvalidArgument):
@@ -61,11 +68,10 @@ class Cells:
         self._null: Any = None if type(None) in classes else DEFAULT
         self._field = field
         self._is_needed = self._null is DEFAULT and field.is_required
-        # The word NULL is also valid base64.
-        self._decodes_null = self._is_needed and tuple(classes) == (bytes,) and nulls is FILE_NULLS and not has_own_null
-        self._note = note if (str in classes or self._decodes_null) and nulls is FILE_NULLS else None
-        if self._decodes_null:
-            self._nulls = frozenset(["NULL"])
+        self._note = note if str in classes and nulls is FILE_NULLS else None
+        if self._is_needed and tuple(classes) == (bytes,) and nulls is FILE_NULLS and not has_own_null:
+            # An empty cell is the empty value. The word NULL is valid base64 too, but means null.
+            self._nulls = nulls - {""}
         elif self._null is DEFAULT and (str in classes or self._is_needed) and not (has_own_null and classes):
             self._nulls = frozenset()
         # Some programs quote every cell, so quotes make a text only of what the field can hold.
@@ -79,18 +85,11 @@ class Cells:
 
     def _is_null(self, text: str) -> bool:
         is_null = text in self._nulls and (type(text) is str or text in self._quoted_nulls)
-        if is_null and self._decodes_null:
-            self._report(text, "base64, because the field allows no None: to refuse it, pass null='NULL'")
-            return False
         if is_null and self._is_needed:
             raise ValueError("the field allows no null and has no default")
-        if is_null and text:
-            self._report(text, "None: to keep it as text, pass null=''")
+        if is_null and text and self._note is not None:
+            self._note(f"{text} in column {self._field.name!r} is read as None: to keep it as text, pass null=''")
         return is_null
-
-    def _report(self, text: str, reading: str) -> None:
-        if self._note is not None:
-            self._note(f"{text} in column {self._field.name!r} is read as {reading}")
 
     def one(self, text: str) -> Any:
         """Return the value of a cell, or `DEFAULT`. Raises ValueError or TypeError."""
@@ -180,6 +179,39 @@ class GivenCells:
         return cell is None or (isinstance(cell, str) and cell in self._nulls)
 
 
+class KeyCells(NamedTuple):
+    """Finds the rows without a key. `nulls`: the cells that may mean a default. `has_blanks`: "" is no text."""
+
+    names: Collection[str]
+    nulls: frozenset[str]
+    has_blanks: bool = True
+
+    def marked(
+        self, columns: Sequence[Column], rows: Sequence[Sequence[Any]], found: Iterator[Numbered | BadRow]
+    ) -> Iterator[Numbered | BadRow]:
+        """Return what was `found` in some rows, with `Keyless` for each record whose key has only empty cells."""
+        key = [column for column in columns if column.name in self.names]
+        if not key:
+            return found
+        at = key[0].at
+        # A typed cell may be a list, which has no hash.
+        with contextlib.suppress(TypeError):
+            if {None, "", *self.nulls}.isdisjoint([cells[at] for cells in rows]):
+                return found
+        return (self._marked(key, cells, row) for cells, row in zip(rows, found, strict=True))
+
+    def _marked(self, key: Sequence[Column], cells: Sequence[Any], row: Numbered | BadRow) -> Numbered | BadRow:
+        if isinstance(row, BadRow) or not all(self._is_missing(column, cells[column.at]) for column in key):
+            return row
+        return Keyless(*row)
+
+    def _is_missing(self, column: Column, cell: object) -> bool:
+        if self.has_blanks and is_blank(cell):
+            return True
+        is_null = cell is None or (isinstance(cell, str) and cell in self.nulls)
+        return is_null and column.cells.one(cell) is DEFAULT
+
+
 class RowReader(Generic[R]):
     """Converts rows with known columns. `make` returns the record of some values."""
 
@@ -190,17 +222,21 @@ class RowReader(Generic[R]):
         make: Callable[[dict[str, Any]], R],
         nested: NestedNames | None,
         given: GivenCells | None,
+        key: KeyCells,
     ) -> None:
+        self._key = key
         self._records = records
         self.columns = columns
         self._make = make
         self._nested = nested
         self._given = given
 
-    def with_cells(self, cells: Callable[[Column], _CellReader]) -> RowReader[R]:
+    def with_cells(self, cells: Callable[[Column], _CellReader], *, has_blanks: bool) -> RowReader[R]:
         """Return a reader of the same columns that converts their cells in another way."""
         columns = [one._replace(cells=cells(one)) for one in self.columns]
-        return RowReader(self._records, columns, self._make, self._nested, self._given)
+        return RowReader(
+            self._records, columns, self._make, self._nested, self._given, self._key._replace(has_blanks=has_blanks)
+        )
 
     def one(self, cells: Sequence[Any]) -> R:
         """Return the record of a row. Raises RowError."""
@@ -226,7 +262,7 @@ class RowReader(Generic[R]):
 
     def numbered(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
         """Return the records of rows with their lines. They are converted at once unless they have an unusual cell."""
-        found = self._converted(lines, rows)
+        found = self._key.marked(self.columns, rows, self._converted(lines, rows))
         return found if self._given is None else self._given.followed(self.columns, rows, found)
 
     def _converted(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
@@ -276,15 +312,18 @@ def read_by_pieces(pieces: Pieces, reader: RowReader[Any]) -> Iterator[Numbered 
             yield from reader.numbered(*piece)
 
 
-def read_each(rows: Iterable[Any], convert: Callable[[Any], Any]) -> Iterator[Numbered | BadRow]:
-    """Convert rows, which are pairs of a line and its content, one by one."""
+def read_each(
+    rows: Iterable[Any], convert: Callable[[Any], Any], lacks_key: Callable[[Any, Any], bool] | None = None
+) -> Iterator[Numbered | BadRow]:
+    """Convert rows, which are pairs of a line and its content, one by one. `lacks_key` gets content and record."""
     for row in rows:
         if isinstance(row, BadRow):
             yield row
             continue
         line, content = row
         try:
-            yield line, convert(content)
+            record = convert(content)
+            yield Keyless(line, record) if lacks_key and lacks_key(content, record) else (line, record)
         except UnclearColumn as error:
             raise InvalidArgument(str(error)) from None
         except InvalidArgument as error:

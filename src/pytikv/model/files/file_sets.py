@@ -3,7 +3,8 @@
 A text file is one part. A Parquet file is cut at its row groups. The position of a part is its count of rows, bad ones
 included. Its `notes` have the row of its file at which it begins (`first`), the rows of all earlier Parquet files
 (`before`), its share of the file's size (`bytes`), the size and time of the file (`stamp`), and the
-`bookmark` of a text file. In a folder, the first bookmark has what `folder_survey` has decided for the file.
+`bookmark` of a text file. In a folder, the first bookmark has what `folder_survey` has decided for the file. A single
+file with a progress file also has the `digest` of its rows.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import itertools
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +24,7 @@ from pytikv.jobs.cutting import MAX_PARTS
 from pytikv.jobs.parts import JobPart
 from pytikv.model.files.arrow_input import ParquetRows
 from pytikv.model.files.bookmarks import differing_options
+from pytikv.model.files.columns import Keyless
 from pytikv.model.files.folder_survey import Comparison, Look, Survey, first_change, take_look
 from pytikv.model.files.parquet_folders import (
     SourceFile,
@@ -34,6 +37,7 @@ from pytikv.model.files.parquet_folders import (
 )
 from pytikv.model.files.releases import Release
 from pytikv.model.files.row_source import (
+    FileStart,
     Numbered,
     OpenedRows,
     Reading,
@@ -41,7 +45,9 @@ from pytikv.model.files.row_source import (
     file_texts,
     open_file,
 )
+from pytikv.model.files.zones import zoned_rows
 from pytikv.transfer.csv_rows import BadRow, Note
+from pytikv.transfer.row_digest import RowDigest
 
 PART_ROWS = 50_000
 """Small row groups are joined until a part has this many rows."""
@@ -64,9 +70,17 @@ def extent_of(part: JobPart) -> tuple[str, int, int]:
 def advanced(part: JobPart, opened: OpenedRows, rows: int, *, is_done: bool, **counts: int) -> JobPart:
     """Return a part after some more of its `opened` rows."""
     part = part.moved(None, is_done=is_done, rows=rows, **counts)
+    if opened.digest is not None:
+        part = part._replace(notes={**part.notes, "digest": opened.digest.at(rows_of(part))})
     if opened.bookmark is None:
         return part
     return part._replace(notes={**part.notes, "bookmark": opened.bookmark.at(rows_of(part))})
+
+
+def digest_of(part: JobPart) -> list[int] | None:
+    """Return the digest of the rows that a part has done. Workers and pytikv 0.6 move on without renewing it."""
+    digest: list[int] | None = part.notes.get("digest")
+    return digest if digest and digest[0] == rows_of(part) else None
 
 
 def with_left_out(part: JobPart, names: Collection[str]) -> JobPart:
@@ -103,6 +117,11 @@ class FileSet:
     def has_own_lines(self) -> bool:
         """Whether each file counts its lines anew. The rows of Parquet files are numbered through all of them."""
         return self.is_folder and not self.is_parquet
+
+    @property
+    def is_continued_by_number(self) -> bool:
+        """Whether a progress file continues after a change, if the rows that it skips are the same."""
+        return not self.is_folder and not self.is_parquet
 
     def file(self, name: str) -> SourceFile:
         """Return the file of a part. Raises OSError."""
@@ -207,7 +226,7 @@ class PartReader:
         survey = self.survey(parts, note)
         survey.decide_dialects(map(self.take, survey.looks_for_signs()))
         survey.decide_forms(map(self.take, survey.looks_for_columns()))
-        survey.warn_of_changes(map(self.take, survey.comparisons))
+        survey.refuse_changes(map(self.take, survey.comparisons))
         return self.with_facts(parts, survey.facts)
 
     def with_facts(self, parts: Sequence[JobPart], facts: Mapping[str, Mapping[str, Any]]) -> list[JobPart]:
@@ -230,7 +249,9 @@ class PartReader:
         return differing_options(earlier.notes["bookmark"], new.notes["bookmark"]) if "bookmark" in new.notes else set()
 
     @contextlib.contextmanager
-    def open(self, part: JobPart, start: int, stop: int | None = None) -> Iterator[OpenedRows]:
+    def open(
+        self, part: JobPart, start: int, stop: int | None = None, digest: RowDigest | None = None
+    ) -> Iterator[OpenedRows]:
         """Open the rows of a part from `start` to before `stop`. Raises InvalidArgument, OSError."""
         file = self._files.file(part.name)
         if _stamp(file) != part.notes["stamp"]:
@@ -238,21 +259,31 @@ class PartReader:
         if self._files.is_parquet:
             first, end = part.notes["first"], part.size if stop is None else stop
             with contextlib.closing(self._parquet.rows(file, part.notes["before"], first + start, first + end)) as rows:
-                yield OpenedRows(rows, None, lambda: part.notes["bytes"] * (self._parquet.done - first) // part.size)
+                zoned = zoned_rows(rows, self._texts.records, self._texts.given.zone)
+                yield OpenedRows(zoned, None, lambda: part.notes["bytes"] * (self._parquet.done - first) // part.size)
             return
         with contextlib.ExitStack() as stack:
             with self._naming(file):
-                reading, held = self._files.reading, part.notes.get("bookmark")
-                opened = stack.enter_context(open_file(self._texts, str(file.path), reading, start, held))
+                begin = FileStart(start, part.notes.get("bookmark"), digest, file.partitions)
+                opened = stack.enter_context(open_file(self._texts, str(file.path), self._files.reading, begin))
             found = opened.rows if stop is None else itertools.islice(opened.rows, stop - start)
             if self._files.is_folder:
                 found = self._numbered(file, found, self._files.first_line(part))
             yield opened._replace(rows=found)
 
+    def open_with_digest(self, part: JobPart, start: int) -> AbstractContextManager[OpenedRows]:
+        """Like `open`, for a file that a later run continues even if it has changed."""
+        return self.open(part, start, digest=RowDigest(digest_of(part)))
+
+    def check_digest(self, part: JobPart) -> None:
+        """Raise InvalidArgument if the rows that a part has done differ from its digest."""
+        with self.open_with_digest(part, rows_of(part)) as opened:
+            next(opened.rows, None)
+
     def _numbered(self, file: SourceFile, rows: Iterator[Numbered | BadRow], add: int) -> Iterator[Numbered | BadRow]:
         with self._naming(file):
             for row in rows:
-                yield BadRow(row.line + add, row.reason) if isinstance(row, BadRow) else (row[0] + add, row[1])
+                yield row._replace(line=row[0] + add) if isinstance(row, (BadRow, Keyless)) else (row[0] + add, row[1])
 
     @contextlib.contextmanager
     def _naming(self, file: SourceFile) -> Iterator[None]:

@@ -11,12 +11,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.files.column_forms import ColumnForms, change_warning, forms_of_files
+from pytikv.model.files.column_forms import ColumnForms, changed_by_neighbours, forms_of_files
 from pytikv.model.files.columns import Pieces
 from pytikv.model.files.json_objects import ObjectReader
-from pytikv.model.files.row_source import Reading, checked_format, csv_pieces
+from pytikv.model.files.parquet_folders import partitions_above
+from pytikv.model.files.row_source import Reading, checked_format, csv_pieces, has_semicolons
 from pytikv.model.files.text_rows import AS_JSON, TextRows
-from pytikv.settings.strictness import warn_caller
 from pytikv.transfer.csv_rows import BadRow, Note
 from pytikv.transfer.dialects import Dialect, advice_for, choose_dialect, choose_dialects
 from pytikv.transfer.dump_signs import Signs, signs_of
@@ -47,8 +47,8 @@ class Columns(NamedTuple):
 class Survey:
     """Decides what the options leave open, in two rounds of looks. Raises InvalidArgument if the files are ambiguous.
 
-    The result is `facts`, which has the `Bookmark.facts` of each file. Where other files change the values of a file,
-    it gives a UserWarning. For dialects, that takes a third round: the `comparisons`.
+    The result is `facts`, which has the `Bookmark.facts` of each file. Files are also ambiguous if others would
+    change their values. For dialects, finding that out takes a third round: the `comparisons`.
     """
 
     def __init__(self, names: Sequence[str], texts: TextRows[Any], reading: Reading, note: Note) -> None:
@@ -94,16 +94,16 @@ class Survey:
         for columns in filter(None, found):
             by_delimiter.setdefault(columns.delimiter, {})[columns.name] = columns.forms
         for alike in by_delimiter.values():
-            for name, forms in forms_of_files(alike, self._note, warn_caller).items():
+            for name, forms in forms_of_files(alike, self._note).items():
                 self.facts[name]["forms"] = forms
 
-    def warn_of_changes(self, found: Iterable[Change | None]) -> None:
+    def refuse_changes(self, found: Iterable[Change | None]) -> None:
         """Take the results of the `comparisons`."""
         files: dict[tuple[str, str], list[str]] = {}
         for name, column in filter(None, found):
             files.setdefault((column, advice_for(self._dialects[name])), []).append(name)
         for (column, advice), names in files.items():
-            warn_caller(change_warning(column, names, "it follows the escapes and the null of other files", advice))
+            raise changed_by_neighbours(column, names, "other files have other escapes or another null", advice)
 
 
 def take_look(look: Look, path: str, texts: TextRows[Any], reading: Reading) -> Signs | Columns | None:
@@ -117,13 +117,15 @@ def take_look(look: Look, path: str, texts: TextRows[Any], reading: Reading) -> 
                 return signs_of(source, reading.delimiter, look.name)
             if format == "jsonl":
                 return Columns(look.name, "", _forms_in(texts, texts.fields, _json_pieces(texts, source)))
-            head, pieces = csv_pieces(texts, converted(source, look.dialect, reading.given), reading, _ignore)
-            return Columns(look.name, head.delimiter, _forms_in(texts, head.columns, pieces))
+            plain = converted(source, look.dialect, reading.given)
+            head, pieces = csv_pieces(texts, plain, reading, _ignore, partitions_above(path))
+            forms = _forms_in(texts, head.columns, pieces, semicolons=has_semicolons(plain, head))
+            return Columns(look.name, head.delimiter, forms)
     return None
 
 
-def _forms_in(texts: TextRows[Any], columns: Sequence[str], pieces: Pieces) -> ColumnForms:
-    forms = ColumnForms(texts.records, columns, texts.given)
+def _forms_in(texts: TextRows[Any], columns: Sequence[str], pieces: Pieces, *, semicolons: bool = False) -> ColumnForms:
+    forms = ColumnForms(texts.records, columns, texts.given, has_semicolons=semicolons)
     forms.look(pieces)
     return forms
 
@@ -161,10 +163,10 @@ class Change(NamedTuple):
 class _Reader:
     """The cells of a file in one dialect."""
 
-    def __init__(self, source: Source, texts: TextRows[Any], reading: Reading) -> None:
+    def __init__(self, path: str, source: Source, texts: TextRows[Any], reading: Reading) -> None:
         if source.null is not None:
             texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
-        head, self._pieces = csv_pieces(texts, source, reading, lambda _: None)
+        head, self._pieces = csv_pieces(texts, source, reading, _ignore, partitions_above(path))
         self.nulls = texts.nulls
         self.columns = head.columns
         # Without the release, the conversions add no notes to the load's report.
@@ -189,7 +191,7 @@ def first_change(comparison: Comparison, path: str, texts: TextRows[Any], readin
         readers = []
         for dialect in (comparison.alone, comparison.in_folder):
             source = stack.enter_context(contextlib.closing(open_source(path, reading.encoding)))
-            readers.append(_Reader(converted(source, dialect, reading.given), texts, reading))
+            readers.append(_Reader(path, converted(source, dialect, reading.given), texts, reading))
         if column := _changed_column(*readers):
             return Change(comparison.name, column)
     return None

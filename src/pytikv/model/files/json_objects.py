@@ -66,13 +66,20 @@ class ObjectReader(Generic[R]):
 
     Outside a load, `note` is told once of the members that match no field. `forms` returns the formats of the texts in
     an object, by field. It is called only if a date or a number needs it, since it reads the whole file.
+    `constants` has the values of the fields that an object need not have, by name.
     """
 
     def __init__(
-        self, texts: TextRows[R], note: Note, forms: Callable[[str], Mapping[str, Form]] = lambda _: {}
+        self,
+        texts: TextRows[R],
+        note: Note,
+        forms: Callable[[str], Mapping[str, Form]] = lambda _: {},
+        constants: Mapping[str, str | None] | None = None,
     ) -> None:
         import msgspec
 
+        self._constants = {name: msgspec.Raw(json.dumps(text)) for name, text in (constants or {}).items()}
+        self._latest: Mapping[str, Any] = {}
         self._texts = texts
         self._records = records = texts.records
         self._note = note
@@ -126,10 +133,25 @@ class ObjectReader(Generic[R]):
         if (respelled := self._respelled(names)) != names:
             names, members = respelled, dict(zip(respelled, members.values(), strict=True))
             text = self._join(members).decode()
+        if self._constants:
+            given = self.fields_of(names)
+            members = {**members, **{name: raw for name, raw in self._constants.items() if name not in given}}
+            names, text = tuple(members), self._join(members).decode()
+        self._latest = members
         if WRAPPER_START in text and (unwrapped := self._extended.unwrapped(members, self.fields_of(names))):
             plain = members | {name: self._raw(content) for name, content in unwrapped.items()}
             return self._decoded_extended(text, names, members, plain)
         return self._decoded(text, names, members)
+
+    def lacks_key(self, text: str, record: R) -> bool:
+        """Return True if the latest object has no key, so that its `record` has got the default."""
+        if self._release is None or self._texts.may_reshape or not self._release.has_key_defaults(record):
+            return False
+        members = dict(zip(self.fields_of(tuple(self._latest)), map(bytes, self._latest.values()), strict=True))
+        return not any(
+            name in members and (members[name] != b'""' or self._records.get(record, name) == "")
+            for name in self._release.identifying
+        )
 
     def _decoded_extended(
         self, text: str, names: tuple[str, ...], written: Mapping[str, Any], plain: Mapping[str, Any]

@@ -1,4 +1,4 @@
-"""Find the files in the folder of a load, and the columns that the names of the folders hold for Parquet files.
+"""Find the files in the folder of a load, and the columns that the names of the folders hold.
 
 Hive, Spark, pandas, Polars and DuckDB write the rows of each value of a column into a folder `column=value`, and most
 of them leave the column out of the files. Names and values are percent-encoded.

@@ -7,6 +7,7 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from pytikv.errors import InvalidArgument
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
 from pytikv.model.records.hints import aliases_of, input_names, is_model, is_pydantic_dataclass, member_hints, reachable
@@ -38,7 +39,7 @@ class Release:
     """The release that loads rows.
 
     `oldest` is the lowest version that needs no upgrade. `key` has the fields of the key, and `own` those
-    that the table sets itself. `note` may get the same remark many times.
+    that the table sets itself. `id_field` is filled by a sequence. `note` may get the same remark many times.
     """
 
     records: Records[Any]
@@ -49,8 +50,15 @@ class Release:
     own: Sequence[str]
     drop_columns: Allowed = False
     reset_fields: Allowed = False
+    id_field: str | None = None
 
     def __post_init__(self) -> None:
+        self.identifying = self.key if self.id_field is None else (self.id_field,)
+        """The fields of which a row must give at least one."""
+        defaults = {name: self.records.fields[name].constant for name in self.identifying}
+        # Protobuf leaves out the fields that have their defaults.
+        self.has_default_key = all(defaults.values()) and self.records.kind != "protobuf"
+        self._key_defaults = {name: constant[0] for name, constant in defaults.items() if constant}
         self.drop_columns = _as_set(self.drop_columns)
         self.reset_fields = _as_set(self.reset_fields)
         self._other_names = {**other_names(self.records.cls), **self.renamed}
@@ -97,8 +105,16 @@ class Release:
 
     @property
     def text_keys(self) -> list[str]:
-        """The fields of the key that take an empty cell for a text."""
+        """The fields of a key with several fields that take an empty cell for a text."""
+        if len(self.key) == 1:
+            return []
         return [name for name in self.key if str in (self.records.fields[name].classes or ())]
+
+    def has_key_defaults(self, record: object) -> bool:
+        """Return True if a record would get the same key without any of the `identifying` fields."""
+        if not self.has_default_key:
+            return False
+        return all(getattr(record, name, None) == value for name, value in self._key_defaults.items())
 
     def note_missing(self, given: Collection[str]) -> None:
         """Report the fields that a source does not give, unless they are in `reset_fields`."""
@@ -137,12 +153,13 @@ class Release:
         """Tell whether `drop_columns` has this very name."""
         return not isinstance(self.drop_columns, bool) and name in self.drop_columns
 
-    def note_undroppable(self) -> None:
-        """Report the names in `drop_columns` that are fields, because it has no effect on these."""
+    def refuse_dropped_fields(self) -> None:
+        """Raise InvalidArgument if `drop_columns` names a field. A load writes whole rows."""
         for name in () if isinstance(self.drop_columns, bool) else filter(self._is_field, self.drop_columns):
-            self.note(
-                f"{name!r} is a field, so its column is loaded and not dropped. "
-                "To load a reference after its parents, pass defer_fields=[...]"
+            raise InvalidArgument(
+                f"{name!r} is a field, and a load replaces whole rows, so it cannot be dropped: to keep the stored "
+                "values, load with a class that omits the field. To load a reference after its parents, pass "
+                "defer_fields=[...]"
             )
 
     def _is_field(self, path: str) -> bool:

@@ -6,35 +6,37 @@ import contextlib
 import functools
 import itertools
 import os
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
-from pytikv._support.dates import datetime
 from pytikv.calls.iterators import note_committed
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import ParquetRows, frame_reader, frame_rows, is_frame, open_frame
 from pytikv.model.files.bookmarks import Bookmark
 from pytikv.model.files.column_forms import ColumnForms
 from pytikv.model.files.columns import Numbered, Pieces, read_by_pieces, read_each
+from pytikv.model.files.folder_columns import FolderColumns, wanted_beside
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.notations import Form, date_order, decimal_mark, time_zone
-from pytikv.model.files.parquet_folders import partitions_above, source_file
+from pytikv.model.files.parquet_folders import Partitions, partitions_above, source_file
 from pytikv.model.files.releases import Release
 from pytikv.model.files.spellings import dataclass_aliases, without_aliases
 from pytikv.model.files.text_rows import TextRows
-from pytikv.model.files.text_values import has_dates
 from pytikv.model.files.typed_cells import allows_none, typed_reader
+from pytikv.model.files.zones import zoned_rows
 from pytikv.model.records.classes import Records
-from pytikv.model.records.hints import aliases_of, input_names, reachable
-from pytikv.transfer.csv_head import Head
+from pytikv.model.records.hints import aliases_of, input_names
+from pytikv.transfer.csv_head import Head, check_above, is_filled
 from pytikv.transfer.csv_rows import BadRow, Note, Piece
 from pytikv.transfer.dialects import Dialect, Given
 from pytikv.transfer.dump_text import as_plain_csv, converted, dialect_of
 from pytikv.transfer.formats import WORKBOOKS, input_format
+from pytikv.transfer.formulas import without_marks
 from pytikv.transfer.opening import Source, open_source
 from pytikv.transfer.readers import EmptyCells, read_csv, read_objects
+from pytikv.transfer.row_digest import RowDigest
 from pytikv.transfer.workbooks import read_sheet
 
 __all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "checked_format", "file_texts", "open_file", "row_source"]
@@ -53,10 +55,13 @@ class Reading(NamedTuple):
     time_zone: str | None = None
     sheet: str | None = None
     escapes: str | None = None
+    spreadsheet: bool | None = None
+    """False: keep the apostrophes before formulas."""
 
     def __repr__(self) -> str:
-        # A digest of this text identifies a stored load, and those of version 0.4.0 had no option `escapes`.
-        shown = [f"{name}={value!r}" for name, value in self._asdict().items() if (name, value) != ("escapes", None)]
+        # A digest of this text identifies a stored load, so options that earlier releases lacked count only if set.
+        unset = (("escapes", None), ("spreadsheet", None))
+        shown = [f"{name}={value!r}" for name, value in self._asdict().items() if (name, value) not in unset]
         return f"Reading({', '.join(shown)})"
 
     @property
@@ -66,7 +71,7 @@ class Reading(NamedTuple):
 
     def bookmark(self, held: Mapping[str, Any] | None = None) -> Bookmark:
         """Return the bookmark of a reader with these options."""
-        return Bookmark(held, ascii(tuple(self)))
+        return Bookmark(held, ascii(self[:-1] if self.spreadsheet is None else tuple(self)))
 
 
 class OpenedRows(NamedTuple):
@@ -78,6 +83,23 @@ class OpenedRows(NamedTuple):
     bookmark: Bookmark | None = None
     may_reuse: bool = False
     """Whether the source may change a record when its next row is read."""
+    digest: RowDigest | None = None
+
+
+class FileStart(NamedTuple):
+    """Where the reader of a text file or a workbook begins.
+
+    Attributes:
+        skip: The number of rows to pass without converting them.
+        held: A bookmark of the unchanged file.
+        digest: Follows the rows, if a later run may skip them.
+        partitions: The columns in the folders below the one that is loaded.
+    """
+
+    skip: int = 0
+    held: Mapping[str, Any] | None = None
+    digest: RowDigest | None = None
+    partitions: Partitions | None = None
 
 
 class RowStream(NamedTuple):
@@ -85,21 +107,15 @@ class RowStream(NamedTuple):
 
     name: str
     open: Callable[..., AbstractContextManager[OpenedRows]]
-    """If the source is from `row_source`, this also takes a number of rows to skip."""
+    """If the source is from `row_source`, this also takes a number of rows to skip, and a `RowDigest` for text."""
     locate: Callable[[BadRow], BadRow] | None = None
     """Turns the line of a bad row into the one that users see, if the source has several files."""
+    is_text: bool = False
 
 
 def file_texts(release: Release, reading: Reading) -> TextRows[Any]:
     """Return the converter of the cells of files and frames."""
-    _note_zones(release, reading)
     return TextRows(release.records, null=reading.null, form=_given_form(reading), release=release)
-
-
-def _note_zones(release: Release, reading: Reading) -> None:
-    for name, field in release.records.fields.items() if reading.time_zone else ():
-        if not has_dates(field) and datetime.datetime in reachable(field.hint):
-            release.note(f"the time zone is not added to the times within field {name!r}: write them with an offset")
 
 
 def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
@@ -111,12 +127,11 @@ def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
         return _file_source(file_texts(release, reading), str(rows), reading)
     if is_frame(rows):
         return RowStream("a data frame", functools.partial(_opened_frame, file_texts(release, reading), rows))
-    _note_zones(release, reading)
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
     # A load commits by itself, and reports the rows that it could not write.
     note_committed(rows)
-    return RowStream("an iterable", functools.partial(_opened_iterable, rows, release))
+    return RowStream("an iterable", functools.partial(_opened_iterable, rows, release, _given_form(reading)))
 
 
 def checked_format(name: str, reading: Reading, note: Note) -> str:
@@ -132,52 +147,41 @@ def _file_source(texts: TextRows[Any], name: str, reading: Reading) -> RowStream
     place = os.path.abspath(name) if name != "-" else name
     if format == "parquet":
         return RowStream(place, functools.partial(_opened_parquet, texts, name))
-    opened = functools.partial(_opened_file, texts, name, format, reading)
-    return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened)
+
+    def opened(skip: int = 0, digest: RowDigest | None = None) -> AbstractContextManager[OpenedRows]:
+        return _opened_file(texts, name, format, reading, FileStart(skip, digest=digest))
+
+    return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened, is_text=True)
 
 
 def open_file(
-    texts: TextRows[Any],
-    name: str,
-    reading: Reading,
-    skip: int,
-    held: Mapping[str, Any] | None,
+    texts: TextRows[Any], name: str, reading: Reading, start: FileStart
 ) -> AbstractContextManager[OpenedRows]:
-    """Open a text file or a workbook without its first `skip` rows. These are passed without converting them.
-
-    `held` is a bookmark of the unchanged file, or None.
-    """
-    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, skip, held)
+    """Open a text file or a workbook."""
+    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, start)
 
 
 @contextlib.contextmanager
 def _opened_file(
-    texts: TextRows[Any],
-    name: str,
-    format: str,
-    reading: Reading,
-    skip: int = 0,
-    held: Mapping[str, Any] | None = None,
+    texts: TextRows[Any], name: str, format: str, reading: Reading, start: FileStart
 ) -> Iterator[OpenedRows]:
-    for column in texts.wanted.columns_of(list(partitions_above(name)) if name != "-" else []):
-        if column in texts.fields:
-            texts.note(f"the folder {column}=... is ignored: only Parquet files get columns from the names of folders")
-    if format in WORKBOOKS:
-        yield _sheet_rows(texts, name, format, reading, skip)
-        return
-    bookmark = reading.bookmark(held)
-    facts = bookmark.facts
-    source = open_source(name, facts.get("encoding", reading.encoding), may_escape_quotes=facts.get("escapes"))
-    with contextlib.closing(source):
-        facts.update(encoding=source.text.encoding, escapes=source.may_escape_quotes)
-        if source.note:
-            texts.note(source.note)
-        if format == "jsonl":
-            with contextlib.closing(_json_rows(texts, source, skip, bookmark)) as rows:
-                yield OpenedRows(rows, source.size_bytes, source.position, bookmark)
+    in_path = {} if name == "-" else partitions_above(name)
+    with contextlib.ExitStack() as stack:
+        if format in WORKBOOKS:
+            opened = _sheet_rows(texts, name, format, reading, start, in_path)
         else:
-            found = _csv_rows(texts, source, reading, skip, bookmark)
-            yield OpenedRows(found, source.size_bytes, source.position, bookmark)
+            bookmark = reading.bookmark(start.held)
+            source = open_source(name, reading.encoding, may_escape_quotes=bookmark.facts.get("escapes"))
+            stack.callback(source.close)
+            bookmark.facts.update(escapes=source.may_escape_quotes)
+            if format == "jsonl":
+                found = _json_rows(texts, source, start, bookmark, in_path)
+                stack.callback(found.close)
+                opened = OpenedRows(found, source.size_bytes, source.position, bookmark)
+            else:
+                rows = _csv_rows(texts, source, reading, start, bookmark, in_path)
+                opened = OpenedRows(rows, source.size_bytes, source.position, bookmark)
+        yield opened._replace(rows=zoned_rows(opened.rows, texts.records, texts.given.zone), digest=start.digest)
 
 
 def _without_first(pieces: Pieces, skip: int) -> Pieces:
@@ -199,7 +203,7 @@ def _opened_frame(texts: TextRows[Any], rows: Any, skip: int = 0) -> Iterator[Op
     with open_frame(rows) as frame:
         read = frame_rows(frame, frame_reader(texts, frame.names), skip=skip)
         texts.note_missing(texts.wanted.header_of(frame.names))
-        yield OpenedRows(read, None, lambda: 0)
+        yield OpenedRows(zoned_rows(read, texts.records, texts.given.zone), None, lambda: 0)
 
 
 @contextlib.contextmanager
@@ -207,7 +211,8 @@ def _opened_parquet(texts: TextRows[Any], name: str, skip: int = 0) -> Iterator[
     file, source = source_file(Path(name), Path(name)), ParquetRows(texts, partitions_above(name), names_files=False)
     total = sum(source.check([file])[0])
     with contextlib.closing(source.rows(file, 0, skip)) as rows:
-        yield OpenedRows(rows, file.size_bytes, lambda: file.size_bytes * source.done // (total or 1))
+        zoned = zoned_rows(rows, texts.records, texts.given.zone)
+        yield OpenedRows(zoned, file.size_bytes, lambda: file.size_bytes * source.done // (total or 1))
 
 
 def _given_form(reading: Reading) -> Form:
@@ -222,11 +227,17 @@ def _given_form(reading: Reading) -> Form:
 
 
 def csv_pieces(
-    texts: TextRows[Any], source: Source, reading: Reading, note: Note, after_line: int = 0
+    texts: TextRows[Any], source: Source, reading: Reading, note: Note, in_path: Partitions, after_line: int = 0
 ) -> tuple[Head, Iterator[Piece | BadRow]]:
     """Return the header and the records of plain CSV. Raises InvalidArgument."""
     optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
-    return read_csv(source, texts.wanted, note, reading.delimiter, reading.columns, texts.nulls, optional, after_line)
+    wanted = wanted_beside(texts.wanted, in_path)
+    return read_csv(source, wanted, note, reading.delimiter, reading.columns, texts.nulls, optional, after_line)
+
+
+def has_semicolons(source: Source, head: Head) -> bool:
+    """Return True for CSV with semicolons. The dump of a database has decimal points whatever its separator is."""
+    return head.delimiter == ";" and source.delimiter is None
 
 
 def _plain_csv(source: Source, given: Given, bookmark: Bookmark, note: Note) -> Source:
@@ -239,26 +250,60 @@ def _plain_csv(source: Source, given: Given, bookmark: Bookmark, note: Note) -> 
 
 
 def _csv_rows(
-    texts: TextRows[Any], source: Source, reading: Reading, skip: int, bookmark: Bookmark
+    texts: TextRows[Any], source: Source, reading: Reading, start: FileStart, bookmark: Bookmark, in_path: Partitions
 ) -> Iterator[Numbered | BadRow]:
     def pieces_of(again: Source) -> Pieces:
-        return csv_pieces(texts, again, reading, lambda _: None)[1]
+        return csv_pieces(texts, again, reading, lambda _: None, in_path)[1]
 
     source = _plain_csv(source, reading.given, bookmark, texts.note)
     if source.null is not None:
         texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
-    start = bookmark.before(skip)
-    head, pieces = csv_pieces(texts, source, reading, texts.note, start.line)
+    # The rows before a mark are not parsed, so their digest must be known.
+    mark = bookmark.before(start.skip if start.digest is None else min(start.skip, start.digest.expected_rows))
+    head, pieces = csv_pieces(texts, source, reading, texts.note, in_path, mark.line)
     bookmark.facts.update(escapes=source.may_escape_quotes)
-    texts.note_respelled(head.names, head.columns)
-    pieces = texts.noting_ignored(head.columns, bookmark.following(pieces, start))
-    texts.note_missing(head.columns)
-    records = _without_first(_empty_keys(texts).watched(head, pieces), skip - start.rows)
-    detector = ColumnForms(texts.records, head.columns, texts.given)
+    pieces = bookmark.following(pieces, mark)
+    if start.digest is not None:
+        start.digest.begin(head.names, mark.rows)
+        pieces = start.digest.of_pieces(pieces, "\x1f".join)
+    if reading.spreadsheet is not False and source.delimiter is None:
+        pieces = without_marks(pieces, texts.nulls)
+    folders = FolderColumns(texts, in_path, start.partitions or {}, head.columns)
+    records = _without_first(_watched(texts, head, pieces, folders), start.skip - mark.rows)
+    detector = ColumnForms(texts.records, head.columns, texts.given, has_semicolons=has_semicolons(source, head))
     if source.again is None:
-        return read_by_pieces(detector.checked(records), texts.columns(head.columns, detector.given))
-    forms = _forms_of(source, detector, bookmark, pieces_of, texts.note)
-    return read_by_pieces(records, texts.columns(head.columns, forms))
+        records, forms = detector.checked(records), detector.given
+    else:
+        forms = _forms_of(source, detector, bookmark, pieces_of, texts.note)
+    reader = texts.columns([*folders.values, *head.columns], forms | folders.forms())
+    return read_by_pieces(folders.added_to(records), reader)
+
+
+def _watched(texts: TextRows[Any], head: Head, pieces: Iterator[Piece | BadRow], folders: FolderColumns) -> Pieces:
+    """Return the records of a file or sheet, and report what the load should know. Raises InvalidArgument."""
+    check_above(head, texts.note, functools.partial(_is_row, texts, head.columns))
+    texts.note_respelled(head.names, head.columns)
+    pieces = texts.noting_ignored(head.columns, pieces)
+    texts.note_missing([*folders.values, *head.columns])
+    return EmptyCells(texts.release.text_keys if texts.release else (), texts.note).watched(head, pieces)
+
+
+def _is_row(texts: TextRows[Any], columns: Sequence[str], cells: Sequence[str]) -> bool:
+    """Return True if a record above the header fits the fields, and has more or other values than a title."""
+    fields = texts.records.fields
+    given = {name: cell.strip() for name, cell in zip(columns, cells, strict=True) if name in fields}
+    has_typed_value = any(cell and str not in (fields[name].classes or (str,)) for name, cell in given.items())
+    # Without the release, the conversions add no notes to the load's report.
+    silent = TextRows(texts.records, null=texts.null or None)
+    return (has_typed_value or is_filled(cells)) and all(_fits(silent, name, cell) for name, cell in given.items())
+
+
+def _fits(texts: TextRows[Any], name: str, cell: str) -> bool:
+    for form in (Form(".", "mdy"), Form(",", "dmy")):
+        with contextlib.suppress(ValueError, TypeError):
+            texts.cells(name, form).one(cell)
+            return True
+    return False
 
 
 def _forms_of(
@@ -274,24 +319,24 @@ def _forms_of(
     return forms
 
 
-def _empty_keys(texts: TextRows[Any]) -> EmptyCells:
-    return EmptyCells(texts.release.text_keys if texts.release else (), texts.note)
-
-
-def _sheet_rows(texts: TextRows[Any], name: str, format: str, reading: Reading, skip: int) -> OpenedRows:
-    sheet = read_sheet(name, format, texts.wanted, texts.note, sheet=reading.sheet, columns=reading.columns)
-    columns = sheet.head.columns
-    texts.note_respelled(sheet.head.names, columns)
-    pieces = texts.noting_ignored(columns, sheet.pieces())
-    texts.note_missing(columns)
-    forms = ColumnForms(texts.records, columns, texts.given).of_file(sheet.pieces(), texts.note)
-    reader = typed_reader(texts, columns, forms, has_null_texts=True)
-    rest = _without_first(_empty_keys(texts).watched(sheet.head, pieces), skip)
-    return OpenedRows(read_by_pieces(rest, reader), sheet.size_bytes, sheet.position)
+def _sheet_rows(
+    texts: TextRows[Any], name: str, format: str, reading: Reading, start: FileStart, in_path: Partitions
+) -> OpenedRows:
+    wanted = wanted_beside(texts.wanted, in_path)
+    sheet = read_sheet(name, format, wanted, texts.note, sheet=reading.sheet, columns=reading.columns)
+    head, pieces = sheet.head, sheet.pieces()
+    if start.digest is not None:
+        start.digest.begin(head.names)
+        pieces = start.digest.of_pieces(pieces, repr)
+    folders = FolderColumns(texts, in_path, start.partitions or {}, head.columns)
+    rest = _without_first(_watched(texts, head, pieces, folders), start.skip)
+    forms = ColumnForms(texts.records, head.columns, texts.given).of_file(sheet.pieces(), texts.note)
+    reader = typed_reader(texts, [*folders.values, *head.columns], forms | folders.forms(), has_null_texts=True)
+    return OpenedRows(read_by_pieces(folders.added_to(rest), reader), sheet.size_bytes, sheet.position)
 
 
 def _json_rows(
-    texts: TextRows[Any], source: Source, skip: int, bookmark: Bookmark
+    texts: TextRows[Any], source: Source, start: FileStart, bookmark: Bookmark, in_path: Partitions
 ) -> Generator[Numbered | BadRow, None, None]:
     detector = ColumnForms(texts.records, texts.fields, texts.given)
 
@@ -309,15 +354,18 @@ def _json_rows(
         detector.check(reader.texts_in(text))
         return detector.given
 
-    reader = ObjectReader(texts, texts.note, forms)
+    reader = ObjectReader(texts, texts.note, forms, FolderColumns(texts, in_path, start.partitions or {}).values)
+    objects = read_objects(source.text)
+    if start.digest is not None:
+        objects = start.digest.of_rows(objects, lambda found: found[1].strip().encode())
     try:
-        yield from read_each(itertools.islice(read_objects(source.text), skip, None), reader)
+        yield from read_each(itertools.islice(objects, start.skip, None), reader, reader.lacks_key)
     finally:
         reader.note_missing()
 
 
 @contextlib.contextmanager
-def _opened_iterable(rows: Iterable[Any], release: Release, skip: int = 0) -> Iterator[OpenedRows]:
+def _opened_iterable(rows: Iterable[Any], release: Release, form: Form, skip: int = 0) -> Iterator[OpenedRows]:
     reader: MappingReader[Any] | None = None
 
     def converted(row: Any) -> Any:
@@ -330,9 +378,15 @@ def _opened_iterable(rows: Iterable[Any], release: Release, skip: int = 0) -> It
             reader = MappingReader(TextRows(release.records, release=release))
         return reader(row)
 
+    def lacks_key(row: Any, record: Any) -> bool:
+        return reader is not None and reader.lacks_key(row, record)
+
+    found = read_each(
+        itertools.islice(enumerate(rows, 1), skip, None), converted, lacks_key if release.has_default_key else None
+    )
     try:
         yield OpenedRows(
-            read_each(itertools.islice(enumerate(rows, 1), skip, None), converted), None, lambda: 0, may_reuse=True
+            zoned_rows(found, release.records, form.zone, are_cells=False), None, lambda: 0, may_reuse=True
         )
     finally:
         if reader is not None:
@@ -374,6 +428,16 @@ class MappingReader(Generic[R]):
         if self._follows_rows:
             self._note_given(row)
         return record
+
+    def lacks_key(self, row: object, record: R) -> bool:
+        """Return True if a row is a mapping without a key, so that its `record` has got the default."""
+        release = self._texts.release
+        if release is None or self._texts.may_reshape or not isinstance(row, Mapping):
+            return False
+        if not release.has_key_defaults(record):
+            return False
+        names = without_aliases(list(row), self._dataclass_aliases)
+        return not any(self._fields.get(name) in release.identifying for name in names)
 
     def _note_given(self, row: Mapping[str, Any]) -> None:
         release = self._texts.release

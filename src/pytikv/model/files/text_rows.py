@@ -28,7 +28,7 @@ from typing import Any, Final, Generic, TypeVar
 from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError, explained, shown
-from pytikv.model.files.columns import DEFAULT, EXTRAS, Cells, Column, GivenCells, RowReader
+from pytikv.model.files.columns import DEFAULT, EXTRAS, Cells, Column, GivenCells, KeyCells, RowReader
 from pytikv.model.files.members import NestedNames, renamer
 from pytikv.model.files.notations import ANY_FORM, Form, for_one_value
 from pytikv.model.files.releases import Release
@@ -210,7 +210,8 @@ class TextRows(Generic[R]):
             shown_names = some_of(list(filter(None, names)))
             table = self.records.table
             raise InvalidArgument(f"table {table!r} needs {need}, but the columns are {shown_names}: {advice}")
-        return RowReader(self.records, taken, self._make, self.nested, self._follower(taken))
+        key = KeyCells(self.release.identifying if self.release else (), self.nulls)
+        return RowReader(self.records, taken, self._make, self.nested, self._follower(taken), key)
 
     def _follower(self, columns: Sequence[Column]) -> GivenCells | None:
         if self.release is None or not self.release.follows_rows:

@@ -62,7 +62,7 @@ def typed_reader(
             return _JsonCells(column, "null" if null_is_none(texts.records, column.name) else texts.null)
         return _TypedCells(texts, column, has_null_texts)
 
-    return texts.columns(names, forms).with_cells(typed)
+    return texts.columns(names, forms).with_cells(typed, has_blanks=has_null_texts)
 
 
 def _are_pairs(items: list[Any]) -> bool:

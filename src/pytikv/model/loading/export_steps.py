@@ -58,7 +58,7 @@ class FileForm(NamedTuple):
     types: Mapping[str, Any] | None = None
     delimiter: str = ","
     null: str = ""
-    spreadsheet: bool = False
+    spreadsheet: bool = True
     is_packed: bool = False
 
     def files(self, rows: Rows[Any]) -> Files:
@@ -72,7 +72,7 @@ class FileForm(NamedTuple):
 
     def text_files(self, rows: Rows[Any]) -> TextFiles:
         """Like `files`, for CSV and JSON lines."""
-        csv = CsvWriter(self.delimiter, self.null, spreadsheet=self.spreadsheet)
+        csv = CsvWriter(self.delimiter, self.null, spreadsheet=self.spreadsheet and self.format == "csv")
         return TextFiles(rows, self.format, csv, self.null, is_packed=self.is_packed)
 
 
@@ -167,6 +167,7 @@ class TextFiles:
         self._is_json = format == "jsonl"
         self._is_packed = is_packed
         self._texts = texts = TextRows(rows.records, null=null)
+        self._head = b"" if self._is_json else csv.header(texts.header).encode()
         self._read_object = ObjectReader(texts, texts.note)
         self._read_cells = texts.columns(texts.header).one
         self._read_back = ReadBack(rows.records, rows.schema.key_fields, format)
@@ -201,8 +202,7 @@ class TextFiles:
 
     def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
         """Write the header, and copy the parts behind it."""
-        head = b"" if self._is_json else copy.copy(self.csv).header(self._texts.header).encode()
-        out.write(gzip.compress(head) if self._is_packed else head)
+        out.write(gzip.compress(self._head) if self._is_packed else self._head)
         for path in parts:
             with path.open("rb") as part:
                 shutil.copyfileobj(part, out, 1 << 20)
@@ -276,6 +276,12 @@ class Identity(NamedTuple):
     fingerprint: str
 
 
+def _without_marks(identity: str) -> Identity:
+    """Return an identity without the apostrophes that `CsvWriter.variant` has for marked formulas."""
+    held = Identity(*json.loads(identity))
+    return held._replace(format=held.format.replace("'", ""))
+
+
 async def check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
     """Raise InvalidArgument or SnapshotTooOld if the store cannot be read at `ts`."""
     await db.snapshot(ts)
@@ -336,10 +342,13 @@ class ExportLedger(FileLedger):
             except (InvalidArgument, SnapshotTooOld, RestoreUnfinished):
                 # That export can never be finished.
                 return None
-        if record.identity != self.identity or self._ts not in (None, record.ts):
+        if _without_marks(record.identity) != _without_marks(self.identity) or self._ts not in (None, record.ts):
             path = self._folder.path
             raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
-        self.restart_reason = self._reason_to_restart(record, Restart())
+        if record.identity != self.identity:
+            self.restart_reason = "it has marked the formulas in another way"
+        else:
+            self.restart_reason = self._reason_to_restart(record, Restart())
         if self.restart_reason:
             await self.release(record)
             return None

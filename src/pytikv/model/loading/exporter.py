@@ -41,7 +41,6 @@ from pytikv.model.regions import TablePart, table_parts
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
-from pytikv.transfer.csv_writer import formulas_note
 from pytikv.transfer.dumper import check_target, exported_file, standard_output
 
 
@@ -269,7 +268,7 @@ class ExportReport:
         done_parts: Number of finished parts, those of an earlier run included.
         rows: Number of exported rows.
         files: The files that were written. Empty for standard output.
-        formulas: Number of cells of CSV that a spreadsheet would run as formulas.
+        formulas: Number of cells of CSV that got an apostrophe, or with `spreadsheet=False`, that are formulas.
         notes: What a user of the files should know, such as that the rows are old. Each is logged as a warning.
     """
 
@@ -291,8 +290,6 @@ def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -
         report.notes.append(_CONTINUED)
     if omitted := _omitted_fields(table):
         report.notes.append(f"the class omits {', '.join(map(repr, omitted))}, so the export is no copy of the table")
-    if report.formulas:
-        report.notes.append(formulas_note(report.formulas))
     for note in report.notes:
         logger.warning("the export of table %r: %s", table.name, note)
     return report

@@ -22,7 +22,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.slots import Slot, read_attachments
-from pytikv.model.files.columns import Numbered
+from pytikv.model.files.columns import Keyless, Numbered
 from pytikv.model.files.file_sets import PartReader, extent_of, left_out_of, rows_of
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.shared_keys import PackedKeys, pack_keys, unpack_keys
@@ -111,7 +111,7 @@ def keys_of(rows: Rows[Any], part: int, first: int, source: Iterable[Numbered | 
     for row in source:
         end += 1
         # The earlier run has reported the rows that do not fit.
-        if not isinstance(row, BadRow):
+        if not isinstance(row, (BadRow, Keyless)):
             with contextlib.suppress(InvalidArgument):
                 keys.append(rows.writer.put_operation(row[1], None, True).place)
     return StepKeys(part, first, end, pack_keys(keys))

@@ -13,12 +13,13 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.model.errors import RowError
-from pytikv.model.files.columns import Numbered
+from pytikv.model.files.columns import Keyless, Numbered
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
 from pytikv.transfer.csv_rows import BadRow
 from pytikv.transfer.large import Duplicates
+from pytikv.transfer.readers import EMPTY_KEY
 
 R = TypeVar("R")
 
@@ -26,6 +27,7 @@ _FIRST_STOCK: Final = 256
 _MAX_STOCK: Final = 1 << 16
 _LOOK_AHEAD: Final = 1000
 """If this many rows at the start all have the default id, they count as new."""
+_NO_ID: Final = "the row has no id, but others have: load new rows by themselves, so that they get ids"
 
 
 class LoadKeys(Generic[R]):
@@ -55,9 +57,10 @@ class LoadKeys(Generic[R]):
     def decided(self, source: Iterator[Numbered | BadRow], note: Callable[[str], None]) -> Iterator[Numbered | BadRow]:
         """Return the rows of a source. Before the first record, they look ahead to decide whether the load `fills`."""
         self._note = note
-        if self._ids is None or self._has_begun:
-            return source
-        return self._deciding(self._ids, source, note)
+        if self._ids is not None and not self._has_begun:
+            source = self._deciding(self._ids, source, note)
+        reason = EMPTY_KEY if self._ids is None else _NO_ID
+        return (BadRow(row[0], reason) if type(row) is Keyless and not self.fills else row for row in source)
 
     def _deciding(
         self, ids: Ids[R], source: Iterator[Numbered | BadRow], note: Callable[[str], None]
@@ -90,7 +93,7 @@ class LoadKeys(Generic[R]):
             if not self.fills or (is_new and not self._can_repeat):
                 return [*first, row]
             keys.append(self._key_of(record))
-            first.append(self._copied(row[0], record))
+            first.append(row if type(row) is Keyless else self._copied(row[0], record))
         if self._can_repeat:
             raise self._records.error(
                 "is not set, but a load that can be resumed may write a row twice: give each row its id, or load "
@@ -122,11 +125,11 @@ class LoadKeys(Generic[R]):
             text = "is None in only some rows, or has its default: load the rows with ids first, and then the others"
             raise self._records.error(text, self._ids.field)
         elif self._note is not None and not self.fills and self._ids.is_missing(record):
-            # An export may have this id, but so has a line that somebody has added without one.
+            # A copy of a table may have this id, but so has a new record.
             note, self._note = self._note, None
             note(
-                f"other rows have ids, so a row whose {self._ids.field!r} is empty or has its default is stored under "
-                "that default. Load new rows by themselves, so that they get ids"
+                f"other rows have ids, so a row whose {self._ids.field!r} has its default is stored under that "
+                "default. Load new rows by themselves, so that they get ids"
             )
 
     def are_all_set(self, records: Sequence[R]) -> bool:

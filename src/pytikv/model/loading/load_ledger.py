@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.continuing import Restart, changed_life
 from pytikv.jobs.fence import Fence
@@ -18,6 +19,7 @@ from pytikv.model.files.file_sets import (
     FileSet,
     PartReader,
     acknowledged_rows,
+    digest_of,
     extent_of,
     left_out_of,
     rows_of,
@@ -28,7 +30,8 @@ from pytikv.model.loading.kept_keys import EarlierRows, KeyFile, StepKeys
 from pytikv.model.loading.load_options import Load
 from pytikv.model.storage.job_ledgers import label_of
 from pytikv.model.storage.place import Place
-from pytikv.transfer.dumper import Checkpoint, changed_input_note
+from pytikv.transfer.dumper import Checkpoint
+from pytikv.transfer.row_digest import changed_input
 
 MAX_STALE_LINES = 1000
 """The file is written anew when it has this many more lines than twice the number of parts."""
@@ -89,7 +92,7 @@ class LoadLedger(FileLedger):
         """Return the parts with the progress of an earlier run, or None. Raises InvalidArgument.
 
         `new` has the parts that a new load would have. A file that has changed is loaded again, or with `by_number`,
-        continued after the same number of rows.
+        continued after the same number of rows if these are unchanged.
         """
         parts = await self._of_ledger(new, by_number) if _is_ledger(self._path) else self._of_checkpoint(new)
         if parts is not None:
@@ -136,9 +139,15 @@ class LoadLedger(FileLedger):
             self._note(restart_note(reason))
             return self._after(0, new)
         await self._note_deletion(written)
-        if reread or not by_number or _stamps(state.parts) == _stamps(new):
+        if reread or not by_number:
             return self._of_unchanged_files(state.parts, new, reread)
-        return self._of_changed_file(state.parts, new)
+        # A stream has no stamp, and its reader compares the digest.
+        is_unchanged = self._reader is not None and _stamps(state.parts) == _stamps(new)
+        if not is_unchanged and any(rows_of(part) and digest_of(part) is None for part in state.parts):
+            raise changed_input()
+        if is_unchanged or self._reader is None:
+            return self._of_unchanged_files(state.parts, new, reread)
+        return await self._of_changed_file(self._reader, state.parts, new)
 
     async def _steps(self) -> AsyncIterator[StepKeys]:
         for step in self.keys.read():
@@ -153,10 +162,13 @@ class LoadLedger(FileLedger):
                 f"are skipped: to get them back, load the source again without {self._path}"
             )
 
-    def _of_changed_file(self, old: list[JobPart], new: list[JobPart]) -> list[JobPart]:
+    async def _of_changed_file(self, reader: PartReader, old: list[JobPart], new: list[JobPart]) -> list[JobPart]:
         rows = acknowledged_rows(old)
         if rows:
-            self._note(changed_input_note(rows, self._path))
+            new = [new[0]._replace(notes={**new[0].notes, "digest": digest_of(old[0])})]
+            await backend_of(self._load.db).rt.run_blocking(
+                reader.check_digest, new[0].moved(None, is_done=False, rows=rows)
+            )
         left_out, bad = {name for part in old for name in left_out_of(part)}, totals(old)["bad"]
         parts = [with_left_out(part, left_out) for part in self._after(rows, new)]
         return [part._replace(counts={**part.counts, "bad": bad}) for part in parts[:1]] + parts[1:]
@@ -179,7 +191,7 @@ class LoadLedger(FileLedger):
         return parts
 
     def _of_checkpoint(self, new: list[JobPart]) -> list[JobPart] | None:
-        checkpoint = Checkpoint(self._path, self.identity, file=self._top, note=self._note)
+        checkpoint = Checkpoint(self._path, self.identity, file=self._top)
         parts = self._after(checkpoint.load(), new)
         return parts if checkpoint.exists else None
 

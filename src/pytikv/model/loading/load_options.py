@@ -50,7 +50,7 @@ class Load:
         options, rows = self.options, self.table.rows
         self.release = release_of(self.table, self.note, options.drop_columns, options.reset_fields)
         self.deferred = DeferredFields(rows, options.defer_fields)
-        self.release.note_undroppable()
+        self.release.refuse_dropped_fields()
         self.losses = Losses(rows, self.release, keep_last=options.keep_last)
         self.ending = Ending(self.table.name, self.report, self.losses, self.deferred)
 
@@ -106,7 +106,8 @@ def release_of(
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
     key = table.schema.key_fields
-    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields)
+    id_field = None if rows.writer.ids is None else rows.writer.ids.field
+    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, id_field)
 
 
 # --- latest schema ----------------------------------------------------------------------------------------------------

@@ -379,7 +379,7 @@ async def surveyed_by_workers(
     survey = reader.survey(parts, load.note)
     survey.decide_dialects(await _take(load, files, survey.looks_for_signs(), executor, turn_s))
     survey.decide_forms(await _take(load, files, survey.looks_for_columns(), executor, turn_s))
-    survey.warn_of_changes(await _take(load, files, survey.comparisons, executor, turn_s))
+    survey.refuse_changes(await _take(load, files, survey.comparisons, executor, turn_s))
     return reader.with_facts(parts, survey.facts)
 
 

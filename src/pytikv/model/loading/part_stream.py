@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from pytikv.jobs.ledgers import State
 from pytikv.jobs.parts import JobPart, totals
-from pytikv.model.files.file_sets import FileSet, PartReader, advanced, rows_of
+from pytikv.model.files.file_sets import FileSet, PartReader, advanced, digest_of, rows_of
 from pytikv.model.files.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.loading.kept_keys import Coverage, StepKeys, keys_of
 from pytikv.model.loading.load_ledger import LoadLedger
@@ -20,6 +20,7 @@ from pytikv.model.loading.shared_keys import SharedKeys, pack_keys
 from pytikv.model.loading.wave_rows import WaveRows
 from pytikv.model.rows.by_key import Rows
 from pytikv.transfer.csv_rows import BadRow
+from pytikv.transfer.row_digest import RowDigest
 
 _RECALLED_ROWS: Final = 1024
 
@@ -34,15 +35,18 @@ class PartSource(NamedTuple):
     locate: Callable[[BadRow], BadRow] | None = None
 
     @staticmethod
-    def of_files(files: FileSet, reader: PartReader, parts: list[JobPart]) -> PartSource:
+    def of_files(files: FileSet, reader: PartReader, parts: list[JobPart], *, has_digest: bool = False) -> PartSource:
         """Return the source for some files."""
         size_bytes = sum(part.notes["bytes"] for part in parts)
-        return PartSource(files.name, parts, reader.open, size_bytes, files.locator(parts))
+        opener = reader.open_with_digest if has_digest else reader.open
+        return PartSource(files.name, parts, opener, size_bytes, files.locator(parts))
 
     @staticmethod
     def of_stream(rows: RowStream) -> PartSource:
         """Return the source for an iterable, a frame or a pipe. It has one part."""
         part = JobPart(0, name=rows.name, notes={"bytes": 0, "stamp": None})
+        if rows.is_text:
+            return PartSource(rows.name, [part], lambda part, skip: rows.open(skip, RowDigest(digest_of(part))))
         return PartSource(rows.name, [part], lambda _, skip: rows.open(skip))
 
 

@@ -63,7 +63,6 @@ _IN_PYTHON: tuple[tuple[str, str], ...] = (
     (r"(as a change): read a new snapshot and watch from .*", r"\1: leave out --from to watch from now"),
     (r"read a new snapshot and watch from .*", "these changes are gone; leave out --from to watch from now"),
     (r"(\d+): catch the error to go on, .* again", r"\1: correct the class, or skip that commit with --from \1"),
-    (r"spreadsheet=True prevents", "--spreadsheet prevents"),
     (r"export again for the present", "run the command again for the present"),
     (r"pass keep_last=True in place of executor", "add --keep-last in place of --processes or --dask"),
     (r"leave out keep_last or executor", "leave out --keep-last, or --processes and --dask"),

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from pytikv.tools.cli import output
-from pytikv.tools.cli.failures import USAGE, Failure, for_commands
+from pytikv.tools.cli.failures import USAGE, Failure
 
 FORMAT = typer.Option("--format", help="Format of the file. Default: by its name.")
 """Each command has its own choice of formats."""
@@ -38,6 +38,9 @@ class InputFlags:
     columns: Annotated[str | None, typer.Option(metavar="NAMES", help="Column names for a file without a header.")] = (
         None
     )
+    spreadsheet: Annotated[
+        bool, typer.Option(help="Remove the apostrophe that an export puts before a formula in CSV.")
+    ] = True
     resume: Annotated[
         Path | None,
         typer.Option(metavar="FILE", help="Store the progress in FILE, so that the same command can resume."),
@@ -59,8 +62,8 @@ class CsvFlags:
         ),
     ] = None
     spreadsheet: Annotated[
-        bool, typer.Option("--spreadsheet", help="Put an apostrophe before texts of CSV that would run as formulas.")
-    ] = False
+        bool, typer.Option(help="Mark the texts of CSV that a spreadsheet would run as formulas.")
+    ] = True
 
 
 def print_loaded(rows: int, seconds: float, per_second: float, skipped: int, bad: Sequence[str]) -> None:
@@ -71,12 +74,15 @@ def print_loaded(rows: int, seconds: float, per_second: float, skipped: int, bad
     output.line(f"{output.amount(rows, 'row')} in {seconds:.1f} s ({per_second:,.0f} a second){refused}{passed}")
 
 
-def warn_of_formulas(count: int) -> None:
-    """Tell the user if an export has cells that are not safe to open."""
-    from pytikv.transfer.csv_writer import formulas_note
-
-    if count:
-        output.warn(for_commands(formulas_note(count)))
+def tell_of_formulas(count: int, writing: CsvFlags) -> None:
+    """Say how many cells of an export were marked, or are not safe to open."""
+    if not count:
+        return
+    cells = output.amount(count, "cell")
+    if writing.spreadsheet:
+        output.note(f"{cells} marked so that no spreadsheet runs a formula; for other programs, add --no-spreadsheet")
+    else:
+        output.warn(f"a spreadsheet would run {cells} as a formula")
 
 
 def delimiter_of(text: str) -> str:

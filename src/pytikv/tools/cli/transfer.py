@@ -13,18 +13,19 @@ import typer
 
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
-from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, warn_of_formulas
+from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, tell_of_formulas
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import has_ttl, note_transactional_data, scan_selected, timed
 from pytikv.tools.cli.session import raw_client
-from pytikv.transfer.csv_writer import BY_NAME, CsvWriter, delimiter_for
+from pytikv.transfer.csv_writer import BY_NAME, delimiter_for
 from pytikv.transfer.dialects import Given
 from pytikv.transfer.dump_text import as_plain_csv
-from pytikv.transfer.dumper import Checkpoint, dump
+from pytikv.transfer.dumper import Checkpoint, dump, pair_writer
 from pytikv.transfer.formats import WORKBOOKS, input_format
 from pytikv.transfer.loader import Loader, LoadOptions, LoadReport
 from pytikv.transfer.opening import check_encoding
 from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
+from pytikv.transfer.row_digest import RowDigest
 from pytikv.transfer.template import ENCODINGS
 from pytikv.transfer.workbooks import Sheet, read_sheet
 
@@ -55,13 +56,14 @@ def import_(
     null: Annotated[str | None, typer.Option(help="The text that means null in CSV. Default: \\N in a dump.")] = None,
     reading: InputFlags = InputFlags(),
     encoding: Annotated[
-        str | None,
+        list[str] | None,
         typer.Option(
             metavar="NAME",
             help="Format of keys and values (text, escaped, hex or base64), or character encoding of the file, such as "
-            "cp1252. Default: detected, with escaped for files written by export.",
+            "cp1252. Repeat it to give both. Default: UTF-8, with escaped for files written by export.",
         ),
     ] = None,
+    keep_last: Annotated[bool, typer.Option("--keep-last", help="Of the rows with one key, keep the last.")] = False,
     on_bad: Annotated[OnBad, typer.Option(help="After a bad row: stop, or report and skip it.")] = "stop",
     max_bad: Annotated[int, typer.Option(min=0, help="Maximum number of bad rows with --on-bad skip.")] = 1000,
     skip: Annotated[
@@ -81,7 +83,7 @@ def import_(
     ?retry_lost_writes=false.
     """
     sheet, resume = reading.sheet, reading.resume
-    written, charset = _encodings(encoding)
+    written, charset = _encodings(encoding or [])
     source = RowSource(
         format=_import_format(file, format_, sheet),
         key=key,
@@ -91,13 +93,19 @@ def import_(
         delimiter=delimiter_of(reading.delimiter) if reading.delimiter else None,
         columns=reading.column_names(),
         with_expiry=not no_expiry,
+        spreadsheet=reading.spreadsheet,
     )
     place = os.path.abspath(file) if sheet is None else f"sheet {sheet!r} of {os.path.abspath(file)}"
-    checkpoint = Checkpoint(resume, place, file=file, note=output.note) if resume else None
+    checkpoint = Checkpoint(resume, place, file=file) if resume else None
     if checkpoint is not None and skip == 0:
         skip = checkpoint.load()
     options = LoadOptions(
-        batch_rows=batch_rows, jobs=jobs, skip=skip, stop_on_bad_row=on_bad == "stop", max_bad=max_bad
+        batch_rows=batch_rows,
+        jobs=jobs,
+        skip=skip,
+        stop_on_bad_row=on_bad == "stop",
+        max_bad=max_bad,
+        keep_last=keep_last,
     )
     if source.format in WORKBOOKS:
         found = read_sheet(file, source.format, source.wanted(), output.note, sheet=sheet, columns=source.columns)
@@ -105,7 +113,8 @@ def import_(
         report = _load(file, rows, found, options, url, checkpoint)
     else:
         given = Given(format_, source.delimiter, reading.escapes, null, has_header=not source.columns)
-        with contextlib.closing(open_source(file, charset, keep_bytes=written == "text")) as opened:
+        keep_bytes = written == "text" and charset is None
+        with contextlib.closing(open_source(file, charset, keep_bytes=keep_bytes)) as opened:
             report = _load(file, _rows(opened, source, given), opened, options, url, checkpoint)
     _finish(report, checkpoint, as_json=as_json)
 
@@ -119,14 +128,13 @@ def _import_format(file: str, given: str | None, sheet: str | None) -> str:
     return found
 
 
-def _encodings(text: str | None) -> tuple[str | None, str | None]:
-    """Return the format of keys and values, and the character encoding of the file.
-
-    None means that the encoding is detected.
-    """
-    if text is None or text in ENCODINGS:
-        return text, None
-    return None, check_encoding(text)
+def _encodings(names: list[str]) -> tuple[str | None, str | None]:
+    """Return the format of keys and values, and the character encoding of the file. None means the default."""
+    formats = {name for name in names if name in ENCODINGS}
+    charsets = {check_encoding(name) for name in names if name not in ENCODINGS}
+    if len(formats) > 1 or len(charsets) > 1:
+        raise Failure("--encoding takes at most one format of values and one character encoding", code=USAGE)
+    return next(iter(formats), None), next(iter(charsets), None)
 
 
 def _load(
@@ -138,6 +146,9 @@ def _load(
     checkpoint: Checkpoint | None,
 ) -> LoadReport:
     name = f"import {Path(file).name}"
+    digest = RowDigest(None if checkpoint is None else checkpoint.digest)
+    if checkpoint is not None:
+        rows = digest.of_rows(rows, _content)
     with (
         _importing_client(url) as client,
         output.task(name, known=bool(origin.size_bytes), total=origin.size_bytes) as update,
@@ -145,10 +156,23 @@ def _load(
 
         def progress(report: LoadReport) -> None:
             update(completed=origin.position(), detail=f"{report.rows:,} rows")
-            if checkpoint is not None:
-                checkpoint.save(report.acknowledged)
+            save(report)
 
-        return Loader(client.batch_put, options, progress=progress).run(rows)
+        def save(report: LoadReport, *, now: bool = False) -> None:
+            # A run that ends among the skipped rows leaves the progress as it was.
+            if checkpoint is not None and report.acknowledged >= options.skip:
+                checkpoint.save(report.acknowledged, digest.at(report.acknowledged), now=now)
+
+        report = Loader(client.batch_put, options, progress=progress).run(rows)
+    if not report.complete:
+        save(report, now=True)
+    elif checkpoint is not None:
+        checkpoint.remove()
+    return report
+
+
+def _content(row: Row) -> bytes:
+    return b"%d %d %b%b" % (row.expires, len(row.key), row.key, row.value)
 
 
 def _importing_client(url: str) -> RawClient:
@@ -182,11 +206,6 @@ def _rows(opened: Source, source: RowSource, given: Given) -> Iterator[Row | Bad
 
 def _finish(report: LoadReport, checkpoint: Checkpoint | None, *, as_json: bool) -> None:
     """Print the result and exit with the right code."""
-    if checkpoint is not None:
-        if report.complete:
-            checkpoint.remove()
-        else:
-            checkpoint.save(report.acknowledged, now=True)
     if as_json:
         output.print_json(_record(report))
     else:
@@ -252,10 +271,8 @@ def export(
     if prefix and (start or end):
         raise Failure("use either --prefix, or --start and --end", code=USAGE)
     form = format_ or ("csv" if file == "-" else guess_format(file))
-    if writing.spreadsheet and form != "csv":
-        raise Failure(f"only CSV can be written for a spreadsheet, not {form}", code=USAGE)
     separator = delimiter_for(file, BY_NAME) if writing.delimiter is None else delimiter_of(writing.delimiter)
-    csv = CsvWriter(separator, spreadsheet=writing.spreadsheet)
+    csv = pair_writer(separator, encoding, spreadsheet=writing.spreadsheet)
     with raw_client(url, reads=True) as client, output.task(f"export {Path(file).name}") as update:
         pairs = scan_selected(client, prefix, start, end, limit=limit or None)
         with_expiry = not no_expiry and has_ttl(client)
@@ -269,7 +286,7 @@ def export(
             progress=lambda count: update(detail=f"{count:,} pairs"),
         )
         note_transactional_data(client, prefix, start, end)
-    warn_of_formulas(csv.formulas)
+    tell_of_formulas(csv.formulas, writing)
     if as_json and file != "-":
         output.print_json({"pairs": count, "file": file})
     else:

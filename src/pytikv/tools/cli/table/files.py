@@ -12,7 +12,7 @@ import typer
 from pytikv.errors import IncompleteWrite
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
-from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded
+from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, tell_of_formulas
 from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_table, find_tables
@@ -49,7 +49,7 @@ class CellFlags:
     ] = None
     encoding: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="Character encoding of the file, such as cp1252. Default: detected."),
+        typer.Option(metavar="NAME", help="Character encoding of the file, such as cp1252. Default: UTF-8."),
     ] = None
     decimal: Annotated[
         str | None,
@@ -182,6 +182,7 @@ def _layout(reading: InputFlags) -> dict[str, Any]:
         "columns": reading.column_names(),
         "sheet": reading.sheet,
         "escapes": reading.escapes,
+        "spreadsheet": reading.spreadsheet,
     }
 
 
@@ -281,6 +282,7 @@ def export(
         )
     for note in report.notes:
         output.warn(for_commands(note))
+    tell_of_formulas(report.formulas, writing)
     files = [str(path) for path in report.files]
     if flags.as_json and file != "-":
         output.print_json({"rows": report.rows, "ts": report.ts, "files": files})
