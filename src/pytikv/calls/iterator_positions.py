@@ -1,83 +1,122 @@
-"""Finds out whether a failed attempt has read from an iterator, by its positions before and after. Nothing is moved."""
+"""Finds out whether an argument of `run` still has the items that it had before the first attempt.
+
+A *source* is an iterator or a readable stream. It is intact if its position is known and has not changed. An endless
+counter and a stream for output are no sources, because a retry misses nothing of them. A wrapper, such as `enumerate`
+or an uploaded file, stands for the sources inside it.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import csv
 import functools
+import inspect
 import io
-import operator
-import os
-from collections.abc import Callable, Iterator
-from typing import Any, Final, Literal, NamedTuple
+import itertools
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import Any, Final
 
 _CSV_READERS: Final = (type(csv.reader(())), csv.DictReader)
-
-
-class Position(NamedTuple):
-    """How far an iterator has come."""
-
-    kind: Literal["lines", "stream", "remaining"]
-    offset: int | None
-    """The lines read, the offset in a stream, or the items that remain. None: the iterator does not tell."""
-    size: int | None = 0
-    """The size of a writable stream, or None if that is unknown. Other iterators have 0."""
+_ENDLESS: Final = (itertools.count, itertools.cycle)
+_ADAPTERS: Final = (enumerate, filter, map, zip)
+_FILE_ATTRIBUTES: Final = ("file", "stream", "_file")
+"""Where the file wrappers of `tempfile`, aiofiles and the web frameworks keep their file."""
 
 
 @functools.lru_cache(maxsize=256)
-def has_position(kind: type) -> bool:
-    """Return True if `watcher_of` takes the instances of a class."""
-    is_counted = kind.__module__ == "builtins" and issubclass(kind, Iterator) and hasattr(kind, "__length_hint__")
-    return is_counted or issubclass(kind, (io.IOBase, *_CSV_READERS))
+def may_be_source(kind: type) -> bool:
+    """Return False if `watcher_of` finds no source in any instance of a class."""
+    return issubclass(kind, (Iterator, AsyncIterator)) or _may_wrap_file(kind)
 
 
-def watcher_of(iterator: object) -> Callable[[], bool | None]:
-    """Note the position of an iterator, and return a function that judges it later with `was_read`."""
-    start = position_of(iterator)
-    return lambda: was_read(start, position_of(iterator))
+def watcher_of(given: object) -> Callable[[], bool] | None:
+    """Note the positions of an argument's sources, and return a function that says whether all are still intact.
 
-
-def position_of(iterator: Any) -> Position:
-    """Return the position of a CSV reader, a stream, or an iterator over a built-in collection."""
-    if isinstance(iterator, io.IOBase):
-        return _stream_position(iterator)
-    if hasattr(iterator, "line_num"):
-        return Position("lines", iterator.line_num)
-    return Position("remaining", operator.length_hint(iterator))
-
-
-def was_read(before: Position, after: Position) -> bool | None:
-    """Return whether an attempt has taken items that its retry needs, or None if the positions do not show that."""
-    if before.size is None or after.size is None:
+    Return None if the argument has no source.
+    """
+    starts = [(source, _position(source)) for source in _sources(given)]
+    if not starts:
         return None
-    if before.size != after.size:
-        # The stream takes the function's output.
-        return False
-    if before.offset == after.offset:
-        return None if after.offset is None else False
-    if after.kind == "remaining" and after.offset:
-        # An iterator over a long range may be a source of ids.
+    return lambda: all(start is not None and start == _position(source) for source, start in starts)
+
+
+def _sources(given: Any) -> list[object]:
+    kind: type = type(given)
+    if kind in _ADAPTERS:
+        # The pickle protocol is the only public way to the inner iterators.
+        arguments = given.__reduce__()[1]
+        return [source for inner in arguments if isinstance(inner, Iterator) for source in _sources(inner)]
+    if (file := _wrapped_file(given)) is not None:
+        return _sources(file)
+    if _is_stream(kind):
+        return [given] if _has_input(given) else []
+    return [given] if isinstance(given, (Iterator, AsyncIterator)) and kind not in _ENDLESS else []
+
+
+def _may_wrap_file(kind: type) -> bool:
+    return hasattr(kind, "read") or (hasattr(kind, "__getattr__") and hasattr(kind, "__iter__"))
+
+
+def _wrapped_file(given: object) -> object | None:
+    # A stream or an iterator that reads from the file may have items in a buffer of its own.
+    if not _may_wrap_file(type(given)) or isinstance(given, (io.IOBase, Iterator)):
         return None
-    return True
+    # Unlike `getattr`, this runs no property of the application.
+    attributes = getattr(given, "__dict__", {})
+    found = [attributes.get(name) for name in _FILE_ATTRIBUTES]
+    return next((file for file in found if file is not given and _may_wrap_file(type(file))), None)
 
 
-def _stream_position(stream: io.IOBase) -> Position:
-    if stream.closed or not stream.readable():
-        return Position("stream", None, None)
-    offset = None
-    # A pipe has no offset, and neither has a text file in the middle of an iteration.
-    with contextlib.suppress(OSError):
-        offset = stream.tell()
-    return Position("stream", offset, _size_of(stream) if stream.writable() else 0)
+def _is_stream(kind: type) -> bool:
+    if issubclass(kind, io.IOBase):
+        return True
+    tell = getattr(kind, "tell", None)
+    return hasattr(kind, "read") and callable(tell) and not inspect.iscoroutinefunction(tell)
 
 
-def _size_of(stream: io.IOBase) -> int | None:
-    # Seeking to the end and back could overwrite what another thread writes meanwhile.
-    stored = stream.buffer if isinstance(stream, io.TextIOWrapper) else stream
-    if isinstance(stored, (io.StringIO, io.BytesIO)):
-        return len(stored.getvalue())
+def _has_input(stream: Any) -> bool:
+    """Return False for a stream that is closed or only takes output."""
+    if not isinstance(stream, io.IOBase):
+        return True
     try:
-        # The offset includes what is still in the buffer.
-        return max(os.fstat(stored.fileno()).st_size, stored.tell())
-    except OSError:
+        return stream.readable() and not (stream.writable() and _is_at_end(stream))
+    except ValueError:
+        return False
+
+
+def _is_at_end(stream: Any) -> bool:
+    offset = _offset(stream)
+    if offset is None or not stream.seekable():
+        return False
+    # Seeking to the end and back could overwrite what another thread appends. A read at the end moves nothing.
+    with contextlib.suppress(UnicodeError):
+        if not stream.read(1):
+            return True
+    stream.seek(offset)
+    return False
+
+
+def _position(source: Any) -> Any:
+    """Return a value that changes when a source gives an item, or None if the source shows none."""
+    kind: type = type(source)
+    if _is_stream(kind):
+        return _offset(source)
+    if isinstance(source, _CSV_READERS):
+        return source.line_num
+    if inspect.isgenerator(source):
+        state = inspect.getgeneratorstate(source)
+        return None if state == inspect.GEN_SUSPENDED else state
+    if inspect.isasyncgen(source):
+        # Python 3.11 does not tell whether an async generator has begun. The caller refuses a finished one.
+        return None if getattr(source, "ag_suspended", True) else 0
+    if kind.__module__ == "builtins" and hasattr(kind, "__length_hint__"):
+        return source.__length_hint__()
+    return None
+
+
+def _offset(stream: Any) -> Any:
+    try:
+        return stream.tell()
+    except (OSError, ValueError):
+        # A pipe has no offset, and neither has a closed file or a text file in the middle of an iteration.
         return None

@@ -6,18 +6,15 @@ each iterator gave. A later attempt is refused if it gets none of them. It goes 
 that it has executed again, or if a write beside the transaction has committed them (`note_committed`).
 
 An iterator that the program has wrapped or read itself cannot be recognized. If it is an argument of `run`, it is
-judged before the retry. It is refused then only if it shows that the failed attempt has taken items: a generator by its
-state, and other iterators by their positions before and after (`iterator_positions`).
+judged before the retry, which is refused unless the argument shows that it is intact (`iterator_positions`).
 """
 
 from __future__ import annotations
 
 import functools
 import inspect
-import io
 import logging
-import warnings
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
@@ -52,7 +49,7 @@ class _Items(list[T]):
 class UsedIterators:
     """The iterators that the attempts of one call have used."""
 
-    __slots__ = ("_begun", "_earlier", "_may_be_empty", "_present", "_report", "_reported", "_was_read", "committed")
+    __slots__ = ("_begun", "_earlier", "_may_be_empty", "_present", "_report", "_reported", "_watched", "committed")
 
     def __init__(self, report: Callable[..., None]) -> None:
         """`report(error, text=...)` gets the error for a partly read iterator, and raises it or warns."""
@@ -66,11 +63,11 @@ class UsedIterators:
         self._report = report
         self._may_be_empty = False
         self._reported: set[type] = set()
-        self._was_read: dict[int, Callable[[], bool | None]] = {}
+        self._watched: dict[int, tuple[object, Callable[[], bool]]] = {}
 
-    def watch(self, iterator: object, was_read: Callable[[], bool | None]) -> None:
-        """Note the function that says whether an argument was read since the first attempt began (None: unknown)."""
-        self._was_read.setdefault(id(iterator), was_read)
+    def watch(self, given: object, is_intact: Callable[[], bool]) -> None:
+        """Note an argument, and the function that says whether it is known to have lost no item since now."""
+        self._watched.setdefault(id(given), (given, is_intact))
 
     def begin_use(self, iterator: object) -> None:
         """Note an iterator before it is read. Raises InvalidArgument if an earlier attempt may have read a part."""
@@ -100,48 +97,38 @@ class UsedIterators:
             logger.warning(_EMPTY, type(iterator).__name__)
         self._may_be_empty = True
 
-    def end_attempt(self, fn: object, args: Iterable[object]) -> None:
-        """Prepare the retry of `fn(txn, *args)`. Raises InvalidArgument if an argument is known to be used up."""
+    def end_attempt(self) -> None:
+        """Prepare the retry. Raises InvalidArgument if an argument may have lost items."""
         self._earlier |= self._present
         self._present = {}
-        for given in filter(_is_source, all_arguments(fn, args)):
+        for given, is_intact in self._watched.values():
             if id(given) not in self.committed:
-                self._check_argument(given)
+                self._check_argument(given, is_intact)
             elif id(given) in self._begun:
                 self._report_reuse(given)
 
-    def _check_argument(self, given: object) -> None:
+    def _check_argument(self, given: object, is_intact: Callable[[], bool]) -> None:
         use = self._earlier.get(id(given))
         if _is_finished_generator(given) and (use is None or use.items != 0):
             raise _used_up(given)
         # What a call has read is judged when the retry reads it again.
-        if use is not None or _is_new_generator(given):
-            return
-        was_read = self._was_read.get(id(given))
-        is_read = None if was_read is None else was_read()
-        if is_read is not False:
-            self._report_reuse(given, is_read=bool(is_read))
+        if use is None and not is_intact():
+            self._report_reuse(given)
 
-    def _report_reuse(self, iterator: object, *, is_read: bool = False) -> None:
+    def _report_reuse(self, iterator: object) -> None:
         if type(iterator) in self._reported:
             return
         self._reported.add(type(iterator))
         retry = f"with the same {type(iterator).__name__}"
         harm = "The items that the failed attempt has taken from it may not come again"
         error = InvalidArgument(
-            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. With strict=False, "
-            "this is a warning"
+            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. If it only gives "
+            "new ids, pass a function that returns the next one. With strict=False, this is a warning"
         )
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
-        is_generator = inspect.isgenerator(iterator) or inspect.isasyncgen(iterator)
-        if not is_read and (not is_generator or id(iterator) in self.committed):
-            # A correct program may rewind the iterator, or only take new ids from it.
-            warnings.warn(text, stacklevel=1)
-            return
         self._report(error, text=text)
         # Python shows a warning only once, but each such call may have lost rows.
-        if is_read:
-            logger.warning(text)
+        logger.warning(text)
 
 
 def all_arguments(fn: object, args: Iterable[object]) -> Iterable[object]:
@@ -183,20 +170,6 @@ def note_committed(values: object) -> None:
 def _ledgers() -> list[UsedIterators]:
     found = [txn._used_iterators() for txn in surrounding_transactions()]
     return [ledger for ledger in found if ledger is not None]
-
-
-def _is_source(given: object) -> bool:
-    if isinstance(given, io.IOBase):
-        # A file is an iterator even if it is open only for writing.
-        return not given.closed and given.readable()
-    return isinstance(given, (Iterator, AsyncIterator))
-
-
-def _is_new_generator(iterator: object) -> bool:
-    if inspect.isgenerator(iterator):
-        return inspect.getgeneratorstate(iterator) == inspect.GEN_CREATED
-    # Python 3.11 does not tell whether an async generator has begun.
-    return inspect.isasyncgen(iterator) and not getattr(iterator, "ag_suspended", True)
 
 
 def _is_finished_generator(iterator: object) -> bool:

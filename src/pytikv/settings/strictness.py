@@ -28,8 +28,8 @@ class Hazard(enum.Enum):
         "A helper writes an audit row that must survive a rollback.",
     )
     REUSED_ITERATOR = (
-        "A retry gets a generator, a CSV reader or a file from which the failed attempt has read.",
-        "The generator is an endless source of ids, or the function rewinds the file.",
+        "A retry gets an iterator or a file from which the failed attempt may have read.",
+        "A generator only gives new ids, or the function rewinds the file.",
     )
     SHADOWED_KEYWORD = (
         "`run` takes a keyword as its option, while its function's parameter of that name gets only its default.",

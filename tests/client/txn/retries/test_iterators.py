@@ -10,6 +10,8 @@ import inspect
 import io
 import itertools
 import logging
+import mmap
+import os
 import pkgutil
 import re
 import sqlite3
@@ -410,7 +412,7 @@ def test_an_iterator_that_gives_a_retry_other_items_is_reported(places, twin, st
             inbox.items.append(b"c")
             await program.lose(txn)
 
-        with pytest.warns(UserWarning, match=DOUBT):
+        with doubt(strict):
             await program.retried(work)
 
     play(script, places["embedded"], twin, strict=strict)
@@ -458,29 +460,29 @@ def test_the_arguments_of_a_partial_function_count_too(places):
 
 ARGUMENTS = {
     "generator": lambda: generator("abcd"),
-    "count": itertools.count,
     "file": lambda: io.BytesIO(b"a"),
-    "iter": lambda: iter("a"),
+    "iter": lambda: iter("abcd"),
+    "range": lambda: iter(range(10**9)),
+    "own class": lambda: Inbox("abcd"),
 }
 
 
 @each_pair(pytest.mark.parametrize("source", ARGUMENTS), TWINS, STRICTNESS)
-def test_an_advanced_argument_is_reported_once_and_refused_if_it_shows_the_loss(places, source, twin, strict):
+def test_an_advanced_argument_is_reported_once_or_refused(places, source, twin, strict):
     async def script(program):
         async def work(txn, given):
             next(given, None)
             await program.lose(txn, times=2)
 
-        raises = strict and source != "count"
-        with doubt(raises) as caught:
+        with doubt(strict) as caught:
             await program.retried(work, ARGUMENTS[source]())
-        assert program.attempts == 1 if raises else (program.attempts, len(caught)) == (3, 1)
+        assert program.attempts == 1 if strict else (program.attempts, len(caught)) == (3, 1)
 
     play(script, places["embedded"], twin, strict=strict)
 
 
-@pytest.mark.parametrize(("source", "lines"), [(iter, 2), (csv.reader, 2), (csv.DictReader, 2), (itertools.cycle, 0)])
-def test_each_call_that_is_retried_with_spent_rows_is_logged(places, source, lines, caplog):
+@pytest.mark.parametrize("source", [iter, csv.reader, csv.DictReader, enumerate])
+def test_each_call_that_is_retried_with_spent_rows_is_logged(places, source, caplog):
     async def script(program):
         async def work(txn, rows):
             next(rows, None)
@@ -492,11 +494,11 @@ def test_each_call_that_is_retried_with_spent_rows_is_logged(places, source, lin
                 await program.retried(work, source(["a"]))
 
     play(script, places["embedded"], strict=False)
-    assert sum("may not come again" in line for line in caplog.messages) == lines
+    assert sum("may not come again" in line for line in caplog.messages) == 2
 
 
 @TWINS
-def test_a_generator_of_which_only_the_rest_is_committed_gives_a_warning(places, twin):
+def test_a_generator_of_which_only_the_rest_is_committed_is_refused(places, twin):
     async def script(program):
         scene = await scene_of(program)
 
@@ -505,7 +507,7 @@ def test_a_generator_of_which_only_the_rest_is_committed_gives_a_warning(places,
             await in_an_inner_block(scene, rows)
             await program.lose(txn)
 
-        with doubt(strict=False):
+        with doubt(strict=True):
             await program.retried(work, generator(scene.pairs))
 
     play(script, places["embedded"], twin)
@@ -553,11 +555,99 @@ def test_a_reader_that_the_failed_attempt_has_not_reached_is_retried(places):
     play(script, places["embedded"])
 
 
-def test_a_long_range_of_ids_is_retried(places):
+def filled(file):
+    file.write(b"a\nb\nc\n")
+    file.seek(0)
+    return file
+
+
+def pipe():
+    reading, writing = os.pipe()
+    with open(writing, "wb") as out:
+        out.write(b"a\nb\nc\n")
+    return open(reading, "rb")
+
+
+class Upload:
+    """Like the uploads of web frameworks, this is neither a stream nor an iterator."""
+
+    def __init__(self, file):
+        self.file = file
+
+    def read(self):
+        return self.file.read()
+
+    def __iter__(self):
+        return iter(self.file)
+
+
+ORIGINS = {
+    "list": lambda stack: iter("abc"),
+    "generator": lambda stack: generator("abc"),
+    "csv": lambda stack: csv.reader("abc"),
+    "pipe": lambda stack: stack.enter_context(pipe()),
+    "named file": lambda stack: filled(stack.enter_context(tempfile.NamedTemporaryFile())),  # noqa: SIM115
+    "spooled file": lambda stack: filled(stack.enter_context(tempfile.SpooledTemporaryFile(100))),  # noqa: SIM115
+    "upload": lambda stack: Upload(filled(stack.enter_context(tempfile.NamedTemporaryFile()))),  # noqa: SIM115
+}
+WRAPPERS = {
+    "none": lambda rows: rows,
+    "enumerate": enumerate,
+    "map": lambda rows: map(str, rows),
+    "filter": lambda rows: filter(None, rows),
+    "zip": lambda rows: zip(itertools.count(), rows, strict=False),
+    "islice": lambda rows: itertools.islice(rows, 3),
+}
+
+
+@pytest.mark.parametrize("origin", ORIGINS)
+def test_a_retry_gets_all_items_of_an_argument_or_is_refused(places, origin):
     async def script(program):
-        with doubt(strict=False):
-            await program.retried(lambda txn, ids: next(ids) and program.lose(txn), iter(range(1, 10**9)))
+        async def work(txn, rows, taken):
+            items = list(itertools.islice(rows, taken if program.attempts == 1 else None))
+            await program.lose(txn)
+            assert program.attempts == 1 or len(items) == 3
+
+        for outer, inner, taken in itertools.product(WRAPPERS, ["none", "enumerate"], [0, 1, None]):
+            program.attempts = 0
+            is_opaque = origin == "pipe" or outer == "islice"
+            with contextlib.ExitStack() as stack:
+                if taken != 0 or is_opaque:
+                    stack.enter_context(pytest.raises(pytikv.InvalidArgument, match="make a list of it"))
+                rows = WRAPPERS[outer](WRAPPERS[inner](ORIGINS[origin](stack)))
+                await program.retried(work, rows, taken)
+
+    play(script, places["embedded"])
+
+
+def test_an_object_with_read_and_tell_counts_as_a_file(places):
+    async def script(program):
+        with mmap.mmap(-1, 4) as memory, doubt(strict=True):
+            await program.retried(lambda txn, given: given.read() and program.lose(txn), memory)
+
+    play(script, places["embedded"])
+
+
+@pytest.mark.parametrize(
+    "ids",
+    [lambda: itertools.count(1), lambda: map("order-{}".format, itertools.count()), lambda: itertools.cycle("ab")],
+)
+def test_an_endless_source_of_ids_is_retried(places, ids):
+    async def script(program):
+        await program.retried(lambda txn, given: next(given) and program.lose(txn), ids())
         assert program.attempts == 2
+
+    play(script, places["embedded"])
+
+
+def test_a_file_in_memory_is_neither_copied_nor_moved(places):
+    class Report(io.StringIO):
+        getvalue = None
+
+    async def script(program):
+        with filled(tempfile.SpooledTemporaryFile(100)) as upload:
+            await program.retried(lambda txn, *_: program.lose(txn), upload, Report())
+            assert (upload.name, upload.read()) == (None, b"a\nb\nc\n")
 
     play(script, places["embedded"])
 
@@ -568,6 +658,8 @@ def test_a_long_range_of_ids_is_retried(places):
         (io.StringIO, "x"),
         (io.BytesIO, b"x"),
         (tempfile.TemporaryFile, b"x"),
+        (tempfile.NamedTemporaryFile, b"x"),
+        (tempfile.SpooledTemporaryFile, b"x"),
         (functools.partial(tempfile.TemporaryFile, "w+"), "x"),
     ],
 )

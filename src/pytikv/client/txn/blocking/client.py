@@ -66,7 +66,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
                     with Transaction(core, rt) as txn:
                         return plain_result(fn(txn, *args))
                 except Exception as error:
-                    if not tries.failed(error, core, fn, args) or not rt.run(tries.wait(error)):
+                    if not tries.failed(error, core) or not rt.run(tries.wait(error)):
                         raise
         finally:
             tries.end()

@@ -50,7 +50,7 @@ class Borrower:
     def prepare_attempt(self) -> None:
         """Raise InvalidArgument if the function cannot run again, because it has used up an iterator."""
         if self._has_run:
-            self.attempts.used_iterators().end_attempt(self._fn, self._args)
+            self.attempts.used_iterators().end_attempt()
         self._has_run = True
 
     def run_alone(self) -> Any:

@@ -17,11 +17,11 @@ from __future__ import annotations
 import math
 from collections.abc import Container, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
 from pytikv.calls.current import current_deadline, end_of_call
-from pytikv.calls.iterator_positions import has_position, watcher_of
+from pytikv.calls.iterator_positions import may_be_source, watcher_of
 from pytikv.calls.iterators import UsedIterators, all_arguments
 from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
@@ -172,8 +172,8 @@ class Attempts:
     def note_arguments(self, fn: object, args: Sequence[object]) -> None:
         """Note where the files and iterators among the arguments stand, before the first attempt."""
         for given in all_arguments(fn, args):
-            if has_position(type(given)):
-                self.used_iterators().watch(given, watcher_of(given))
+            if may_be_source(type(given)) and (is_intact := watcher_of(given)):
+                self.used_iterators().watch(given, is_intact)
 
     def is_past_half_time(self) -> bool:
         """Tell whether the call has used half of its time."""
@@ -233,8 +233,8 @@ class Attempts:
 
     # --- after a failure ----------------------------------------------------------------------------------------------
 
-    def failed(self, error: BaseException, txn: AsyncTransaction, fn: object, args: Sequence[Any]) -> bool:
-        """Note that an attempt of `fn(txn, *args)` failed. Return whether to `wait` and retry, or else to raise.
+    def failed(self, error: BaseException, txn: AsyncTransaction) -> bool:
+        """Note that an attempt failed. Return whether to `wait` and retry, or else to raise.
 
         Raises InvalidArgument if the retry would get an iterator that is used up.
         """
@@ -265,7 +265,7 @@ class Attempts:
         if not policy.allows_another(self.made, now) or (not has_moved and self._has_run_out_at_lock(error, txn)):
             self._give_up(error, self._advice or _lock_advice(error, txn))
             return False
-        self.used_iterators().end_attempt(fn, args)
+        self.used_iterators().end_attempt()
         self.likely_keys = () if txn._made_reads is None else txn._made_reads.cached_keys(_FETCHED_AHEAD_BYTES)
         if isinstance(error, TransactionError):
             self._conflicts = (1 if self._conflicts is None else self._conflicts[0] + 1), now, quote_error(error)

@@ -35,7 +35,7 @@ async def run_retried(
                 async with txn:
                     return await awaitable_result(fn(txn, *args))
             except Exception as error:
-                if not attempts.failed(error, txn, fn, args) or not await attempts.wait(error):
+                if not attempts.failed(error, txn) or not await attempts.wait(error):
                     raise
     finally:
         attempts.end()
