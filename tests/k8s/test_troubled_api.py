@@ -21,7 +21,8 @@ from typer.testing import CliRunner
 import pytikv
 from pytikv.client.kubernetes import plain_target
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, InvalidArgument, Outcome, TikvError
-from pytikv.k8s import ALL_NAMESPACES, OperatorClient, Secret, locate
+from pytikv.k8s import ALL_NAMESPACES, AsyncOperatorClient, OperatorClient, Secret, locate
+from pytikv.k8s.errors import Forbidden
 from pytikv.k8s.locate import reach
 from pytikv.k8s.resource import PersistentVolume
 from pytikv.rt.aio import AioRuntime
@@ -337,7 +338,7 @@ def test_wait_ready_pauses_after_a_watch_that_ends_without_a_change(api_at, monk
     with OperatorClient() as k8s, pytest.raises(DeadlineExceeded, match="not ready"):
         k8s.wait_ready("orders", timeout=3)
     watches = [request for request in server.requests if "watch=" in request]
-    assert len(watches) in (range(10, 30) if is_change else [3])
+    assert len(watches) in (range(8, 13) if is_change else [3])
     assert not any("resourceVersion" in request for request in watches)
 
 
@@ -388,3 +389,45 @@ def test_the_pods_of_a_new_cluster_prefer_different_nodes(api_at, objects) -> No
         assert rule == "preferredDuringSchedulingIgnoredDuringExecution"
         assert preference["podAffinityTerm"]["topologyKey"] == "kubernetes.io/hostname"
         assert set(preference["podAffinityTerm"]["labelSelector"]["matchLabels"].values()) == {"orders", component}
+
+
+def test_an_affinity_of_the_whole_cluster_stays_in_effect(api_at) -> None:
+    server = api_at(operator_with({"tidbclusters": tidb_cluster()}))
+    affinity = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": []}}
+    with OperatorClient() as k8s:
+        k8s.create_tikv_cluster("orders", overrides={"spec": {"affinity": affinity}})
+    spec = server.bodies[0]["spec"]
+    assert (spec["affinity"], spec["pd"].get("affinity"), spec["tikv"].get("affinity")) == (affinity, None, None)
+
+
+@pytest.mark.parametrize("option", ["--namespace", "--context"])
+@pytest.mark.parametrize("words", ["delete orders --yes", "scale orders --tikv 4", "upgrade orders v9.0.0"])
+def test_an_empty_namespace_or_context_is_refused(api_at, words: str, option: str) -> None:
+    server = api_at(operator_with({"tidbclusters": tidb_cluster()}))
+    done = CliRunner().invoke(app, ["k8s", *words.split(), option, ""])
+    assert (done.exit_code, server.requests) == (2, [])
+    assert "is empty" in done.output
+
+
+READS = [lambda copy: copy.get("disk"), lambda copy: copy.list(), lambda copy: copy.by_index("all", "x"), len]
+
+
+@pytest.mark.parametrize("read", READS)
+def test_an_informer_does_not_answer_from_an_incomplete_copy(api_at, read) -> None:
+    indexes = {"all": lambda volume: ["x"]}
+    volume = {"metadata": {"name": "disk", "resourceVersion": "1"}}
+
+    async def read_at_once() -> None:
+        async with AsyncOperatorClient() as k8s, k8s.informer(PersistentVolume, indexes=indexes) as volumes:
+            with pytest.raises(InvalidArgument, match="wait_synced"):
+                read(volumes)
+            await volumes.wait_synced()
+            assert read(volumes)
+
+    api_at(lambda request: (410, {}) if "watch=" in request else (200, {"metadata": {}, "items": [volume]}))
+    with OperatorClient() as k8s, k8s.informer(PersistentVolume, indexes=indexes) as volumes:
+        assert read(volumes)
+    asyncio.run(read_at_once())
+    api_at(lambda request: (403, {}))
+    with OperatorClient() as k8s, k8s.informer(PersistentVolume, indexes=indexes) as volumes, pytest.raises(Forbidden):
+        read(volumes)

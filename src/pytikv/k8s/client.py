@@ -46,6 +46,7 @@ logger: Final = logging.getLogger("pytikv")
 R = TypeVar("R", bound=Resource)
 
 _RETRY_S: Final = 1.0
+_AFTER_CHANGE_S: Final = 0.25
 _LOOK_AGAIN_S: Final = 15.0
 
 
@@ -360,13 +361,15 @@ class AsyncOperatorClient:
         watched = self.resources(type(of), namespace=of.namespace).watch(
             fields={"metadata.name": of.name}, timeout=left
         )
+        least_s = _RETRY_S
         async with contextlib.aclosing(watched):
             with contextlib.suppress(Expired, DeadlineExceeded):
                 async for event in watched:
                     if event.object.metadata.resource_version != of.metadata.resource_version:
-                        return
-        # A server or a proxy may end every watch at once.
-        pause_s = min(began + _RETRY_S, until) - monotonic()
+                        least_s = _AFTER_CHANGE_S
+                        break
+        # A server or a proxy may end every watch at once, or show another version each time.
+        pause_s = min(began + least_s, until) - monotonic()
         if pause_s > 0:
             await self._http.sleep(pause_s)
 

@@ -39,10 +39,17 @@ _HOPELESS: Final = (Forbidden, ConfigError)
 
 
 class _Reading(Generic[R]):
-    """The read methods of both informers."""
+    """The read methods of both informers.
+
+    They never answer from an incomplete copy. Before the first list has arrived, a blocking informer waits like
+    `wait_synced`, and an asyncio informer raises InvalidArgument.
+    """
 
     _cache: Cache[R]
     _namespace: str
+
+    def _complete(self) -> Cache[R]:
+        raise NotImplementedError
 
     def get(self, name: str, namespace: str | None = None) -> R | None:
         """Return an object from the copy, or None if it does not exist.
@@ -51,23 +58,23 @@ class _Reading(Generic[R]):
         if an informer of all namespaces is not given one.
         """
         if not self._cache.kind.is_namespaced:
-            return self._cache.get(("", name))
+            return self._complete().get(("", name))
         namespace = self._namespace if namespace is None else namespace
         if namespace == ALL_NAMESPACES:
             raise InvalidArgument(f"{self._cache.kind.kind} {name!r}: name one namespace instead of ALL_NAMESPACES")
-        return self._cache.get((namespace, name))
+        return self._complete().get((namespace, name))
 
     def list(self, namespace: str | None = None) -> builtins.list[R]:
         """Return the objects of one namespace, or of all namespaces if `namespace` is None."""
         is_narrowed = self._cache.kind.is_namespaced and namespace != ALL_NAMESPACES
-        return self._cache.all(namespace if is_narrowed else None)
+        return self._complete().all(namespace if is_narrowed else None)
 
     def by_index(self, index: str, value: str) -> builtins.list[R]:
         """Return the objects that an index lists under `value`."""
-        return self._cache.by_index(index, value)
+        return self._complete().by_index(index, value)
 
     def __len__(self) -> int:
-        return len(self._cache)
+        return len(self._complete())
 
 
 class AsyncInformer(_Reading[R]):
@@ -83,6 +90,7 @@ class AsyncInformer(_Reading[R]):
         self._namespace = source.namespace
         self._cache = Cache(source.kind, indexes)
         self._settled = asyncio.Event()
+        self._synced = asyncio.Event()
         self._version = ""
         """Resource version of the last received change. Empty: list all objects."""
         self._failures = 0
@@ -111,6 +119,12 @@ class AsyncInformer(_Reading[R]):
                 await self._settled.wait()
         self._check(timeout)
 
+    def _complete(self) -> Cache[R]:
+        if not self.has_synced:
+            kind = self._source.kind.full_name()
+            raise InvalidArgument(f"{kind} are not listed yet: await wait_synced() first") from self._failed
+        return self._cache
+
     def _check(self, timeout: float) -> None:
         if self.has_synced:
             return
@@ -136,6 +150,8 @@ class AsyncInformer(_Reading[R]):
     async def _deliver(
         self, handler: Handler[R], take: Callable[[], Sequence[Change[R]]], woken: asyncio.Event
     ) -> None:
+        # A handler may read the copy.
+        await self._synced.wait()
         while True:
             await woken.wait()
             woken.clear()
@@ -177,6 +193,7 @@ class AsyncInformer(_Reading[R]):
         self._cache.keep_only(keys)
         self._version, self._failed = version, None
         self.has_synced = True
+        self._synced.set()
         self._settled.set()
 
     async def _watch(self) -> None:
@@ -241,6 +258,11 @@ class Informer(_Reading[R]):
         """Wait until the copy is complete. Raises DeadlineExceeded, or immediately Forbidden or ConfigError."""
         self._settled.wait(timeout)
         self._core._check(timeout)
+
+    def _complete(self) -> Cache[R]:
+        if not self.has_synced:
+            self.wait_synced()
+        return self._cache
 
     def add_handler(self, handler: Handler[R]) -> None:
         """Call `handler` with each `Change`, beginning with the existing objects.

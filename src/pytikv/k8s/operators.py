@@ -106,8 +106,10 @@ class OperatorV1(Operator):
         pd = PdSpec(replicas=plan.pd, requests={"storage": plan.pd_storage}, config=plan.pd_config or "")
         tikv = TikvSpec(replicas=plan.tikv, requests={"storage": plan.storage}, config=plan.tikv_config or "")
         pd.storage_class_name = tikv.storage_class_name = plan.storage_class
-        pd.affinity = spread_over_nodes({_INSTANCE: plan.name, _COMPONENT: "pd"})
-        tikv.affinity = spread_over_nodes({_INSTANCE: plan.name, _COMPONENT: "tikv"})
+        # The operator takes a component's affinity instead of the cluster's, so the default must not hide that.
+        if setting(plan.overrides, "spec.affinity") is None:
+            pd.affinity = spread_over_nodes({_INSTANCE: plan.name, _COMPONENT: "pd"})
+            tikv.affinity = spread_over_nodes({_INSTANCE: plan.name, _COMPONENT: "tikv"})
         spec = TidbClusterSpec(version=plan.version, pv_reclaim_policy="Retain", pd=pd, tikv=tikv)
         spec.config_update_strategy = "RollingUpdate"
         # Without this, each store advertises 0.0.0.0 as its status address.

@@ -14,7 +14,7 @@ import typer
 
 from pytikv.errors import ConnectionFailed, DeadlineExceeded, Outcome
 from pytikv.tools.cli import output
-from pytikv.tools.cli.confirmation import YesOption, require_terminal
+from pytikv.tools.cli.confirmation import YesOption, refuse_empty, require_terminal
 from pytikv.tools.cli.failures import CONNECTION, USAGE, Failure
 from pytikv.tools.cli.options import JsonOption, command
 
@@ -48,6 +48,7 @@ class Flags:
 
 @contextlib.contextmanager
 def _client(flags: Flags) -> Iterator[OperatorClient]:
+    refuse_empty("leave the option out to use the current one", namespace=flags.namespace, context=flags.context)
     try:
         from pytikv.k8s import OperatorClient
     except ModuleNotFoundError as error:
