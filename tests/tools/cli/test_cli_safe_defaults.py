@@ -80,6 +80,17 @@ def test_a_default_limit_applies_only_on_a_terminal(run, url, monkeypatch, words
     assert (len(results), "stopped after 100" in shown.err) == (100, count > 100)
 
 
+def test_a_transaction_that_only_reads_prints_each_pair_as_it_arrives(run, url, monkeypatch):
+    def first_pair_only(*_, **__):
+        yield b"k", b"v"
+        raise pytikv.DeadlineExceeded("the next page is late")
+
+    monkeypatch.setattr(pytikv.Transaction, "scan_prefix", first_pair_only)
+    done = run("txn", "scan", "k")
+    assert (done.code != 0, done.out) == (True, "k\tv\n")
+    assert run("txn", "put", "a", "1", "scan", "k").out == ""
+
+
 def test_a_log_gets_every_bad_row(run):
     done = run("import", "-", "--format", "jsonl", "--on-bad", "skip", stdin="{}\n" * 30)
     assert done.err.count("no member") == 30

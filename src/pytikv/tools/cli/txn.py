@@ -2,7 +2,7 @@ r"""`txn`: run several operations in one transaction.
 
 The arguments are operations with their keys and values, such as ``get a put b 2 delete c``. `-` reads them from
 standard input, with quotes as in a shell. Keys and values are escaped (see `transfer.escape`). If the commit fails
-because of a conflict, all operations are repeated. Results are printed only after the commit.
+because of a conflict, all operations are repeated. So results are printed after the commit, unless all are reads.
 
 `delete-prefix` and `delete-range` stand alone, because a range may need many transactions.
 """
@@ -110,19 +110,32 @@ def txn(
         return
     with transaction_client(flags.url, reads=not writes) as client:
         if at is not None:
-            snapshot = client.snapshot(at)
-            pairs, end = _run(snapshot, program), {"ts": at}
+            is_complete, end = _show(_run(client.snapshot(at), program), flags), {"ts": at}
         else:
-            pairs, last = client.run(lambda one: (_run(one, program), one), **options)
+            if writes:
+                pairs, last = client.run(lambda one: (list(_run(one, program)), one), **options)
+                is_complete = _show(pairs, flags)
+            else:
+                # Reads cannot conflict, so their results need not wait in memory for a commit.
+                options.pop("attempts")
+                with client.begin(**options) as last:
+                    is_complete = _show(_run(last, program), flags)
             end = {"start_ts": last.start_ts, "commit_ts": last.commit_ts}
-    for key, value in pairs:
-        flags.show(key, value)
     if flags.as_json:
         output.print_json(end)
     elif end.get("commit_ts") is not None:
         output.note(f"committed at {end['commit_ts']}")
-    if any(value is None for _, value in pairs):
+    if not is_complete:
         raise typer.Exit(FAILED)
+
+
+def _show(pairs: Iterable[Pair], flags: PairFlags) -> bool:
+    """Print the pairs, and return True if each key exists."""
+    is_complete = True
+    for key, value in pairs:
+        flags.show(key, value)
+        is_complete &= value is not None
+    return is_complete
 
 
 def _range(words: list[str], url: str, *, yes: bool, is_open: bool) -> tuple[bytes, bytes]:
@@ -209,27 +222,24 @@ def _parse(words: Iterable[str]) -> list[_Operation]:
     return program
 
 
-def _run(txn: Any, program: list[_Operation]) -> list[Pair]:
-    """Run the operations in a transaction, or in a snapshot if all are reads. Return what they have read."""
-    pairs: list[Pair] = []
+def _run(txn: Any, program: list[_Operation]) -> Iterator[Pair]:
+    """Run the operations in a transaction, or in a snapshot if all are reads. Yield what they read."""
     for name, (key, *value) in program:
         if name == "scan":
-            pairs += _scan(txn, key)
+            yield from _scan(txn, key)
         elif name == "get":
-            pairs.append((key, txn.get(key)))
+            yield key, txn.get(key)
         elif name == "lock":
-            pairs.append((key, txn.get_for_update(key)))
+            yield key, txn.get_for_update(key)
         else:
             # The writes have the names of their methods.
             getattr(txn, name)(key, *value)
-    return pairs
 
 
-def _scan(txn: Transaction | Snapshot, prefix: bytes) -> list[Pair]:
+def _scan(txn: Transaction | Snapshot, prefix: bytes) -> Iterator[Pair]:
     limit = output.limit_of(None)
     # One more pair shows whether the output is complete.
-    pairs: list[Pair] = list(txn.scan_prefix(prefix, limit=limit + 1 if limit else None))
-    if limit and len(pairs) > limit:
+    pairs = txn.scan_prefix(prefix, limit=limit + 1 if limit else None)
+    yield from islice(pairs, limit or None)
+    if next(pairs, None) is not None:
         output.note(f"the scan of '{escape(prefix)}' stopped after {limit} pairs; a pipe or a file gets all")
-        pairs.pop()
-    return pairs
