@@ -40,7 +40,7 @@ class Hazard(enum.Enum):
         "The bounds are computed, and may describe an empty range.",
     )
     EXPIRE_AFTER_INCREMENT = (
-        "`expire` follows an `increment` of the same client that has left the key without expiry.",
+        "`expire`, or an `increment` by 0 with `ttl`, follows this client's `increment` that left no expiry.",
         "No other client increments the key.",
     )
     IGNORED_DECLARATION = (

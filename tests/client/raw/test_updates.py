@@ -379,6 +379,8 @@ def test_expire_does_not_give_a_counter_its_first_expiry(kv):
     for _ in range(2):
         with pytest.raises(InvalidArgument, match=r"increment\(key, ttl="):
             kv.with_options(timeout=20).expire(b"n", 1000)
+    with pytest.raises(InvalidArgument, match="would never expire"):
+        kv.increment(b"n", 0, ttl=1000)
     assert kv.get_ttl(b"n") is None
     with pytest.warns(UserWarning, match="would never expire"):
         assert kv.with_options(strict=False).expire(b"n", 1000)

@@ -148,7 +148,7 @@ class RawClient(BlockingBase[AsyncRawClient], Scans[AsyncRawClient]):  # type: i
         The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Another
         client's `increment` at the same time can restore the earlier expiry, or none. So with `strict`, this raises
         InvalidArgument if this client's last write of the key was an `increment` and the key has no expiry. Give a
-        counter its expiry with `increment(key, ttl=...)`.
+        counter its expiry with `ttl=` in every `increment`.
         """
         return self._rt.run(self._core.expire(key, ttl))
 

@@ -44,6 +44,9 @@ async def increment(connection: Connection, backend: RawBackend, key: bytes, by:
             left = 0 if seen is None else await ttl_to_keep(connection, backend, key)
             if left is None:
                 seen, total = None, by
+            elif not by and ttl and not left and seen is not None and key in connection.lasting_counters:
+                # This swap leaves the value as it is, like that of `expire`.
+                await _report_first_expiry(backend, key)
             if (await backend.compare_and_swap(key, seen, b"%d" % total, left or ttl)).swapped:
                 _note_increment(connection.lasting_counters, key, has_expiry=bool(left or ttl))
                 return total
@@ -90,10 +93,9 @@ async def _report_first_expiry(backend: RawBackend, key: bytes) -> None:
     if await backend.get_ttl(key):
         return
     harm = "another client's increment can undo an expire that follows an increment, so the counter would never expire"
-    remedy = "call increment(key, ttl=...) instead"
+    remedy = "call increment(key, ttl=...) for every increment of the key"
     error = InvalidArgument(
-        f"{harm}. {format_key(key)} has not got the expiry: {remedy}, with by=0 to set only the expiry. With "
-        "strict=False, this is a warning"
+        f"{harm}. {format_key(key)} has not got the expiry: {remedy}. With strict=False, this is a warning"
     )
     report(Hazard.EXPIRE_AFTER_INCREMENT, error, strict=backend.config.strict, text=f"{harm}: {remedy}")
 
