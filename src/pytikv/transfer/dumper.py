@@ -7,6 +7,7 @@ the target stays as it was. `-` is standard output, which has no such guarantee.
 from __future__ import annotations
 
 import contextlib
+import functools
 import gzip
 import io
 import json
@@ -25,7 +26,7 @@ from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.escape import printable
 from pytikv.transfer.formulas import escaped, marked
 from pytikv.transfer.row_digest import changed_input
-from pytikv.transfer.template import ENCODERS, EXPIRES
+from pytikv.transfer.template import ENCODED_AS, ENCODERS, EXPIRES
 
 Pair = tuple[bytes, bytes]
 TimedPair = tuple[bytes, bytes, int]
@@ -45,20 +46,24 @@ def dump(
     """Write `pairs` to the file `name`, compressed if it ends in `.gz` or `.zip`. Return their number.
 
     `with_expiry` needs a `TimedPair` for each pair. It adds a column to CSV, and a member to JSON if the key expires.
+    An `encoding` other than the default is named in the same way.
 
     `csv` formats the lines of CSV. `progress` is called with the number after every 1000 pairs. Raises InvalidArgument
     if `encoding` cannot represent a pair, and OSError if the file cannot be written. In both cases an existing file
     stays as it was.
     """
     count = 0
+    columns = ["key", "value", EXPIRES] if with_expiry else ["key", "value"]
+    label = [] if encoding == "escaped" else [encoding]
+    columns += [ENCODED_AS] if label else []
     with _text(name, format) as text:
-        line = _json_line
+        line: Callable[[Sequence[str]], str] = functools.partial(_json_line, columns)
         if format == "csv":
             csv = csv or pair_writer(",", encoding)
             line = csv.line
-            text.write(csv.header(("key", "value", EXPIRES) if with_expiry else ("key", "value")))
+            text.write(csv.header(columns))
         for count, cells in enumerate(_encoded(pairs, ENCODERS[encoding]), 1):
-            text.write(line(cells))
+            text.write(line((*cells, *label)))
             if progress is not None and count % 1000 == 0:
                 progress(count)
     return count
@@ -77,10 +82,11 @@ def _encoded(pairs: Iterable[Pair | TimedPair], encode: Callable[[bytes], str]) 
             raise InvalidArgument(f"pair {number} is not UTF-8 text: use --encoding escaped, hex or base64") from None
 
 
-def _json_line(cells: Sequence[str | None]) -> str:
-    key, value, *times = cells
-    expiry = {EXPIRES: int(times[0])} if times and times[0] else {}
-    return json.dumps({"key": key, "value": value, **expiry}, ensure_ascii=False) + "\n"
+def _json_line(columns: Sequence[str], cells: Sequence[str]) -> str:
+    members: dict[str, object] = dict(zip(columns, cells, strict=True))
+    if expires := members.pop(EXPIRES, None):
+        members[EXPIRES] = int(str(expires))
+    return json.dumps(members, ensure_ascii=False) + "\n"
 
 
 class _Terminal(io.RawIOBase):
@@ -189,6 +195,7 @@ class Checkpoint:
         """The checksum that `load` has found. The caller must compare it with the rows that it skips."""
         self._path = path
         self._source = source
+        self._store: str | None = None
         self._written_at = 0.0
         self.exists = False
         """Whether `load` has found the file, or `save` has written it."""
@@ -210,9 +217,19 @@ class Checkpoint:
             )
         self.exists = True
         self.digest = state.get("digest")
+        self._store = state.get("store") if rows else None
         if rows and self.digest is None and (self._is_stream or state.get("stamp", self._stamp) != self._stamp):
             raise changed_input()
         return rows
+
+    def bind(self, store: str) -> None:
+        """Name the store that gets the rows. Raises InvalidArgument if the earlier run has written to another one."""
+        if self._store not in (None, store):
+            raise InvalidArgument(
+                f"{self._path} belongs to an import into another cluster or keyspace, so the rows that it counts would "
+                "be missing here: choose another file"
+            )
+        self._store = store
 
     def save(self, acknowledged: int, digest: list[int] | None = None, *, now: bool = False) -> None:
         """Store the number of acknowledged rows. Without `now`, do so at most every half second."""
@@ -220,7 +237,7 @@ class Checkpoint:
             return
         state = {"source": self._source, "acknowledged": acknowledged, "stamp": self._stamp, "format": _FORMAT}
         with replace_atomically(self._path) as out:
-            out.write(json.dumps(state | {"digest": digest}).encode())
+            out.write(json.dumps(state | {"digest": digest, "store": self._store}).encode())
         self._written_at, self.exists = monotonic(), True
 
     def remove(self) -> None:

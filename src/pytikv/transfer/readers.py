@@ -52,7 +52,7 @@ from pytikv.transfer.csv_rows import (
 )
 from pytikv.transfer.formulas import without_marks
 from pytikv.transfer.opening import Source, guess_format, open_source
-from pytikv.transfer.template import DECODERS, EXPIRES, compile_spec, json_object, spec_columns
+from pytikv.transfer.template import DECODERS, ENCODED_AS, EXPIRES, compile_spec, json_object, spec_columns
 from pytikv.transfer.workbooks import Sheet
 
 __all__ = ["BadRow", "Row", "RowSource", "Source", "guess_format", "open_source", "read_rows", "sheet_rows"]
@@ -77,7 +77,7 @@ class RowSource:
 
     `key` and `value` are field specs (see `template`). `whole_row` stores the whole row as a JSON object instead of
     `value`. `encoding` None: ``escaped`` for files written by `export`, with columns ``key`` and ``value``, otherwise
-    ``text``. `delimiter` None: detect it. `with_expiry`: read the column `EXPIRES`, if there is one.
+    ``text``. `delimiter` None: detect it. `with_expiry`: read the column `EXPIRES` of such a file.
     `spreadsheet`: remove the marks of formulas from CSV, unless it is ``escaped``.
     """
 
@@ -126,7 +126,7 @@ def sheet_rows(sheet: Sheet, source: RowSource, note: Note) -> Iterator[Row | Ba
 
 def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
     head, in_key = sheet.head, spec_columns(source.key)
-    used = set(filter(None, head.columns) if source.whole_row else (*source.wanted().known, EXPIRES))
+    used = set(filter(None, head.columns) if source.whole_row else (*source.wanted().known, EXPIRES, ENCODED_AS))
 
     def text_of(name: str, cell: Any) -> str:
         try:
@@ -183,8 +183,19 @@ def _expiry(cell: object) -> int:
     if cell is None or cell == "":
         return 0
     if not _UNIX_TIME.fullmatch(str(cell)):
-        raise ValueError(f"{EXPIRES!r} must be a Unix time in whole seconds, or empty")
+        raise ValueError(f"{EXPIRES!r} must be a Unix time in whole seconds, or empty. --no-expiry ignores it")
     return int(str(cell))
+
+
+def _is_export(columns: Collection[str]) -> bool:
+    """Return True if a record has the columns that `export` writes. In other files, no column has a special meaning."""
+    return "key" in columns and "value" in columns
+
+
+def _check_encoding(cell: object, source: RowSource) -> None:
+    """Raise ValueError if the column `ENCODED_AS` contradicts an encoding that is only assumed."""
+    if source.encoding is None and cell != source.text_encoding and isinstance(cell, str) and cell in DECODERS:
+        raise ValueError(f"the row was exported with --encoding {cell}: pass that option here too")
 
 
 def _empty_cells(source: RowSource, note: Note) -> EmptyCells:
@@ -287,7 +298,9 @@ def _csv_rows(
     key_of = compile_spec(source.key, head.columns, null)
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
     decode = DECODERS[source.text_encoding]
-    expires_at = head.columns.index(EXPIRES) if source.with_expiry and EXPIRES in head.columns else None
+    special = {name: at for at, name in enumerate(head.columns)} if _is_export(head.columns) else {}
+    expires_at = special.get(EXPIRES) if source.with_expiry else None
+    encoding_at = special.get(ENCODED_AS)
     check_above(head, note, is_filled)
     in_key = [head.columns.index(name) for name in spec_columns(source.key)]
 
@@ -302,6 +315,8 @@ def _csv_rows(
                 continue
             for line, cells in zip(*piece, strict=True):
                 try:
+                    if encoding_at is not None:
+                        _check_encoding(cells[encoding_at], source)
                     expires = 0 if expires_at is None or cells[expires_at] == null else _expiry(cells[expires_at])
                     yield Row(line, decode(key_of(cells)), decode(value_of(cells)), expires)
                 except ValueError as error:
@@ -330,7 +345,9 @@ def _json_rows(text: TextIO, source: RowSource, note: Note) -> Iterator[Row | Ba
             for name in empty.counts:
                 if not _member_text(row, name, False):
                     empty.found(name, line)
-            expires = _expiry(row.get(EXPIRES)) if source.with_expiry else 0
+            special = row if _is_export(row) else {}
+            _check_encoding(special.get(ENCODED_AS), source)
+            expires = _expiry(special.get(EXPIRES)) if source.with_expiry else 0
             key = decode(key_of(row))
             yield Row(line, key, decode(compact_json(record) if source.whole_row else value_of(row)), expires)
         except (ValueError, RecursionError) as error:

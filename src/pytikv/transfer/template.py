@@ -122,6 +122,8 @@ DECODERS: dict[str, Callable[[str], bytes]] = {
 
 EXPIRES: Final = "key_expires"
 """The column with the Unix time at which a raw key expires. Files of other programs are unlikely to have this name."""
+ENCODED_AS: Final = "key_encoding"
+"""The column in which `export` names the encoding of keys and values, unless it is the default."""
 
 ENCODERS: dict[str, Callable[[bytes], str]] = {
     "text": lambda data: data.decode("utf-8"),

@@ -55,6 +55,20 @@ def test_a_row_with_an_unreadable_time_is_bad(run, kv, expires):
     done = run("import", "-", "--format", "jsonl", stdin=json.dumps({"key": "k", "value": "v", "key_expires": expires}))
     assert (done.code, kv.get(b"k")) == (1, None)
     assert "must be a Unix time" in done.err
+    assert "--no-expiry" in done.err
+
+
+@pytest.mark.parametrize(
+    ("form", "text"), [("csv", "id,key_expires\na,1700000000\n"), ("jsonl", '{"id": "a", "key_expires": "2020-01-01"}')]
+)
+def test_the_column_of_a_file_that_is_no_export_is_only_data(run, kv, form, text):
+    assert run("import", "-", "--format", form, "--key", "{id}", "--value-json", stdin=text).code == 0
+    assert kv.batch_get_ttl([b"a"]) == {b"a": None}
+
+
+def test_an_export_keeps_its_expiry_under_other_keys(run, kv):
+    assert run("import", "-", "--format", "csv", "--key", "new/{key}", stdin=run("export", "-").out).code == 0
+    assert kv.get_ttl(b"new/session")
 
 
 def test_an_export_without_expiry_asks_for_none(run, kv, monkeypatch):
@@ -69,3 +83,4 @@ def test_a_store_without_ttl_has_no_column_and_takes_no_expiring_key(run):
         assert run("export", "-", "--url", url).out == "key,value\nk,v\n"
         done = run("import", "-", "--format", "csv", "--url", url, stdin="key,value,key_expires\ns,1,99999999999\n")
         assert (done.code, kv.get(b"s")) == (1, None)
+        assert "--no-expiry" in done.err

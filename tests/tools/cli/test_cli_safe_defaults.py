@@ -94,3 +94,27 @@ def test_a_transaction_that_only_reads_prints_each_pair_as_it_arrives(run, url, 
 def test_a_log_gets_every_bad_row(run):
     done = run("import", "-", "--format", "jsonl", "--on-bad", "skip", stdin="{}\n" * 30)
     assert done.err.count("no member") == 30
+
+
+@pytest.mark.parametrize("name", ["out.csv", "out.jsonl"])
+@pytest.mark.parametrize("encoding", ["hex", "base64", "text"])
+def test_an_export_is_not_imported_in_another_encoding(run, url, tmp_path, name, encoding):
+    file, pairs = str(tmp_path / name), {b"a\\\\b": b"1"}
+    with pytikv.RawClient.connect(url) as kv:
+        kv.batch_put(pairs)
+        assert run("export", file, "--encoding", encoding).code == 0
+        kv.delete_range(None, None)
+        done = run("import", file)
+        assert (done.code, f"--encoding {encoding}" in done.err, list(kv.scan())) == (1, True, [])
+        assert run("import", file, "--encoding", encoding).code == 0
+        assert dict(kv.scan()) == pairs
+
+
+def test_an_import_resumes_only_into_its_own_store(run, tmp_path):
+    (tmp_path / "in.csv").write_text("key,value\na,1\nb,2,bad\n")
+    words = ["import", str(tmp_path / "in.csv"), "--resume", str(tmp_path / "progress"), "--url"]
+    first, other = (f"embedded://{tmp_path / name}" for name in ("first", "other"))
+    assert run(*words, first).code == 1
+    done = run(*words, other, "--on-bad", "skip")
+    assert (done.code, "into another" in done.err) == (2, True)
+    assert run(*words, first, "--on-bad", "skip").code == 0

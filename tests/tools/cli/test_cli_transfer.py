@@ -58,7 +58,8 @@ def test_export_to_standard_output(run: Run) -> None:
     run("put", "a", "1")
     done = run("export", "-")
     assert (done.out, done.err) == ("key,value,key_expires\na,1,\n", "1 pair written to standard output\n")
-    assert run("export", "-", "--format", "jsonl", "--encoding", "hex").json() == {"key": "61", "value": "31"}
+    in_hex = run("export", "-", "--format", "jsonl", "--encoding", "hex").json()
+    assert in_hex == {"key": "61", "value": "31", "key_encoding": "hex"}
     assert run("export", "x.unknown").code == 2
 
 
@@ -241,7 +242,7 @@ def test_exported_pairs_are_no_formulas_and_come_back(run, tmp_path, encoding, c
     run("put", "b", "'t")
     before, path = run("scan").out, tmp_path / "pairs.csv"
     assert "1 cell marked" in run("export", str(path), "--encoding", encoding, "--no-expiry").err
-    assert f",{cell}\n" in path.read_text()
+    assert path.read_text().splitlines()[1].split(",")[1] == cell
     assert "would run 1 cell" in run("export", "-", "--encoding", encoding, "--no-spreadsheet").err
     run("delete", "--prefix", "", "--yes")
     assert (run("import", str(path), "--encoding", encoding).code, run("scan").out) == (0, before)

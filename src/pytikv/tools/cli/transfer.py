@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
+from pytikv.settings.kinds import FOR_TTL
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
 from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimiter_of, print_loaded, tell_of_formulas
@@ -153,6 +154,10 @@ def _load(
         _importing_client(url) as client,
         output.task(name, known=bool(origin.size_bytes), total=origin.size_bytes) as update,
     ):
+        if checkpoint is not None:
+            checkpoint.bind(
+                f"{client.cluster_id}/{client.config.keyspace or 'DEFAULT'}/{client.config.cf or 'default'}"
+            )
 
         def progress(report: LoadReport) -> None:
             update(completed=origin.position(), detail=f"{report.rows:,} rows")
@@ -210,6 +215,8 @@ def _finish(report: LoadReport, checkpoint: Checkpoint | None, *, as_json: bool)
         output.print_json(_record(report))
     else:
         _describe(report, resumable=checkpoint is not None)
+    if FOR_TTL in str(report.error):
+        output.note("the file has keys that expire: add --no-expiry to store them without expiry")
     if report.error is not None:
         raise typer.Exit(fail(report.error, as_json=as_json))
     if not report.complete:
@@ -236,7 +243,9 @@ def _describe(report: LoadReport, *, resumable: bool) -> None:
     if report.duplicates.count:
         output.note(report.duplicates.note)
     if report.expired:
-        output.note(f"{output.amount(report.expired, 'row')} left out: the time in key_expires has passed")
+        output.note(
+            f"{output.amount(report.expired, 'row')} left out: the time in key_expires has passed (see --no-expiry)"
+        )
     bad = [f"line {row.line}: {row.reason}" for row in report.bad]
     print_loaded(report.rows, report.seconds, report.rows_per_second, report.skipped, bad)
     if not report.complete:
