@@ -12,6 +12,7 @@ import pytikv
 from pytikv.tools.simulation.fleet import URL
 from pytikv.wire.request_headers import RequestHeaders
 from pytikv.wire.ways import join_way
+from tests.support.serving import Serving
 
 
 class Provider:
@@ -304,3 +305,22 @@ def test_a_token_needs_tls_or_a_way_within_the_machine(way: str, is_secure: bool
     headers.is_secure = is_secure
     with contextlib.nullcontext() if is_sent else pytest.raises(pytikv.ConfigError):
         assert b"Bearer t" in headers.encode("/path", (("authorization", "Bearer t"),))
+
+
+@pytest.mark.parametrize("of_user", [False, True])
+def test_a_token_goes_by_the_address_that_is_reached(monkeypatch, of_user) -> None:
+    """Both names lead to this machine, but only one of them counts as local."""
+    options = {} if of_user else {"token_provider": lambda: "secret"}
+
+    def get(local: str) -> None:
+        monkeypatch.setattr("pytikv.wire.request_headers.is_loopback_host", lambda host: host == local)
+        with (
+            pytikv.RawClient.connect(server.url, addresses={"*": "localhost"}, **options) as kv,
+            pytikv.context(user_token="secret" if of_user else None),
+        ):
+            kv.get(b"a")
+
+    with Serving() as server:
+        get(local="localhost")
+        with pytest.raises(pytikv.ConfigError, match="not sent to localhost"):
+            get(local="127.0.0.1")

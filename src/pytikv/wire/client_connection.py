@@ -65,7 +65,7 @@ class ClientConnection(ConnectionHandler):
         # The order of a set depends on memory addresses, and simulations must be repeatable.
         self._calls: dict[Call, None] = {}
         self._waiting: deque[tuple[UnaryCall, bytes, bytes]] = deque()
-        self._headers = RequestHeaders(address, self.config.token_without_tls)
+        self._headers = RequestHeaders(address, self.config.token_without_tls, self.config.locate)
         self._timer = LazyTimer(rt, self._tick)
         self._keepalive = Keepalive(self.config.keepalive, self.config.keepalive_timeout, rt.now())
         self.used_at = self.opened_at = rt.now()

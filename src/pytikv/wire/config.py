@@ -34,6 +34,8 @@ class ChannelConfig:
     """On an exclusive runtime, the connection ends if a request times out after so long a silence."""
     token_without_tls: bool = False
     """Whether a token may be sent to another machine without TLS."""
+    locate: Callable[[str, int], tuple[str, int]] | None = None
+    """Returns the host and port to which the runtime really connects for an address. None: the address itself."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -3,25 +3,29 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from pytikv._version import __version__
-from pytikv.codec.address import is_loopback_host, split_address
+from pytikv.codec.address import is_loopback_host, join_address, split_address
 from pytikv.errors import ConfigError
 from pytikv.wire import grpc
 from pytikv.wire.http2.headers import Header, encode_headers
 from pytikv.wire.ways import FORWARDED_HOST, split_way
 
 Metadata = tuple[tuple[str, str | bytes], ...]
+Locate = Callable[[str, int], tuple[str, int]]
 
 _BLOCKS_KEPT: Final = 256
 _AUTHORIZATION: Final = "authorization"
 
 
-def check_token_without_tls(way: str) -> None:
-    """Raise ConfigError unless a token that is sent on this way stays on the machine."""
-    for address in filter(None, split_way(way)):
+def check_token_without_tls(way: str, locate: Locate | None = None) -> None:
+    """Raise ConfigError unless a token that is sent on this way stays on the machine. See `ChannelConfig.locate`."""
+    *onward, first = filter(None, split_way(way))
+    if locate is not None:
+        first = join_address(*locate(*split_address(first)))
+    for address in (*onward, first):
         if not is_loopback_host(split_address(address)[0]):
             raise ConfigError(
                 f"the token is not sent to {address}, because the connection has no TLS: use TLS, or set "
@@ -35,7 +39,8 @@ class RequestHeaders:
     `address` may be a way through a forwarder (`ways`).
     """
 
-    def __init__(self, address: str, token_without_tls: bool = False) -> None:
+    def __init__(self, address: str, token_without_tls: bool = False, locate: Locate | None = None) -> None:
+        self._locate = locate
         self.is_secure = False
         self._way = address
         self._token_without_tls = token_without_tls
@@ -53,7 +58,7 @@ class RequestHeaders:
         if metadata:
             has_token = any(name == _AUTHORIZATION for name, _ in metadata)
             if has_token and not (self.is_secure or self._token_without_tls):
-                check_token_without_tls(self._way)
+                check_token_without_tls(self._way, self._locate)
             block += encode_headers(_encode_metadata(metadata))
         if self.authorization and not has_token:
             block += encode_headers(_encode_metadata(self.authorization))

@@ -171,7 +171,7 @@ class Connector:
         if self.slots.is_closed:
             raise ClientClosed("the client was closed")
         if self._settings.tokens is not None and self._tls is None and not self._settings.channel.token_without_tls:
-            check_token_without_tls(state.name)
+            check_token_without_tls(state.name, self._settings.channel.locate)
         start = self._rt.now()
         channel = ClientChannel(self._rt, address=state.name, config=self._channel_config(state))
         try:

@@ -43,7 +43,7 @@ from pytikv.observe.state import ClusterStats
 from pytikv.rt.interface import Runtime
 from pytikv.rt.locks import mutex
 from pytikv.rt.tls import TlsContext, load_client_tls
-from pytikv.settings.addresses import advice
+from pytikv.settings.addresses import advice, locate
 from pytikv.settings.client_config import ClientConfig, check_config
 from pytikv.settings.url import Target
 from pytikv.wire.batch_commands import watch_frames
@@ -174,6 +174,7 @@ def _pool(
         keepalive_timeout=config.keepalive_timeout,
         on_health_feedback=on_feedback,
         token_without_tls=config.token_without_tls,
+        locate=functools.partial(locate, config.addresses),
         # Behind a proxy, a cut link still accepts connections. A write that is sent into one has an unknown outcome.
         waits_for_settings=config.forwarding,
         # A write is repeated on another way, so no other thread may keep its first copy waiting in a cut link.
