@@ -7,6 +7,7 @@ import sys
 import pytest
 
 import pytikv
+from pytikv.model.patterns import GroupCommit
 
 
 @pytest.fixture
@@ -39,8 +40,15 @@ def test_run_refuses_an_option_that_its_function_names_too(db, function):
 
 
 def test_run_refuses_an_option_if_its_function_takes_any_keyword(db):
-    with pytest.raises(pytikv.InvalidArgument, match="run takes priority="):
+    with pytest.raises(pytikv.InvalidArgument, match=r"run takes priority= .* does not get this value"):
         db.run(lambda txn, **fields: fields, priority="high")
+
+
+def test_run_is_quiet_if_the_default_is_the_given_value(db):
+    assert db.run(open_ticket, 1, priority="NORMAL".lower()) == "normal"
+    assert db.run(lambda txn, attempts=3: attempts, attempts=3) == 3
+    key = (1, "a")
+    assert GroupCommit(db).run(lambda txn, key=key: key, key=key) == key
 
 
 def test_run_refuses_its_keyword_attempts_too(db):

@@ -55,22 +55,22 @@ def plain_result(result: T) -> T:
 
 
 def check_keywords(
-    fn: Callable[..., object], args: Sequence[object], options: Collection[str], strict: bool, **named: object
+    fn: Callable[..., object], args: Sequence[object], options: Mapping[str, object], strict: bool, **named: object
 ) -> None:
     """Report keywords of `run` that may be meant for its function. For fields of a table, raise WrongType.
 
-    `options` are the names of the given `TxnOptions`, and `named` are the other keywords that this `run` has.
+    `options` are the given `TxnOptions`, and `named` are the other keywords that this `run` has.
     """
     _refuse_fields_as_options(fn, options, named)
     if not _OPTIONS.issuperset(options):
         _refuse_parameters(fn, [name for name in options if name not in _OPTIONS])
     # An unknown option is left out here, because it raises an error later.
-    given = [name for name in options if name in _OPTIONS]
-    given += [name for name, value in named.items() if value is not NOT_GIVEN]
+    given = {name: value for name, value in options.items() if name in _OPTIONS}
+    given |= {name: value for name, value in named.items() if value is not NOT_GIVEN}
     for name in _left_at_default(fn, args, given):
         title = getattr(fn, "__name__", "the function")
         text = (
-            f"run takes {name}= as its own option, so {title} gets the default of its parameter {name!r}. Pass the "
+            f"run takes {name}= as its own option, so {title} does not get this value. Pass the "
             f"function's value by position, or with functools.partial(function, {name}=...)"
         )
         error = InvalidArgument(f"{text}. The function has not run. With strict=False, this is a warning")
@@ -92,8 +92,9 @@ def _refuse_parameters(fn: Callable[..., object], unknown: Sequence[str]) -> Non
             )
 
 
-def _left_at_default(fn: Callable[..., object], args: Sequence[object], names: Sequence[str]) -> list[str]:
-    """Return those of `names` that are parameters of `fn`, and keep their default in the call `fn(txn, *args)`."""
+def _left_at_default(fn: Callable[..., object], args: Sequence[object], given: Mapping[str, object]) -> list[str]:
+    """Return the given names that `fn` takes, and for which the call `fn(txn, *args)` leaves another value."""
+    names = list(given)
     if not names or _lacks_parameters(fn, names):
         return []
     try:
@@ -104,12 +105,20 @@ def _left_at_default(fn: Callable[..., object], args: Sequence[object], names: S
         return []
     if isinstance(fn, functools.partial):
         passed.update(fn.keywords)
-    optional = [one.name for one in declared.parameters.values() if one.default is not one.empty]
+    defaults = {one.name: one.default for one in declared.parameters.values() if one.default is not one.empty}
+    passed.update(name for name in names if name in defaults and _is_same(defaults[name], given[name]))
+    optional = list(defaults)
     kinds = {one.kind for one in declared.parameters.values()}
     # With `*args` too, the function is usually a decorator's wrapper, which says nothing about its keywords.
     if Parameter.VAR_KEYWORD in kinds and Parameter.VAR_POSITIONAL not in kinds and not _has_its_keywords(fn):
         optional += names
     return [name for name in names if name in optional and name not in passed]
+
+
+def _is_same(default: object, value: object) -> bool:
+    # Other classes may compare in ways of their own, as arrays do.
+    is_plain = type(default) is type(value) and isinstance(value, (str, bytes, int, float))
+    return default is value or (is_plain and default == value)
 
 
 def _has_its_keywords(fn: object) -> bool:

@@ -110,7 +110,7 @@ class GroupCommit:
         if not callable(fn):
             raise WrongType(f"run needs a function, fn(txn, *args), not {type(fn).__name__}")
         if key is not None:
-            check_keywords(fn, args, (), self._db.config.strict, key=key)
+            check_keywords(fn, args, {}, self._db.config.strict, key=key)
         if isinstance(self._db, AsyncTransactionClient):
             return cast("T", self._run_async(fn, args, key))
         notice_fork()
