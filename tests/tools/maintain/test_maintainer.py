@@ -9,6 +9,7 @@ import pytest
 from pytikv.client.base import client_config
 from pytikv.client.txn.gc import pd_gc
 from pytikv.testing.sim import World
+from pytikv.tools.doctor.findings import Finding, Kind, Severity
 from pytikv.tools.doctor.scope import Scope
 from pytikv.tools.maintain.maintainer import RENEW_S, TTL_S, MaintenancePlan, Pauses, maintain, maintain_once
 from pytikv.tools.maintain.status import Status
@@ -245,3 +246,12 @@ def test_a_longer_life_time_sets_no_barrier_beside_tidb(play, monkeypatch):
 
     monkeypatch.setattr(pd_gc, "has_tidb", has_tidb)
     play(scenario)
+
+
+def test_findings_reach_the_log_without_keys():
+    events, text = [], f"a restore from {b'user/ada@example.org/'!r}"
+    status = Status("shop", events.append)
+    status.note_findings("restores", [Finding(Severity.WARNING, text, (text,), text, Kind.RESTORE_STALLED, "backups")])
+    status.note_findings("restores", [])
+    assert len(events) == 2
+    assert "ada@" not in repr(events)

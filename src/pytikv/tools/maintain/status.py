@@ -5,11 +5,12 @@ One task at a time changes a `Status`, and the threads of the endpoints read cop
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pytikv.client.txn.admin.gc import GcReport
-from pytikv.observe.redaction import redacted_text
+from pytikv.observe.redaction import redacted_text, without_keys
 from pytikv.tools.doctor.figures import many
 from pytikv.tools.doctor.findings import Finding, Kind
 
@@ -20,6 +21,11 @@ class Event(NamedTuple):
     name: str
     text: str
     facts: Mapping[str, Any] = {}
+
+
+def _for_logs(one: Finding) -> Finding:
+    title, advice, *evidence = (without_keys(redacted_text(text)) for text in (one.title, one.advice, *one.evidence))
+    return dataclasses.replace(one, title=title, advice=advice, evidence=tuple(evidence))
 
 
 def _duties(found: Sequence[Finding]) -> dict[tuple[Kind, str], Finding]:
@@ -94,12 +100,11 @@ class Status:
 
     def note_findings(self, check: str, found: Sequence[Finding]) -> None:
         """Record the result of a check, and report the findings that have begun or ended."""
-        before, now = _duties(self.findings.get(check, ())), _duties(found)
+        before, now = _duties(self.findings.get(check, ())), _duties(list(map(_for_logs, found)))
         self.findings[check] = tuple(now.values())
         for key, one in now.items():
             if key not in before:
-                facts = one.record() | {"evidence": list(map(redacted_text, one.evidence))}
-                self._tell(Event("finding", f"{one.severity.label}: {one.title}; {one.advice}", facts))
+                self._tell(Event("finding", f"{one.severity.label}: {one.title}; {one.advice}", one.record()))
         for key, one in before.items():
             if key not in now:
                 self._tell(Event("cure", f"ended: {one.title}", {"kind": one.kind, "subject": one.subject}))
