@@ -412,7 +412,13 @@ def test_a_file_counts_only_for_the_size_of_its_own_column_family(tmp_path: Path
 
 @pytest.mark.parametrize(
     ("content", "is_ours", "mode"),
-    [("", True, 0o2770), ("lost+found", True, 0o2770), ("notes", True, 0o2775), ("", False, 0o2775)],
+    [
+        ("", True, 0o2770),
+        ("lost+found", True, 0o2770),
+        (".gitkeep", True, 0o2770),
+        ("notes", True, 0o2775),
+        ("", False, 0o2775),
+    ],
 )
 def test_others_lose_their_access_to_an_empty_folder_of_ours(tmp_path, monkeypatch, content, is_ours, mode):
     path = tmp_path / "store"

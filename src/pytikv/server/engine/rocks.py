@@ -591,7 +591,7 @@ def _exclude_others(path: str) -> None:
     # Some file systems have no permissions, and a store works without them.
     with contextlib.suppress(OSError):
         found = os.stat(path)
-        is_empty = set(os.listdir(path)) <= {"lost+found"}
+        is_empty = set(os.listdir(path)) <= {"lost+found", ".gitignore", ".gitkeep", ".keep"}
         if is_empty and found.st_uid == os.geteuid():
             os.chmod(path, stat.S_IMODE(found.st_mode) & ~stat.S_IRWXO)
 
