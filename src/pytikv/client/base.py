@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, NoReturn, Protocol, Ty
 
 from pytikv.calls.service_classes import Sla
 from pytikv.client.arguments import check_range
+from pytikv.client.batch_writers import report_unsent
 from pytikv.client.connecting import Connecting
 from pytikv.client.lifetime import Backend, Closed, Connection
 from pytikv.client.unfinished import refuse_unfinished
@@ -189,11 +190,17 @@ class AsyncBase(Generic[BackendT]):
 
     async def close(self) -> None:
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client
-        from `with_options` closes only itself. May be called again."""
+        from `with_options` closes only itself. May be called again.
+
+        Raises IncompleteWrite afterwards if a batch writer outside a `with` block was not flushed.
+        """
         notice_fork()
         if self.is_owner and self._connection.inheritance is None:
             self._connection.rt.check_loop()
+            backend = self._connection.backend
             await self._connection.close(self._finish)
+            if backend is not None:
+                report_unsent(self._connection.unsent_batches, strict=backend.config.strict)
         else:
             self._connection.end(self)
 
@@ -229,6 +236,9 @@ class AsyncBase(Generic[BackendT]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        if error is not None and self.is_owner:
+            # The block's own error explains them, and must not be replaced.
+            self._connection.unsent_batches.clear()
         await self.close()
 
     @property

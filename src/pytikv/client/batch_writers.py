@@ -8,7 +8,9 @@ from typing import Any, Generic, Self, TypeVar
 
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import BatchResult, ItemT, log_errors, raise_errors
+from pytikv.errors import IncompleteWrite, Outcome
 from pytikv.rt.caller import CallerRuntime
+from pytikv.settings.strictness import Hazard, report
 
 CoreT = TypeVar("CoreT", bound="AsyncWriter[Any]")
 
@@ -16,9 +18,12 @@ CoreT = TypeVar("CoreT", bound="AsyncWriter[Any]")
 class AsyncWriter(Generic[ItemT]):
     """The base of the asyncio writers. The end of the block sends the rest, unless the block has failed."""
 
-    def __init__(self, max_items: int | None, max_bytes: int) -> None:
+    def __init__(self, max_items: int | None, max_bytes: int, unsent: set[object]) -> None:
+        """`unsent` has a token of this writer while it has items that no end of a block will send."""
         self._max_items = sys.maxsize if max_items is None else check_count("max_items", max_items)
         self._max_bytes = check_count("max_bytes", max_bytes)
+        self._unsent = unsent
+        self._token = object()
         self._is_closed = False
         self._flush_raises = True
         """False if the errors are reported later: by the end of a `with` block, or by a load."""
@@ -28,6 +33,14 @@ class AsyncWriter(Generic[ItemT]):
     async def flush(self) -> BatchResult[ItemT]:
         """Send the collected items, and return the result so far."""
         raise NotImplementedError
+
+    def _note_waiting(self) -> None:
+        """Note that a batch has got its first item."""
+        if self._flush_raises:
+            self._unsent.add(self._token)
+
+    def _note_sent(self) -> None:
+        self._unsent.discard(self._token)
 
     def _flushed(self) -> BatchResult[ItemT]:
         """Return the result at the end of `flush`."""
@@ -42,6 +55,7 @@ class AsyncWriter(Generic[ItemT]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        self._note_sent()
         if error is None:
             await self.flush()
         self._is_closed = True
@@ -50,6 +64,18 @@ class AsyncWriter(Generic[ItemT]):
         else:
             # The block's own error must not be replaced.
             log_errors(self.result)
+
+
+def report_unsent(unsent: set[object], *, strict: bool) -> None:
+    """Report, at the end of a client, the writers whose items were not sent."""
+    if not unsent:
+        return
+    unsent.clear()
+    text = (
+        "the client is closed, but a batch has items that were never sent, so they are not stored: use the batch in a "
+        "`with` statement, or call its flush()"
+    )
+    report(Hazard.UNSENT_BATCH, IncompleteWrite(text, outcome=Outcome.NOT_APPLIED), strict=strict)
 
 
 class Writer(Generic[CoreT, ItemT]):

@@ -141,6 +141,9 @@ class BlockingBase(Generic[CoreT]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        if error is not None and self._last_core.is_owner:
+            # The block's own error explains them, and must not be replaced.
+            self._last_core._connection.unsent_batches.clear()
         self.close()
 
     def _close_during_call(self) -> None:
@@ -153,11 +156,13 @@ class BlockingBase(Generic[CoreT]):
         self._closer.join(_HANDLER_WAIT_S)
 
     def _close(self) -> None:
-        # The client may be closed already.
-        with contextlib.suppress(ClientClosed):
-            self._rt.run(self._core.close())
-        if self._core.is_owner:
-            self._rt.close()
+        try:
+            # The client may be closed already.
+            with contextlib.suppress(ClientClosed):
+                self._rt.run(self._core.close())
+        finally:
+            if self._core.is_owner:
+                self._rt.close()
 
     @classmethod
     def _connect(cls: type[SelfT], target: ConnectTarget, options: Mapping[str, Any], *, needs_all_data: bool) -> SelfT:
@@ -187,7 +192,10 @@ class BlockingBase(Generic[CoreT]):
 
     def close(self) -> None:
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client
-        from `with_options` closes only itself. May be called again."""
+        from `with_options` closes only itself. May be called again.
+
+        Raises IncompleteWrite afterwards if a batch writer outside a `with` block was not flushed.
+        """
         # By hand: the runtime can be closed only after its last call.
         if close_unused(self):
             return

@@ -135,6 +135,8 @@ class Connection:
         """The Unix times at which recently swapped keys expire (`client.raw.updates`)."""
         self.lasting_counters: OrderedDict[bytes, None] = OrderedDict()
         """Recent keys whose last write was an increment that left no expiry, oldest first (`client.raw.updates`)."""
+        self.unsent_batches: set[object] = set()
+        """A token for each batch writer outside a `with` block that has collected items (`client.batch_writers`)."""
         self.inheritance: ClientConfig | None = None
         """The options for a successor. Set in a forked child, until the owner is closed there."""
         self.successor: Connection | None = None

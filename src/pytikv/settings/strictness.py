@@ -35,6 +35,10 @@ class Hazard(enum.Enum):
         "`run` takes a keyword as its option, while its function's parameter of that name gets only its default.",
         "`priority=` is meant for the transaction, and the function's default is right.",
     )
+    UNSENT_BATCH = (
+        "A client is closed while a batch writer outside a `with` block has items that it has not sent.",
+        "The program has given up the batch after an error.",
+    )
     SWAPPED_BOUNDS = (
         "The start of a reverse scan is above its end.",
         "The bounds are computed, and may describe an empty range.",

@@ -62,7 +62,9 @@ def simulated(
     with World(3) as world:
         store.rt = world.process("main")
         backend: Any = store
-        writer = AsyncRawBatchWriter(store.rt, lambda: backend, **{"max_items": None, "max_bytes": 1 << 20, **options})
+        writer = AsyncRawBatchWriter(
+            store.rt, lambda: backend, unsent=set(), **{"max_items": None, "max_bytes": 1 << 20, **options}
+        )
 
         async def run() -> None:
             async with writer:
@@ -168,7 +170,7 @@ def test_an_interrupted_flush_is_in_the_result() -> None:
     store = Cut(lambda key, attempt: ConnectionFailed("busy", retryable=True) if key > KEYS[59] else None)
     with World(3) as world:
         store.rt = world.process("main")
-        writer = AsyncRawBatchWriter(store.rt, lambda: store, max_items=None, max_bytes=1 << 20)  # type: ignore[arg-type, return-value]
+        writer = AsyncRawBatchWriter(store.rt, lambda: store, unsent=set(), max_items=None, max_bytes=1 << 20)  # type: ignore[arg-type, return-value]
 
         async def run() -> None:
             await put_all(writer, KEYS)
@@ -246,7 +248,7 @@ def test_a_flush_ends_after_timeout_with_all_its_retries(refusals: int) -> None:
     store.config = ClientConfig(timeout=1)
 
     async def run() -> None:
-        batch = AsyncRawBatchWriter(store.rt, lambda: store, max_items=None, max_bytes=100)
+        batch = AsyncRawBatchWriter(store.rt, lambda: store, unsent=set(), max_items=None, max_bytes=100)
         await batch.put(b"k", b"v")
         began = store.rt.now()
         with pytest.raises(pytikv.IncompleteWrite):

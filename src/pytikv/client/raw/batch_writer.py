@@ -51,9 +51,10 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
         *,
         max_items: int | None,
         max_bytes: int,
+        unsent: set[object],
         on_puts: Callable[[list[Write]], None] = lambda _: None,
     ) -> None:
-        super().__init__(max_items, max_bytes)
+        super().__init__(max_items, max_bytes, unsent)
         self._rt = rt
         self._on_puts = on_puts
         self._backend = backend
@@ -89,6 +90,8 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
         if self._is_closed:
             raise InvalidArgument("the batch has ended: begin a new one")
         waiting = self._waiting
+        if not waiting:
+            self._note_waiting()
         waiting[key] = write
         self._bytes += size
         return self._bytes >= self._max_bytes or len(waiting) >= self._max_items
@@ -96,6 +99,7 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
     async def flush(self) -> BatchResult[bytes]:
         """Send the collected items, and return the result so far."""
         waiting, self._waiting, self._bytes = self._waiting, {}, 0
+        self._note_sent()
         try:
             await self._send_all(waiting)
         except BaseException:

@@ -272,6 +272,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
             lambda: client._backend,
             max_items=max_items,
             max_bytes=max_bytes,
+            unsent=self._connection.unsent_batches,
             on_puts=partial(updates.forget_counters, self._connection),
         )
 

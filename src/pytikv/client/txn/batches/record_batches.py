@@ -220,7 +220,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         concurrency: int,
         expect_new: bool = False,
     ) -> None:
-        super().__init__(max_items, max_bytes)
+        super().__init__(max_items, max_bytes, db._connection.unsent_batches)
         # A load reports its errors itself.
         self._flush_raises = not expect_new
         check_count("concurrency", concurrency, low=1, high=1024)
@@ -312,6 +312,8 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         # A load is checked once, when it begins.
         if not self._is_load:
             check_write(self._db._backend, "a batch", operation.item[0])
+        if not self._waiting:
+            self._note_waiting()
         self._waiting[operation.place] = operation
         self.waiting_bytes += operation.size
         self.is_full = self.waiting_bytes >= self._max_bytes or len(self._waiting) >= self._max_items
@@ -320,6 +322,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
     async def flush(self) -> BatchResult[Item]:
         """Write the collected records and return the result so far."""
         self._sent, self._waiting, self.waiting_bytes, self.is_full = self._waiting, {}, 0, False
+        self._note_sent()
         operations = list(map(self._sent.__getitem__, sorted(self._sent)))
         if operations:
             try:
