@@ -46,6 +46,7 @@ YAML = {
     "file": (lambda: "#" * (MAX_BYTES + 1), LARGE),
     "base 60": (lambda: "a: 1" + ":1" * 1000, "a number of more than 1,000 characters"),
     "wrong tag": (lambda: "a: !!int secret", "a value does not fit its type$"),
+    "wrong escape": (lambda: 'a: "\\UFFFFFFFF"', "a value does not fit its type$"),
 }
 TOML = {
     "arrays": (lambda: "a = " + "[" * 900 + "]" * 900, DEEP),

@@ -167,6 +167,11 @@ class CatalogRow:
         return CatalogRow.decode, (self.encode(),)
 
     @property
+    def is_automatic(self) -> bool:
+        """Whether a write of a later version of pytikv has stored the schema, without a migration."""
+        return bool(self.schema and self.unknown.get("automatic"))
+
+    @property
     def index_states(self) -> dict[str, str]:
         """Like `indexes`, without the version marks."""
         return {name: state for name, state in self.indexes.items() if not marked_version(name)}

@@ -47,17 +47,21 @@ async def is_managed(reader: Reader, place: Place) -> bool:
 
 async def has_automatic_schema(reader: Reader, place: Place) -> bool:
     """Return True if a write of a later version of pytikv has stored a table's schema, without a migration."""
-    row = CatalogRow.decode(await reader.get(place.catalog_key))
-    return bool(row.schema and row.unknown.get("automatic"))
+    return CatalogRow.decode(await reader.get(place.catalog_key)).is_automatic
+
+
+def later_schema(place: Place) -> str:
+    """Return the reason and the advice for a refused change of a table with an automatic schema."""
+    return (
+        f"a later version of pytikv has stored the schema of table {place.name!r}. Its rows are intact, but this "
+        "version cannot change the table: upgrade pytikv first"
+    )
 
 
 async def refuse_managed(reader: Reader, place: Place, operation: str) -> None:
     """Raise SchemaError if a call that goes by a declaration meets a managed table."""
     if await has_automatic_schema(reader, place):
-        raise SchemaError(
-            f"a later version of pytikv has stored the schema of table {place.name!r}, so {operation} does not work on "
-            "it: use that version"
-        )
+        raise SchemaError(f"{operation} does not work here: {later_schema(place)}")
     if await is_managed(reader, place):
         raise SchemaError(
             f"table {place.name!r} is managed by migrations, so {operation} does not work on it: write a migration "

@@ -347,16 +347,19 @@ def test_the_calls_that_go_by_a_declaration_refuse_a_managed_table(db):
     assert pairs(db) == before
 
 
-@pytest.mark.usefixtures("shop")
-def test_the_calls_of_a_start_pass_a_table_whose_schema_a_later_version_has_stored(db):
+def test_the_calls_of_a_start_pass_a_table_whose_schema_a_later_version_has_stored(shop, db):
     table = orders()
     key = table.schema.place.catalog_key
     db.run(lambda txn: txn.put(key, json.dumps(json.loads(txn.get(key)) | {"automatic": True}).encode()))
     before = pairs(db)
-    assert model.plan(db, [table]) == model.apply(db, [table]) == []
+    assert (
+        model.plan(db, [table]) == model.apply(db, [table]) == model.accept(db, [table], [f"{table.name}.user"]) == []
+    )
     assert table.build_index(db, "user").changed == 0
     with pytest.raises(SchemaError, match="a later version of pytikv has stored the schema"):
         table.drop_index(db, "other")
+    with pytest.raises(SchemaError, match="Its rows are intact"):
+        shop.apply(db)
     assert pairs(db) == before
 
 

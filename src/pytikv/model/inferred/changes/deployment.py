@@ -168,6 +168,9 @@ async def _plan(db: AsyncTransactionClient, tables: list[Table[Any]], sample: in
 async def _accept(
     db: AsyncTransactionClient, tables: list[Table[Any]], names: list[str], sample: int | None
 ) -> list[Step]:
+    complete = [table for table in tables if await _needs_nothing(db, table)]
+    tables = [table for table in tables if table not in complete]
+    names = [name for name in names if not any(f"{name}.".startswith(f"{table.name}.") for table in complete)]
     for table in tables:
         await fence_of(db, table.schema.place)
         await refuse_managed(await db.snapshot(), table.schema.place, "accept")

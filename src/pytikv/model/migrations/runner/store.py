@@ -15,7 +15,7 @@ from pytikv.model.catalog.closed_tables import CREATING, TOMBSTONE
 from pytikv.model.catalog.followed import refuse_followed
 from pytikv.model.catalog.leases import Leases
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.catalog.transitions import is_empty, later_schema
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.files import unsquashed
 from pytikv.model.migrations.runner import positions, records
@@ -114,6 +114,8 @@ def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) 
     # pytikv 0.1.0 drops the digest when it writes the catalog row. The adoption then begins again.
     if not row.schema and (record is None or record.adoption):
         return None
+    if row.is_automatic:
+        raise SchemaError(later_schema(place))
     if not row.schema or record is None or place.schema_key not in values:
         raise SchemaError(
             f"the managed table {place.name!r} has lost its schema or the record of its migrations: restore the whole "

@@ -73,10 +73,11 @@ def plan(
 
 def _unmanaged(db: TransactionClient, tables: Collection[Table[Any]]) -> list[Table[Any]]:
     """Leave out the managed tables of a module that has both kinds. If it has no others, the call refuses them."""
-    from pytikv.model.catalog.transitions import is_managed
+    from pytikv.model.catalog.transitions import has_automatic_schema, is_managed
     from pytikv.model.storage.dispatch import in_transaction
 
     managed = [table for table in tables if in_transaction(db, is_managed, table.schema.place)]
+    managed = [table for table in managed if not in_transaction(db, has_automatic_schema, table.schema.place)]
     if len(managed) == len(tables):
         return managed
     for table in managed:
