@@ -144,6 +144,19 @@ def test_a_new_unique_index_checks_no_write_until_it_is_built(db):
         old.put(db, old.cls(3, "a"))
 
 
+def test_a_cascade_does_not_wait_for_a_unique_index_of_another_class(db):
+    def release(**options):
+        refs = {"boss": Ref("t", "set_null")}
+        return table(name=TEXT, boss=(int | None, None), options={"index": ["boss"], "refs": refs, **options})
+
+    old, new = release(), release(unique=[Index("name", covering=["boss"])])
+    old.put_many(db, [old.cls(1, "a"), old.cls(2, "a", 1)])
+    with pytest.raises(UniqueViolation):
+        new.build_index(db, "name")
+    old.delete(db, 1)
+    assert old.get(db, 2).boss is None
+
+
 def test_an_index_with_code_leaves_the_rows_readable(db):
     old = table(name=TEXT, options={"index": ["name"]})
     old.put(db, old.cls(1, "a"))

@@ -100,7 +100,7 @@ class BoundRows(Rows[R]):
         self._own_names: dict[str | None, str] = {name: own for own, name in fit.names.items()}
         self.omits_expiry = schema.expires is not None and schema.expires not in self._own_names
         self.never_none = {own for own, name in fit.names.items() if not is_nullable(schema.fields[name].written_type)}
-        catalog = BoundCatalog(BoundDeclaration(layout, encoder, schema, fit))
+        catalog = BoundCatalog(BoundDeclaration(layout, encoder, schema, fit, is_own=self._has_program_class))
         self._revision = self._own_names.get(schema.revision, declared.revision)
         super().__init__(encoder, catalog, ids, self._revision, bindings)
         self.layout, self.schema = layout, layout.schema
@@ -186,10 +186,15 @@ class BoundRows(Rows[R]):
 
 
 class BoundDeclaration(Declaration):
-    """A class under one schema. `layout` has the indexes that the class declares, by its own names for them."""
+    """A class under one schema. `layout` has the indexes that the class declares, by its own names for them.
 
-    def __init__(self, layout: Layout, encoder: Encoder[Any], schema: StoredSchema, fit: Fit) -> None:
+    `is_own` is False for a class that was generated from the schema, as for a cascade. It has all indexes, but relies
+    on none of them.
+    """
+
+    def __init__(self, layout: Layout, encoder: Encoder[Any], schema: StoredSchema, fit: Fit, *, is_own: bool) -> None:
         super().__init__(layout, encoder.records, encoder.codec, 0)
+        self._is_own = is_own
         self.stored_schema = schema
         self.digest = digest_of(schema)
         self._encoder = encoder
@@ -239,7 +244,7 @@ class BoundDeclaration(Declaration):
         live = {name: index for name, index in layout.schema.indexes.items() if name in row.live()}
         ready = frozenset(name for name in live if row.indexes[name] == READY)
         # A migration builds an index before classes declare it. Without one, the class that declares it must wait.
-        declared = set(self._index_names.values()) if row.is_automatic else set[str]()
+        declared = set(self._index_names.values()) if row.is_automatic and self._is_own else set[str]()
         unique = {name: index for name, index in layout.schema.indexes.items() if index.is_unique}
         unchecked = frozenset(declared.intersection(unique).difference(ready, row.foreign))
         kept = {name: index for name, index in layout.schema.indexes.items() if name in live or name in unchecked}

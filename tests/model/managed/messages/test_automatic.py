@@ -113,3 +113,10 @@ def test_the_description_of_an_earlier_version_may_have_the_former_name_of_a_num
     description = Description(name="user", key=(), codec="protobuf", **described(view_of(earlier.cls)))
     assert not list(message_differences(schema_of(tuples.table("string email = 2; int64 n = 3")), description))
     assert list(message_differences(schema_of(tuples.table("string mail = 2; sint64 n = 3")), description))
+
+
+def test_an_index_on_a_value_of_a_map_serves_ranges(db):
+    cls = message("int64 id = 1; map<string, int32> meta = 2")
+    table = Table("t", cls, key="id", index=[Index('meta["floor"]', name="floor")])
+    table.put_many(db, [cls(id=1, meta={"floor": 1}), cls(id=2, meta={"floor": 3}), cls(id=3)])
+    assert [row.id for row in table.select(table.c.meta["floor"] >= 2).using("floor").all(db)] == [2]

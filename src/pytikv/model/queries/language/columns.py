@@ -519,7 +519,8 @@ class FieldTypes(Generic[R]):
             # Keys cannot hold a time without a zone.
             needs_zone = name in self._in_keys or "AwareDatetime" in repr(field.hint)
             is_bare_property = name not in records.fields and field.hint is Any
-            is_untyped = is_bare_property or (records.kind == "protobuf" and field.classes is None)
+            is_message_field = records.kind == "protobuf" and name not in self.terms
+            is_untyped = is_bare_property or (is_message_field and field.classes is None)
             subject = Subject(records.table, records.cls, name, is_untyped)
             found = self._types[name] = ValueType(subject, field.hint, field.classes, needs_zone=needs_zone)
             if not found.is_loose and name not in self.by_element:
