@@ -14,11 +14,6 @@ KINDS = pytest.mark.parametrize("kind", ["embedded v1", "embedded v2", "served v
 MODES = pytest.mark.parametrize("atomic", [True, False])
 
 
-def in_a_batch(kv, key):
-    with kv.batch() as writer:
-        writer.put(key, b"1")
-
-
 WRITES = [
     lambda kv, key: kv.put(key, b"1"),
     lambda kv, key: kv.batch_put({key: b"1"}),
@@ -26,7 +21,6 @@ WRITES = [
     lambda kv, key: kv.compare_and_swap(key, None, b"1"),
     lambda kv, key: kv.put_if_absent(key, b"1"),
     lambda kv, key: kv.increment(key),
-    in_a_batch,
 ]
 
 
@@ -142,3 +136,13 @@ def test_the_parts_of_a_deletion_cover_its_range_once_and_the_sent_bounds_are_sh
     for key in [start, end, *keys]:
         covering = [low for low, high in parts if low <= key and (not high or key < high)]
         assert len(covering) == (start <= key and (not end or key < end))
+
+
+def test_a_batch_writer_reports_a_long_key_and_writes_the_other_pairs(new_place):
+    key = b"k" * (LIMIT + 1)
+    with new_place("embedded v1").connect_raw() as kv:
+        with pytest.raises(pytikv.IncompleteWrite, match="max_key_size") as caught, kv.batch() as writer:  # noqa: PT012
+            for one in (b"a", key, b"z"):
+                writer.put(one, b"1")
+        assert list(caught.value.result.errors) == [key]
+        assert [one for one, _ in kv.scan()] == [b"a", b"z"]

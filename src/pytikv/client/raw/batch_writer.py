@@ -68,8 +68,9 @@ class AsyncRawBatchWriter(AsyncWriter[bytes]):
         """Like `put`, but send nothing, and return whether the batch is full."""
         check_key(key)
         check_value(value)
-        if len(key) > self._longest_key:
-            raise key_too_long(len(key), self._backend())
+        if len(key) > self._longest_key and not self._is_closed:
+            self.result.note(key, key_too_long(len(key), self._backend()))
+            return False
         return self._add(key, (key, value, 0 if ttl is None else check_ttl(ttl)), len(key) + len(value))
 
     def add_delete(self, key: bytes) -> bool:
