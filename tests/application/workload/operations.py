@@ -57,8 +57,13 @@ def read_with_validator(table: Table) -> Call:
     """Read all rows with the class of `View.with_validator`. It must refuse a row whose entries it changes."""
     query = Query(table)
 
+    def entries_in(index, row):
+        # With text keys, a row with None in an indexed field has no entry.
+        stored = [entry for entry in index.entries(row) if "keys" not in table.options or None not in entry]
+        return {entry + values_of(row, index.covering) for entry in stored}
+
     def entries(row):
-        return [{entry + values_of(row, one.covering) for entry in one.entries(row)} for one in table.indexes]
+        return [entries_in(index, row) for index in table.indexes]
 
     def expect(db):
         stored = query.rows(db)
