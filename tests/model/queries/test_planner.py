@@ -78,7 +78,7 @@ def test_an_error_has_the_advice_that_helps():
             lambda t: t.select(t.c.name.startswith("x")),
             "has no key or index that begins with name",
         ),
-        ({}, lambda t: t.select(twice=1), "must depend on the record alone"),
+        ({}, lambda t: t.select(twice=1), "A property cannot be indexed: store its value in a field"),
         ({}, lambda t: t.select().using("a"), "has no index 'a'; it has none"),
         ({}, lambda t: t.select(a=1).order_by("a"), "has no key or index that begins with a"),
         ({}, lambda t: t.select(a=1).order_by("id"), re.escape("declare Index('a'), or call allow_scan()")),
