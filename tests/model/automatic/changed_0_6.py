@@ -1,10 +1,11 @@
-"""The tables of `changed_0_6.json`. Each had two classes under pytikv 0.6.0, without a `table apply` between them.
+"""The tables of `changed_0_6.json`. Each had several classes under pytikv 0.6.0, without a `table apply` between them.
 
 That version printed the sample with `python -m tests.model.automatic.changed_0_6`. Do not renew it.
 """
 
 import dataclasses
 import datetime
+import enum
 import json
 import uuid
 
@@ -25,7 +26,17 @@ def homes(**fields):
     return table("nested", count=NUMBER, home=made_by(home, home))
 
 
-# The first class of each pair wrote the row with the id 1, and then the second wrote that with the id 2.
+def staff(*roles, name="Member"):
+    role = enum.IntEnum("Role", roles)
+    member = record(name, role=(role, role.guest))
+    return table("staff", members=made_by(list[member], lambda: [member()]))
+
+
+def plans(default):
+    return table("plans", plan=(str, default))
+
+
+# The classes of each table wrote in turn, the first the row with the id 1, and so on.
 RELEASES = {
     "type": lambda: (table("type", day=(str, str(DAY))), table("type", day=(datetime.date, DAY))),
     "narrower": lambda: (table("narrower", count=(int | None, 0)), table("narrower", count=NUMBER)),
@@ -34,6 +45,9 @@ RELEASES = {
     "list": lambda: (table("list", count=NUMBER), table("list", count=NUMBER, tags=made_by(list[str], lambda: ["a"]))),
     "token": lambda: (table("token", count=NUMBER), table("token", count=NUMBER, token=made_by(uuid.UUID, uuid.uuid4))),
     "nested": lambda: (homes(), homes(keys=made_by(list[str], lambda: ["a"]))),
+    "staff": lambda: (staff("guest", "editor"), staff("guest", "editor", "admin")),
+    "revision": lambda: (table("rev", rev=NUMBER), table("rev", rev=NUMBER, options={"revision": "rev"})),
+    "defaults": lambda: (table("plans"), plans("free"), plans("pro")),
     "no field": lambda: (table("no-field", count=NUMBER, fax=(str, "1")), table("no-field", count=NUMBER)),
     "no revision": lambda: (table("no-rev", rev=NUMBER, options={"revision": "rev"}), table("no-rev", rev=NUMBER)),
     "no expiry": lambda: (table("no-end", until=TIME, options={"expires": "until"}), table("no-end", until=TIME)),

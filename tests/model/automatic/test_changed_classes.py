@@ -8,7 +8,7 @@ import pytest
 
 from pytikv.model import SchemaError
 from tests.model.automatic import changed_0_6
-from tests.model.automatic.changed_0_6 import DAY, RELEASES
+from tests.model.automatic.changed_0_6 import DAY, RELEASES, plans, staff
 from tests.model.automatic.tables import dicts, pairs, table
 
 
@@ -23,6 +23,7 @@ FIRST_ROWS = {
     "narrower": {"count": 0},
     "wider": {"count": 0},
     "expiry": {"until": None},
+    "staff": {"members": [{"role": 1}]},
     "list": {"count": 0, "tags": ["a"]},
     "nested": {"count": 0, "home": {"floor": 0, "keys": ["a"]}},
 }
@@ -50,6 +51,32 @@ def test_a_class_that_is_narrower_than_all_recorded_ones_stores_no_schema(db):
     with pytest.raises(SchemaError, match="allows fewer values than int, its stored type: let a class"):
         script.put(db, script.cls(3))
     assert pairs(db) == before
+
+
+@pytest.mark.parametrize("name", ["wider", "staff", "expiry", "revision"])
+def test_a_script_with_the_first_class_stores_no_schema_that_would_stop_the_last(db, name):
+    first, last = RELEASES[name]()
+    with pytest.raises(SchemaError, match="let a class that declares it write first"):
+        first.delete(db, 3)
+    last.delete(db, 3)
+    first.delete(db, 3)
+
+
+@pytest.mark.parametrize("name", ["Member", "Renamed"])
+def test_a_renumbered_enumeration_in_a_nested_record_is_refused(db, name):
+    with pytest.raises(SchemaError, match=r"'members\.role'.*editor has moved from 2 to 3"):
+        staff("guest", "admin", "editor", name=name).get(db, 1)
+
+
+@pytest.mark.parametrize("default", ["free", "pro"])
+def test_a_migration_chooses_among_the_defaults_that_a_field_has_had(db, migrations, default):
+    one = plans(default)
+    assert one.get(db, 1).plan == default
+    with pytest.raises(SchemaError, match="classes with different defaults for the field 'plan'"):
+        one.delete(db, 4)
+    migrations.make([one], "initial")
+    migrations.apply(db)
+    assert [row["plan"] for row in dicts(db, plans("other"))] == [default, "free", "pro"]
 
 
 @pytest.mark.parametrize("name", ["no field", "no revision"])

@@ -11,7 +11,7 @@ async def known() -> None:
     print(pytikv.model.Sum, pytikv.model.bulk.load, pytikv.testing.FaultProxy, pytikv.observe.metrics.serve)
     print(pytikv.backup, pytikv.cluster.LocalCluster, pytikv.k8s)
     print(pytikv.errors.TikvError, pytikv.jobs.JobCancelled, pytikv.types.KeyRange, pytikv.model.errors.RowError)
-    print(pytikv.model.plan, pytikv.model.CheckReport, pytikv.model.migrations.AddField)
+    print(pytikv.model.Migrations, pytikv.model.CheckReport, pytikv.model.migrations.AddField)
 
 
 def misspelt() -> None:

@@ -14,15 +14,15 @@ import json
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from pytikv.model.automatic import earlier_types
 from pytikv.model.catalog.duties import Declaration
 from pytikv.model.catalog.row import BUILDING, READY, CatalogRow, marked_version
-from pytikv.model.description.field_types import CLASS, MEMBERS, TOP
+from pytikv.model.description.field_types import TOP
 from pytikv.model.description.stored_form import decode, fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.schemas.fields import Field, Record, by_name, definitions_in
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
-from pytikv.model.schemas.subtypes import conflict, includes
-from pytikv.model.schemas.types import Type, arms_of, choice, inner_types, is_record, map_records, with_inner_types
+from pytikv.model.schemas.types import Type, is_record, map_records
 from pytikv.model.schemas.values import fault_of
 from pytikv.model.storage.place import Place
 from pytikv.types import MAX_TIMESTAMP
@@ -37,7 +37,6 @@ _ADOPT_AS_STORED: Final = (
 )
 _WRITE_IN_FULL: Final = "let a class that declares it write first, which stores the table's schema"
 _IF_REMOVED: Final = "If it was removed from all classes, declare it again, and remove it later with a migration"
-ANY_RECORD: Final[Type] = {"$ref": ""}
 
 FieldName = tuple[str, str]
 """The name of a record, which is empty for the row itself, and the stored name of one of its fields."""
@@ -88,36 +87,13 @@ def type_conflicts(schema: StoredSchema, past: Past, described: Description) -> 
         from pytikv.model.automatic.earlier_messages import message_differences
 
         yield from message_differences(schema, described)
-        return
-    for name, field in fields_for(schema, described).items():
-        types = _recorded_types(field, past, schema.place)
-        # A description defines its records elsewhere, and earlier ones describe some types differently.
-        if not described.has_meanings or "$ref" in json.dumps(types):
-            continue
-        reasons = [conflict(one, field.type) for one in types]
-        if all(reasons):
-            stored = described.type_text(described.fields[name].schema)
-            yield f"the field {name!r} has the type {stored} in the store, and {reasons[0]}"
+    elif described.has_meanings:
+        yield from earlier_types.conflicts(schema, _recorded_classes(past, schema.place))
 
 
-def _recorded_types(field: Field, past: Past, place: Place) -> list[Type]:
-    """Return the types of a top-level field in the description, and then in the classes that were used after it."""
-    classes = filter(None, [past.description, *noted_classes(past.row, place, only_newer=True)])
-    return [one.schema for cls in classes for one in cls.fields.values() if one.identity in field.stored_names]
-
-
-def comparable(described: Type) -> Type:
-    """Return a described type in the form of a schema, without the alternatives whose values only a class knows."""
-    arms: list[Type] = []
-    for arm in arms_of(described):
-        is_flag = MEMBERS in arm and arm.get("type") == "integer"
-        if "$ref" in arm:
-            arms.append(ANY_RECORD)
-        elif "enum" in arm:
-            arms += arms_of(choice(arm["enum"]))
-        elif CLASS not in arm and not is_flag:
-            arms.append(with_inner_types(arm, list(map(comparable, inner_types(arm)))))
-    return {"anyOf": arms}
+def _recorded_classes(past: Past, place: Place) -> list[Description]:
+    """Return the described class, and then those that were used after it, in the order of their first use."""
+    return list(filter(None, [past.description, *noted_classes(past.row, place, only_newer=True)]))
 
 
 def _of_names(own: StoredSchema, past: Past, described: Description) -> Iterator[str]:
@@ -152,7 +128,7 @@ def _fields_that_rows_may_lack(own: StoredSchema, past: Past) -> Iterator[tuple[
     # A message has protobuf's own defaults.
     if own.codec == "protobuf" or past.description is None:
         return
-    earlier = earlier_fields(past, own.place)
+    earlier = earlier_fields(past, own)
     for record, field in schema_fields(own):
         name = next((one for one in ((record, name) for name in field.stored_names) if one in earlier), None)
         is_key = record == TOP and field.name in own.key_fields
@@ -233,14 +209,13 @@ def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> It
         yield f"the class lacks version={version}: {_WRITE_IN_FULL}"
     if past.description is None:
         return
-    for option in omitted_options(own, past.description):
-        # Declaring an expiry again would delete rows.
-        if_removed = f"If it was removed, {ADOPT}" if option.startswith("expires=") else _IF_REMOVED
-        yield f"the class lacks {option}: {_WRITE_IN_FULL}. {if_removed}"
-    if own.expires is not None and own.expires not in _recorded_expiries(own, past):
-        yield f"expires={own.expires!r} is new, and would delete rows: {_ADOPT_AS_STORED}"
-    yield from _narrower_types(own, past)
+    classes = _recorded_classes(past, own.place)
+    yield from _of_options(own, classes)
+    if own.codec != "protobuf" and past.description.has_meanings:
+        for text in earlier_types.narrower_fields(own, classes):
+            yield f"{text}: {_WRITE_IN_FULL}. If all classes have the narrower type, {ADOPT}"
     yield from _changed_defaults(own, past)
+    yield from _ambiguous_defaults(own, past)
     for _, field, old in _fields_that_rows_may_lack(own, past):
         if has_computed_default(field) and not old.is_required and old.default != (None,):
             yield f"a function computes the default of the field {field.name!r}, which rows may lack: {ADOPT}"
@@ -251,25 +226,25 @@ def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> It
             yield f"the new field {field.name!r} has the name of a removed one, which old rows may store: {ADOPT}"
 
 
-def _recorded_expiries(own: StoredSchema, past: Past) -> Iterator[str]:
-    """Yield the fields of a class by which the described class, or a later one, has expired rows."""
-    for cls in filter(None, [past.description, *noted_classes(past.row, own.place, only_newer=True)]):
-        if field := fields_for(own, cls).get(cls.expires or ""):
-            yield field.name
+def _of_options(own: StoredSchema, classes: list[Description]) -> Iterator[str]:
+    for option in dict.fromkeys(option for cls in classes for option in omitted_options(own, cls)):
+        # Declaring an expiry again would delete rows.
+        if_removed = f"If it was removed, {ADOPT}" if option.startswith("expires=") else _IF_REMOVED
+        yield f"the class lacks {option}: {_WRITE_IN_FULL}. {if_removed}"
+    expiring = [fields_for(own, cls).get(cls.expires or "") for cls in classes]
+    if own.expires is not None and own.fields[own.expires] not in expiring:
+        yield f"expires={own.expires!r} is new, and would delete rows: {_ADOPT_AS_STORED}"
 
 
-def _narrower_types(own: StoredSchema, past: Past) -> Iterator[str]:
-    """Name the fields that allow fewer values than in every recorded class. The schema would refuse their writes."""
-    if own.codec == "protobuf" or past.description is None or not past.description.has_meanings:
-        return
-    for field in own.fields.values():
-        types = _recorded_types(field, past, own.place)
-        if not types or "$ref" in json.dumps(types):
-            continue
-        if not any(includes(field.type, comparable(one)) for one in types):
+def _ambiguous_defaults(own: StoredSchema, past: Past) -> Iterator[str]:
+    """Name the fields that rows may lack, and that had several defaults. Only the user knows which one is meant."""
+    recorded = [dict(described_fields(cls)) for cls in _recorded_classes(past, own.place)]
+    for record, field, old in _fields_that_rows_may_lack(own, past):
+        others = [fields.get((record, old.identity), old).default for fields in recorded]
+        if old.default and any(other not in ((), old.default) for other in others):
             yield (
-                f"the field {field.name!r} allows fewer values than {past.description.type_text(types[-1])}, its "
-                f"stored type: {_WRITE_IN_FULL}. If all classes have the narrower type, {ADOPT}"
+                f"classes with different defaults for the field {field.name!r} have used the table, and rows may lack "
+                f"that field: {ADOPT}, with the class whose default those rows are to keep"
             )
 
 
@@ -363,11 +338,17 @@ def noted_classes(row: CatalogRow, place: Place, *, only_newer: bool = False) ->
     return [decode(json.dumps(form).encode(), place) for form in forms]
 
 
-def earlier_fields(past: Past, place: Place) -> dict[FieldName, FieldDescription]:
-    """Return the fields of all classes that have used a table, with the defaults that its rows rely on."""
+def earlier_fields(past: Past, own: StoredSchema) -> dict[FieldName, FieldDescription]:
+    """Return the fields of all classes that have used a table, with the defaults that its rows rely on.
+
+    If the classes since the description had several defaults for a field, that of `own` is preferred.
+    """
     # A class that was never applied may have added a field.
-    unapplied = noted_classes(past.row, place)
+    unapplied = noted_classes(past.row, own.place)
     found = dict(pair for one in filter(None, [*unapplied, past.description]) for pair in described_fields(one))
+    missing = {(record, name): field.missing for record, field in schema_fields(own) for name in field.stored_names}
+    for cls in _recorded_classes(past, own.place):
+        found |= {name: one for name, one in described_fields(cls) if one.default and one.default == missing.get(name)}
     for record, field in schema_fields(past.schema) if past.schema else ():
         if field.missing:
             found[record, field.stored_name] = FieldDescription(
@@ -401,7 +382,9 @@ def _new_fields(own: StoredSchema, past: Past) -> list[Field]:
     """Return the fields of a class that no writer has had. Those of a record that is new itself do not count."""
     written = _written_fields(past)
     records = {record for record, _ in written}
-    fields = [(record, field) for record, field in schema_fields(own) if record in records]
+    names = earlier_types.described_names(own, past.description) if past.description else {}
+    named = [(record if record in records else names.get(record), field) for record, field in schema_fields(own)]
+    fields = [(record, field) for record, field in named if record in records]
     return [field for record, field in fields if written.isdisjoint((record, name) for name in field.stored_names)]
 
 

@@ -124,7 +124,7 @@ class _MemberTypes:
             body = self._body.join(self._body.members(map(self._codec.opened, values)))
         try:
             self._check_quickly(body)
-            doubted = self._slow
+            doubted: Sequence[Field] = self._slow
         except msgspec.ValidationError:
             doubted = self._fields
         if doubted:

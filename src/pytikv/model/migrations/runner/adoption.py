@@ -19,9 +19,7 @@ from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.model.automatic.additions import without_rules
 from pytikv.model.automatic.earlier import (
-    ANY_RECORD,
     Past,
-    comparable,
     described_fields,
     fields_for,
     noted_classes,
@@ -29,6 +27,7 @@ from pytikv.model.automatic.earlier import (
     type_conflicts,
 )
 from pytikv.model.automatic.earlier_messages import check_numbers
+from pytikv.model.automatic.earlier_types import ANY_RECORD, comparable
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow

@@ -22,7 +22,7 @@ class EarlierDefaults:
 
     def __init__(self, schema: StoredSchema, past: Past) -> None:
         # A message has protobuf's own defaults.
-        self._earlier = {} if schema.codec == "protobuf" else earlier_fields(past, schema.place)
+        self._earlier = {} if schema.codec == "protobuf" else earlier_fields(past, schema)
         self._nested_remedies: dict[str, str] = {}
         fields = schema.fields.values()
         self._remedies = [(field, remedy) for field in fields if (remedy := self._remedy(TOP, field))]
