@@ -3,7 +3,9 @@
 import dataclasses
 import json
 
+from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import Table
+from pytikv.model.catalog.leases import Leases
 from pytikv.model.storage import registry
 from tests.support.table_parts import catalog_key_of
 
@@ -28,7 +30,9 @@ def data_of(db, table):
 
 
 def edit_catalog(db, table, edit):
+    """Change the stored catalog row, and let the client see that at once."""
     with db.begin() as txn:
         row = json.loads(txn.get(catalog_key_of(table)))
         edit(row)
         txn.put(catalog_key_of(table), json.dumps(row).encode())
+    Leases.of(backend_of(core_of(db)), catalog_key_of(table)).revoke()

@@ -316,17 +316,21 @@ def writers_that_take_others_entries(patch: pytest.MonkeyPatch) -> None:
 
 
 def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
+    from pytikv.model.managed.encoders import IndirectEncoder
     from pytikv.model.rows.new_rows import Encoder
 
-    honest = Encoder.new_row
+    def without_email(honest: Any) -> Any:
+        def encode_row(*args: Any) -> Any:
+            made = honest(*args)
+            left_out = {entry.key for entry in made.entries if entry.index_name == "email"}
+            made.puts = {key: value for key, value in made.puts.items() if key not in left_out}
+            return made
 
-    def new(self: Any, record: Any) -> Any:
-        made = honest(self, record)
-        left_out = {entry.key for entry in made.entries if entry.index_name == "email"}
-        made.puts = {key: value for key, value in made.puts.items() if key not in left_out}
-        return made
+        return encode_row
 
-    patch.setattr(Encoder, "new_row", new)
+    patch.setattr(Encoder, "new_row", without_email(Encoder.new_row))
+    # This encoder computes the entries while the table has an unbuilt index.
+    patch.setattr(IndirectEncoder, "with_entries", without_email(IndirectEncoder.with_entries))
 
 
 @pytest.mark.long
