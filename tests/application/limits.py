@@ -142,7 +142,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
         "client.txn.retries": "_SPREAD _PAUSE_FACTOR _POLLS",
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
-        "model": "*_S *_ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE",
+        "model": "*_S *_ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE _STORE_CALLS",
         "model.migrations.runner": "_REPAIRS",
     },
     "beyond it, a call fails or a report is cut, but no method changes": {

@@ -86,7 +86,7 @@ def type_conflicts(schema: StoredSchema, past: Past, described: Description) -> 
     if described.codec == "protobuf":
         from pytikv.model.automatic.earlier_messages import message_differences
 
-        yield from message_differences(schema, described)
+        yield from message_differences(schema, _recorded_classes(past, schema.place))
     elif described.has_meanings:
         yield from earlier_types.conflicts(schema, _recorded_classes(past, schema.place))
 

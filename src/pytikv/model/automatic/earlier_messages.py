@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any
 
 from pytikv.model.description.message_types import message_class
@@ -16,26 +16,40 @@ from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.text import type_text
 
 
-def message_differences(schema: StoredSchema, described: Description) -> Iterator[str]:
-    """Yield the reasons why a schema would read the described message in another way.
+def message_differences(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
+    """Yield why a schema would read the message of the first class in another way, unless a later class does so too.
 
-    Names are not compared. Earlier versions let a class rename a field, and kept the old name in the description.
+    A number may have another name. Earlier versions let a class rename a field, and kept the old name in the
+    description.
     """
-    if described.descriptor and schema.codec == described.codec:
-        cls: Any = message_class(described.message, described.descriptor)
-        yield from _of_record(Record("", message_fields(cls.DESCRIPTOR)), schema.record, "")
+    described, *later = (_differences(schema, one) for one in classes)
+    for subject, difference in described.items():
+        if difference and all(one.get(subject, difference) for one in later):
+            yield difference
 
 
-def _of_record(earlier: Record, record: Record, prefix: str) -> Iterator[str]:
+def _differences(schema: StoredSchema, described: Description) -> dict[str, str]:
+    """Return what differs for each subject that was compared, or an empty string."""
+    if not described.descriptor or schema.codec != described.codec:
+        return {}
+    cls: Any = message_class(described.message, described.descriptor)
+    return dict(_of_record(Record("", message_fields(cls.DESCRIPTOR)), schema.record, ""))
+
+
+def _of_record(earlier: Record, record: Record, prefix: str) -> Iterator[tuple[str, str]]:
+    for name, field in record.fields.items():
+        if old := earlier.fields.get(name):
+            moved = f"the field {prefix + name!r} has the number {old.number} in the store, and not {field.number}"
+            yield f"number of {prefix}{name}", "" if old.number == field.number else moved
     by_number = {field.number: field for field in record.fields.values()}
     pairs = [(by_number[old.number], old) for old in earlier.fields.values() if old.number in by_number]
-    if reason := oneof_conflict(pairs):
-        yield f"the fields {reason}"
+    reason = oneof_conflict(pairs)
+    yield f"oneofs of {prefix}", reason and f"the fields {reason}"
     for field, old in pairs:
         path = prefix + field.name
-        if reason := type_conflict(old, field.type):
-            yield f"the field {path!r} has the type {type_text(old.type)} in the store, and {reason}"
-        else:
+        reason = type_conflict(old, field.type)
+        yield path, reason and f"the field {path!r} has the type {type_text(old.type)} in the store, and {reason}"
+        if not reason:
             for inner in zip(records_in(old.type), records_in(field.type), strict=False):
                 yield from _of_record(*inner, f"{path}.")
 

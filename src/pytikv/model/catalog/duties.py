@@ -3,6 +3,7 @@
 A writer maintains every live index of the catalog; `managed.rows` computes that from the stored schema. For a table
 without a schema, `Declaration.duty` reconstructs the indexes that the class does not declare from the catalog's forms.
 An index is *blocked* if it does not consist of plain fields that the class has. The class then cannot store its schema.
+Under an automatic schema, a live index that the schema lacks is blocked, and stops all writes.
 """
 
 from __future__ import annotations

@@ -247,6 +247,10 @@ class BoundDeclaration(Declaration):
         declared = set(self._index_names.values()) if row.is_automatic and self._is_own else set[str]()
         unique = {name: index for name, index in layout.schema.indexes.items() if index.is_unique}
         unchecked = frozenset(declared.intersection(unique).difference(ready, row.foreign))
+        # pytikv 0.6.0 does not see the schema of a protobuf table, and so may have built an index.
+        stray = (
+            (row.index_states.keys() - self.stored_schema.indexes.keys()) & {*row.live()} if row.is_automatic else ()
+        )
         kept = {name: index for name, index in layout.schema.indexes.items() if name in live or name in unchecked}
         if len(kept) < len(layout.schema.indexes):
             layout = type(layout)(dataclasses.replace(layout.schema, indexes=kept), decoder.records, decoder.codec)
@@ -256,7 +260,7 @@ class BoundDeclaration(Declaration):
             ready=ready,
             usable={own: row.since.get(name, 0) for own, name in self._index_names.items() if name in ready},
             unsettled=frozenset(unique.keys() & kept.keys()) - ready,
-            blocked={},
+            blocked=dict.fromkeys(stray, "the schema lacks it"),
             moved="",
             other_groups=frozenset((*self.stored_schema.groups, *row.rows.get("groups", ()))).difference(self.groups),
             unchecked=unchecked,
@@ -310,7 +314,9 @@ class _BoundRules(Rules):
             raise self._declaration.stored_schema.error(misfit)
 
     def known_duty(self, view: View, duty: Duty) -> Duty | None:
-        return None if view.row.new_fields and self._writes_new_fields(view.row) else duty
+        if duty.blocked or (view.row.new_fields and self._writes_new_fields(view.row)):
+            return None
+        return duty
 
     def _writes_new_fields(self, row: CatalogRow) -> bool:
         return not self._declaration.all_names.isdisjoint(row.new_fields)
@@ -318,6 +324,14 @@ class _BoundRules(Rules):
     async def prepare_writes(self, backend: TxnBackend, view: View, duty: Duty) -> tuple[View, Duty]:
         """Wait until no program can commit under a schema that lacks a field of this class."""
         own = self._declaration
+        if duty.blocked:
+            view = await Leases.of(backend, own.layout.catalog_key).read(backend)
+            duty = own.duty(view.row)
+        for name in sorted(duty.blocked) if view.row.schema == own.digest else ():
+            raise own.stored_schema.error(
+                f"an earlier version of pytikv has added the index {name!r}, which its schema lacks, so nothing was "
+                f"written: run table.build_index(db, {name!r}) with a class that declares it, or else drop_index"
+            )
         if view.row.schema != own.digest or not self._writes_new_fields(view.row):
             return view, duty
         leases = Leases.of(backend, own.layout.catalog_key)

@@ -1,5 +1,6 @@
 """Protobuf tables that begin without migrations, and messages with rare features."""
 
+import json
 import pickle
 
 import pytest
@@ -13,6 +14,7 @@ from pytikv.model.managed.binding import rows_of
 from pytikv.model.records.fields import view_of
 from pytikv.model.schemas.declared import schema_of
 from tests.support.messages import Proto, message
+from tests.support.table_parts import catalog_key_of
 
 
 def test_a_class_with_all_fields_adds_more_and_the_old_one_keeps_them(db, releases):
@@ -108,11 +110,36 @@ def test_an_index_over_repeated_numbers_takes_ints_and_floats(db, tuples):
         assert users.select(condition).values("id").all(db) == [1]
 
 
-def test_the_description_of_an_earlier_version_may_have_the_former_name_of_a_number(tuples):
-    earlier = tuples.table("string mail = 2; int64 n = 3")
-    description = Description(name="user", key=(), codec="protobuf", **described(view_of(earlier.cls)))
-    assert not list(message_differences(schema_of(tuples.table("string email = 2; int64 n = 3")), description))
-    assert list(message_differences(schema_of(tuples.table("string mail = 2; sint64 n = 3")), description))
+@pytest.mark.parametrize(
+    ("fields", "later", "difference"),
+    [
+        ("string email = 2; int64 n = 3", None, None),
+        ("string mail = 2; sint64 n = 3", None, "the field 'n' has the type"),
+        ("string name = 2; int64 n = 3; string mail = 4", None, "the field 'mail' has the number 2"),
+        ("string mail = 2; optional int64 n = 3", "string mail = 2", "the field 'n' has the type"),
+        ("string mail = 2; optional int64 n = 3", "optional int64 n = 3", None),
+    ],
+)
+def test_a_message_is_compared_with_the_classes_of_an_earlier_version(tuples, fields, later, difference):
+    views = [view_of(tuples.table(one).cls) for one in ("string mail = 2; int64 n = 3", later) if one]
+    classes = [Description(name="user", key=(), codec="protobuf", **described(view)) for view in views]
+    found = list(message_differences(schema_of(tuples.table(fields)), classes))
+    assert [text[: len(difference or "")] for text in found] == ([difference] if difference else [])
+
+
+def test_an_index_that_an_earlier_version_has_added_stops_writes_until_it_is_dropped(new_place):
+    cls, place = message("int64 id = 1; string city = 2"), new_place("served v2")
+    table = Table("t", cls, key="id")
+    with place.connect() as db:
+        table.put(db, cls(id=1))
+        with db.begin() as txn:
+            row = json.loads(txn.get(catalog_key_of(table)))
+            txn.put(catalog_key_of(table), json.dumps(row | {"indexes": {"city": "ready"}}).encode())
+    with place.connect() as db:
+        with pytest.raises(SchemaError, match="has added the index 'city'"):
+            table.put(db, cls(id=2))
+        table.drop_index(db, "city")
+        table.put(db, cls(id=2))
 
 
 def test_an_index_on_a_value_of_a_map_serves_ranges(db):
