@@ -94,5 +94,6 @@ def _hints_of(cls: type) -> list[Any]:
     if hasattr(cls, "__attrs_attrs__"):
         # If the hints cannot be resolved, msgspec cannot decode the class either.
         with contextlib.suppress(NameError, TypeError):
-            return list(resolved_hints(cls).values())
+            # A field may have its type in `attr.ib(type=...)` instead of an annotation.
+            return [*resolved_hints(cls).values(), *(field.type for field in cls.__attrs_attrs__)]
     return list(member_hints(cls).values())
