@@ -169,7 +169,8 @@ class CatalogRow:
     @property
     def is_automatic(self) -> bool:
         """Whether a write of a later version of pytikv has stored the schema, without a migration."""
-        return bool(self.schema and self.unknown.get("automatic"))
+        # For protobuf, that version stores the digest in a member that this one does not know.
+        return bool(self.unknown.get("automatic"))
 
     @property
     def index_states(self) -> dict[str, str]:
