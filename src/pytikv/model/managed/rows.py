@@ -100,7 +100,7 @@ class BoundRows(Rows[R]):
         self._own_names: dict[str | None, str] = {name: own for own, name in fit.names.items()}
         self.omits_expiry = schema.expires is not None and schema.expires not in self._own_names
         self.never_none = {own for own, name in fit.names.items() if not is_nullable(schema.fields[name].written_type)}
-        catalog = BoundCatalog(BoundDeclaration(layout, encoder, schema, fit))
+        catalog = BoundCatalog(BoundDeclaration(layout, encoder, schema, fit, is_own=self._has_program_class))
         self._revision = self._own_names.get(schema.revision, declared.revision)
         super().__init__(encoder, catalog, ids, self._revision, bindings)
         self.layout, self.schema = layout, layout.schema
@@ -186,10 +186,15 @@ class BoundRows(Rows[R]):
 
 
 class BoundDeclaration(Declaration):
-    """A class under one schema. `layout` has the indexes that the class declares, by its own names for them."""
+    """A class under one schema. `layout` has the indexes that the class declares, by its own names for them.
 
-    def __init__(self, layout: Layout, encoder: Encoder[Any], schema: StoredSchema, fit: Fit) -> None:
+    `is_own` is False for a class that was generated from the schema, as for a cascade. It has all indexes, but relies
+    on none of them.
+    """
+
+    def __init__(self, layout: Layout, encoder: Encoder[Any], schema: StoredSchema, fit: Fit, *, is_own: bool) -> None:
         super().__init__(layout, encoder.records, encoder.codec, 0)
+        self._is_own = is_own
         self.stored_schema = schema
         self.digest = digest_of(schema)
         self._encoder = encoder
@@ -239,9 +244,13 @@ class BoundDeclaration(Declaration):
         live = {name: index for name, index in layout.schema.indexes.items() if name in row.live()}
         ready = frozenset(name for name in live if row.indexes[name] == READY)
         # A migration builds an index before classes declare it. Without one, the class that declares it must wait.
-        declared = set(self._index_names.values()) if row.is_automatic else set[str]()
+        declared = set(self._index_names.values()) if row.is_automatic and self._is_own else set[str]()
         unique = {name: index for name, index in layout.schema.indexes.items() if index.is_unique}
         unchecked = frozenset(declared.intersection(unique).difference(ready, row.foreign))
+        # pytikv 0.6.0 does not see the schema of a protobuf table, and so may have built an index.
+        stray = (
+            (row.index_states.keys() - self.stored_schema.indexes.keys()) & {*row.live()} if row.is_automatic else ()
+        )
         kept = {name: index for name, index in layout.schema.indexes.items() if name in live or name in unchecked}
         if len(kept) < len(layout.schema.indexes):
             layout = type(layout)(dataclasses.replace(layout.schema, indexes=kept), decoder.records, decoder.codec)
@@ -251,7 +260,7 @@ class BoundDeclaration(Declaration):
             ready=ready,
             usable={own: row.since.get(name, 0) for own, name in self._index_names.items() if name in ready},
             unsettled=frozenset(unique.keys() & kept.keys()) - ready,
-            blocked={},
+            blocked=dict.fromkeys(stray, "the schema lacks it"),
             moved="",
             other_groups=frozenset((*self.stored_schema.groups, *row.rows.get("groups", ()))).difference(self.groups),
             unchecked=unchecked,
@@ -305,7 +314,9 @@ class _BoundRules(Rules):
             raise self._declaration.stored_schema.error(misfit)
 
     def known_duty(self, view: View, duty: Duty) -> Duty | None:
-        return None if view.row.new_fields and self._writes_new_fields(view.row) else duty
+        if duty.blocked or (view.row.new_fields and self._writes_new_fields(view.row)):
+            return None
+        return duty
 
     def _writes_new_fields(self, row: CatalogRow) -> bool:
         return not self._declaration.all_names.isdisjoint(row.new_fields)
@@ -313,6 +324,14 @@ class _BoundRules(Rules):
     async def prepare_writes(self, backend: TxnBackend, view: View, duty: Duty) -> tuple[View, Duty]:
         """Wait until no program can commit under a schema that lacks a field of this class."""
         own = self._declaration
+        if duty.blocked:
+            view = await Leases.of(backend, own.layout.catalog_key).read(backend)
+            duty = own.duty(view.row)
+        for name in sorted(duty.blocked) if view.row.schema == own.digest else ():
+            raise own.stored_schema.error(
+                f"an earlier version of pytikv has added the index {name!r}, which its schema lacks, so nothing was "
+                f"written: run table.build_index(db, {name!r}) with a class that declares it, or else drop_index"
+            )
         if view.row.schema != own.digest or not self._writes_new_fields(view.row):
             return view, duty
         leases = Leases.of(backend, own.layout.catalog_key)
