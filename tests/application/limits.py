@@ -25,7 +25,9 @@ _COUNT = (1, 2, 3, 8)
 _BYTES = (1, 200, 2000)
 
 TINY: dict[str, dict[str, tuple[int, ...]]] = {
-    "client.txn.admin": dict.fromkeys(["CONCURRENCY", "REGIONS_AHEAD", "KEYS_A_REQUEST", "PAGE"], _COUNT),
+    "client.txn.admin": dict.fromkeys(
+        ["CONCURRENCY", "REGIONS_AHEAD", "KEYS_A_REQUEST", "PAGE", "_REMOVED_AT_ONCE"], _COUNT
+    ),
     "client.txn.backend": {"BATCH_BYTES": (200, 2000), "MAX_JOBS": _COUNT, "COMMITTER_CONCURRENCY": _COUNT},
     "client.txn.batches": {"STEP_BYTES": (2000, 20_000), "_KNOWN": (1, 2)},
     "client.txn.locks": dict.fromkeys(["TOGETHER", "LITE_BELOW_KEYS", "MAX_STATUSES"], _COUNT),

@@ -15,8 +15,8 @@ from tests.support.paths import ROOT
 README = (ROOT / "README.md").read_text()
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 EXTRAS = re.compile(r"(?:pytikv|\"\.)\[([a-z0-9,]+)\]")
-OF_THE_USER = {"pydantic", "pydantic_core", "pytest"}
-"""pytikv imports these only for a user who has them: for a model of pydantic, and as a plugin."""
+OF_THE_USER = {"paramiko", "pydantic", "pydantic_core", "pytest"}
+"""pytikv imports these only for a user who has them: for SFTP, for a model of pydantic, and as a plugin."""
 
 
 def needed(requirements, extra=""):
