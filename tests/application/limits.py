@@ -25,7 +25,9 @@ _COUNT = (1, 2, 3, 8)
 _BYTES = (1, 200, 2000)
 
 TINY: dict[str, dict[str, tuple[int, ...]]] = {
-    "client.txn.admin": dict.fromkeys(["CONCURRENCY", "REGIONS_AHEAD", "KEYS_A_REQUEST", "PAGE"], _COUNT),
+    "client.txn.admin": dict.fromkeys(
+        ["CONCURRENCY", "REGIONS_AHEAD", "KEYS_A_REQUEST", "PAGE", "_REMOVED_AT_ONCE"], _COUNT
+    ),
     "client.txn.backend": {"BATCH_BYTES": (200, 2000), "MAX_JOBS": _COUNT, "COMMITTER_CONCURRENCY": _COUNT},
     "client.txn.batches": {"STEP_BYTES": (2000, 20_000), "_KNOWN": (1, 2)},
     "client.txn.locks": dict.fromkeys(["TOGETHER", "LITE_BELOW_KEYS", "MAX_STATUSES"], _COUNT),
@@ -144,7 +146,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
         "client.txn.retries": "_SPREAD _PAUSE_FACTOR _POLLS",
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
-        "model": "*_S *_ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE",
+        "model": "*_S *_ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE _STORE_CALLS",
         "model.migrations.runner": "_REPAIRS",
     },
     "beyond it, a call fails or a report is cut, but no method changes": {

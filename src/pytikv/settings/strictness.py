@@ -28,12 +28,16 @@ class Hazard(enum.Enum):
         "A helper writes an audit row that must survive a rollback.",
     )
     REUSED_ITERATOR = (
-        "A retry gets a generator, a CSV reader or a file from which the failed attempt has read.",
-        "The generator is an endless source of ids, or the function rewinds the file.",
+        "A retry gets an iterator or a file from which the failed attempt may have read.",
+        "A generator only gives new ids, or the function rewinds the file.",
     )
     SHADOWED_KEYWORD = (
         "`run` takes a keyword as its option, while its function's parameter of that name gets only its default.",
         "`priority=` is meant for the transaction, and the function's default is right.",
+    )
+    UNSENT_BATCH = (
+        "A client is closed while a batch writer outside a `with` block has items that it has not sent.",
+        "The program has given up the batch after an error.",
     )
     SWAPPED_BOUNDS = (
         "The start of a reverse scan is above its end.",
@@ -44,7 +48,7 @@ class Hazard(enum.Enum):
         "A program removes the prefix of a tenant, with all the tables under it.",
     )
     EXPIRE_AFTER_INCREMENT = (
-        "`expire` follows an `increment` of the same client that has left the key without expiry.",
+        "`expire`, or an `increment` by 0 with `ttl`, follows this client's `increment` that left no expiry.",
         "No other client increments the key.",
     )
     IGNORED_DECLARATION = (

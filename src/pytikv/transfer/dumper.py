@@ -7,11 +7,11 @@ the target stays as it was. `-` is standard output, which has no such guarantee.
 from __future__ import annotations
 
 import contextlib
+import functools
 import gzip
 import io
 import json
 import os
-import secrets
 import shutil
 import sys
 import zipfile
@@ -19,11 +19,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, cast
 
+from pytikv._support.atomic_files import replace_atomically
 from pytikv.errors import InvalidArgument
 from pytikv.rt.clock import monotonic
 from pytikv.transfer.csv_writer import CsvWriter
 from pytikv.transfer.escape import printable
-from pytikv.transfer.template import ENCODERS, EXPIRES
+from pytikv.transfer.formulas import escaped, marked
+from pytikv.transfer.row_digest import changed_input
+from pytikv.transfer.template import ENCODED_AS, ENCODERS, EXPIRES
 
 Pair = tuple[bytes, bytes]
 TimedPair = tuple[bytes, bytes, int]
@@ -43,22 +46,32 @@ def dump(
     """Write `pairs` to the file `name`, compressed if it ends in `.gz` or `.zip`. Return their number.
 
     `with_expiry` needs a `TimedPair` for each pair. It adds a column to CSV, and a member to JSON if the key expires.
+    An `encoding` other than the default is named in the same way.
 
     `csv` formats the lines of CSV. `progress` is called with the number after every 1000 pairs. Raises InvalidArgument
     if `encoding` cannot represent a pair, and OSError if the file cannot be written. In both cases an existing file
     stays as it was.
     """
     count = 0
+    columns = ["key", "value", EXPIRES] if with_expiry else ["key", "value"]
+    label = [] if encoding == "escaped" else [encoding]
+    columns += [ENCODED_AS] if label else []
     with _text(name, format) as text:
-        line = _json_line
+        line: Callable[[Sequence[str]], str] = functools.partial(_json_line, columns)
         if format == "csv":
-            line = (csv or CsvWriter()).line
-            text.write(line(("key", "value", EXPIRES) if with_expiry else ("key", "value")))
+            csv = csv or pair_writer(",", encoding)
+            line = csv.line
+            text.write(csv.header(columns))
         for count, cells in enumerate(_encoded(pairs, ENCODERS[encoding]), 1):
-            text.write(line(cells))
+            text.write(line((*cells, *label)))
             if progress is not None and count % 1000 == 0:
                 progress(count)
     return count
+
+
+def pair_writer(delimiter: str, encoding: str, *, spreadsheet: bool = True) -> CsvWriter:
+    """Return the writer of CSV for pairs in an `encoding`."""
+    return CsvWriter(delimiter, spreadsheet=spreadsheet, mark=escaped if encoding == "escaped" else marked)
 
 
 def _encoded(pairs: Iterable[Pair | TimedPair], encode: Callable[[bytes], str]) -> Iterator[Sequence[str]]:
@@ -69,10 +82,11 @@ def _encoded(pairs: Iterable[Pair | TimedPair], encode: Callable[[bytes], str]) 
             raise InvalidArgument(f"pair {number} is not UTF-8 text: use --encoding escaped, hex or base64") from None
 
 
-def _json_line(cells: Sequence[str | None]) -> str:
-    key, value, *times = cells
-    expiry = {EXPIRES: int(times[0])} if times and times[0] else {}
-    return json.dumps({"key": key, "value": value, **expiry}, ensure_ascii=False) + "\n"
+def _json_line(columns: Sequence[str], cells: Sequence[str]) -> str:
+    members: dict[str, object] = dict(zip(columns, cells, strict=True))
+    if expires := members.pop(EXPIRES, None):
+        members[EXPIRES] = int(str(expires))
+    return json.dumps(members, ensure_ascii=False) + "\n"
 
 
 class _Terminal(io.RawIOBase):
@@ -155,42 +169,6 @@ def exported_file(path: Path) -> Iterator[BinaryIO]:
             yield cast("BinaryIO", member)
 
 
-@contextlib.contextmanager
-def replace_atomically(
-    path: Path, publish: Callable[[Path, Path], object] = Path.replace, *, mode: int = 0o666
-) -> Iterator[BinaryIO]:
-    """Open a temporary file that replaces `path` at the end of the block, synced. If the block raises, delete it.
-
-    `publish` gives the temporary file its final name. The umask applies to `mode`.
-    """
-    # The process id is not unique: threads share it, and a container that starts again after a kill has the same one.
-    # All releases know the temporary files in a backup's folder by this name.
-    temporary = path.with_name(f".{path.name}.{secrets.randbits(32)}.part")
-    try:
-        with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as out:
-            yield out
-            out.flush()
-            os.fsync(out.fileno())
-        publish(temporary, path)
-    except OSError as error:
-        if error.filename == str(temporary):
-            error.filename = str(path)
-        raise
-    finally:
-        temporary.unlink(missing_ok=True)
-    sync_directory(path.parent)
-
-
-def sync_directory(directory: Path) -> None:
-    """Make the rename durable. Not possible, and not needed, where directories cannot be opened."""
-    with contextlib.suppress(OSError):
-        handle = os.open(directory, os.O_RDONLY)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)
-
-
 # --- checkpoint -------------------------------------------------------------------------------------------------------
 # Store the progress of an import of raw pairs in a small file, so that the same command can resume it.
 #
@@ -200,29 +178,30 @@ def sync_directory(directory: Path) -> None:
 # times a second, and always *after* the rows were acknowledged. A crash in between can make the next run write some
 # rows again, but never skip one. The file is removed when the load is complete.
 #
-# The input may change between two runs, because that is how a bad row is corrected. The user is told of it, since rows
-# are skipped by their number.
+# The input may change between two runs, because that is how a bad row is corrected. So the file also has a checksum of
+# the acknowledged rows; see `row_digest`. Without one, as from pytikv 0.6, the input must be unchanged.
 
 _INTERVAL_SECONDS = 0.5
 _FORMAT = 1
 
 
 class Checkpoint:
-    """The progress file `path` for the input `source`. `note` is told if the input's `file` has changed."""
+    """The progress file `path` for the input `source`, which is read from `file`."""
 
-    def __init__(
-        self, path: Path, source: str, *, file: str | None = None, note: Callable[[str], None] = lambda _: None
-    ) -> None:
+    def __init__(self, path: Path, source: str, *, file: str | None = None) -> None:
         self._stamp = _stamp_of(file)
-        self._note = note
+        self._is_stream = file is not None and self._stamp is None and not os.path.isdir(file)
+        self.digest: list[int] | None = None
+        """The checksum that `load` has found. The caller must compare it with the rows that it skips."""
         self._path = path
         self._source = source
+        self._store: str | None = None
         self._written_at = 0.0
         self.exists = False
         """Whether `load` has found the file, or `save` has written it."""
 
     def load(self) -> int:
-        """Return the number of rows that an earlier run acknowledged. Raises InvalidArgument for another file."""
+        """Return the number of rows that an earlier run acknowledged. Raises InvalidArgument."""
         try:
             state = json.loads(self._path.read_bytes())
             source, rows = state["source"], int(state["acknowledged"])
@@ -237,30 +216,33 @@ class Checkpoint:
                 f"{self._path} belongs to an import of {source}, not {self._source}: choose another file"
             )
         self.exists = True
-        if rows and state.get("stamp", self._stamp) != self._stamp:
-            self._note(changed_input_note(rows, self._path))
+        self.digest = state.get("digest")
+        self._store = state.get("store") if rows else None
+        if rows and self.digest is None and (self._is_stream or state.get("stamp", self._stamp) != self._stamp):
+            raise changed_input()
         return rows
 
-    def save(self, acknowledged: int, *, now: bool = False) -> None:
+    def bind(self, store: str) -> None:
+        """Name the store that gets the rows. Raises InvalidArgument if the earlier run has written to another one."""
+        if self._store not in (None, store):
+            raise InvalidArgument(
+                f"{self._path} belongs to an import into another cluster or keyspace, so the rows that it counts would "
+                "be missing here: choose another file"
+            )
+        self._store = store
+
+    def save(self, acknowledged: int, digest: list[int] | None = None, *, now: bool = False) -> None:
         """Store the number of acknowledged rows. Without `now`, do so at most every half second."""
         if not now and monotonic() - self._written_at < _INTERVAL_SECONDS:
             return
         state = {"source": self._source, "acknowledged": acknowledged, "stamp": self._stamp, "format": _FORMAT}
         with replace_atomically(self._path) as out:
-            out.write(json.dumps(state).encode())
+            out.write(json.dumps(state | {"digest": digest, "store": self._store}).encode())
         self._written_at, self.exists = monotonic(), True
 
     def remove(self) -> None:
         """Remove the file, because the load is complete."""
         self._path.unlink(missing_ok=True)
-
-
-def changed_input_note(rows: int, path: Path) -> str:
-    """Return the remark for a load that skips the first rows of an input that has changed."""
-    return (
-        f"the input has changed since the earlier run, but rows up to {rows:,} are skipped: "
-        f"if they differ too, load it again without {path}"
-    )
 
 
 def _stamp_of(file: str | None) -> list[int] | None:

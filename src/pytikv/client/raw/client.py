@@ -245,7 +245,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         The value is read and written again by compare-and-swap, with the retries and outcomes of `increment`. Another
         client's `increment` at the same time can restore the earlier expiry, or none. So with `strict`, this raises
         InvalidArgument if this client's last write of the key was an `increment` and the key has no expiry. Give a
-        counter its expiry with `increment(key, ttl=...)`.
+        counter its expiry with `ttl=` in every `increment`.
         """
         check_key(key)
         return await self._update("raw_expire", updates.expire, key, check_ttl(ttl))
@@ -273,6 +273,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
             lambda: client._backend,
             max_items=max_items,
             max_bytes=max_bytes,
+            unsent=self._connection.unsent_batches,
             on_puts=partial(updates.forget_counters, self._connection),
         )
 

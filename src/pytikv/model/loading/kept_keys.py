@@ -16,12 +16,13 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from pytikv._support.atomic_files import replace_atomically
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.slots import Slot, read_attachments
-from pytikv.model.files.columns import Numbered
+from pytikv.model.files.columns import Keyless, Numbered
 from pytikv.model.files.file_sets import PartReader, extent_of, left_out_of, rows_of
 from pytikv.model.loading.load_options import Load
 from pytikv.model.loading.shared_keys import PackedKeys, pack_keys, unpack_keys
@@ -110,7 +111,7 @@ def keys_of(rows: Rows[Any], part: int, first: int, source: Iterable[Numbered | 
     for row in source:
         end += 1
         # The earlier run has reported the rows that do not fit.
-        if not isinstance(row, BadRow):
+        if not isinstance(row, (BadRow, Keyless)):
             with contextlib.suppress(InvalidArgument):
                 keys.append(rows.writer.put_operation(row[1], None, True).place)
     return StepKeys(part, first, end, pack_keys(keys))
@@ -138,10 +139,8 @@ class KeyFile:
         """Drop the keys of the rows that will be loaded again, and what a crash has cut off."""
         if not self._path.exists():
             return
-        draft = self._path.with_name(self._path.name + ".new")
-        with draft.open("wb") as file:
+        with replace_atomically(self._path) as file:
             file.writelines(step.encode() for step in filter(Coverage(parts).admit, self.read()))
-        draft.replace(self._path)
 
     def remove(self) -> None:
         """Delete the file."""
