@@ -13,7 +13,9 @@ import functools
 import inspect
 import io
 import itertools
+import operator
 from collections.abc import AsyncIterator, Callable, Iterator
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Final
 
 _CSV_READERS: Final = (type(csv.reader(())), csv.DictReader)
@@ -50,7 +52,19 @@ def _sources(given: Any) -> list[object]:
         return _sources(file)
     if _is_stream(kind):
         return [given] if _has_input(given) else []
-    return [given] if isinstance(given, (Iterator, AsyncIterator)) and kind not in _ENDLESS else []
+    return [given] if _is_iterator(given) and not _is_endless(given) else []
+
+
+def _is_iterator(given: object) -> bool:
+    # Proxies and mocks have all special methods. A proxy shows the class of its target.
+    kind = given.__class__
+    return issubclass(kind, (Iterator, AsyncIterator)) and kind.__module__ != "unittest.mock"
+
+
+def _is_endless(iterator: object) -> bool:
+    if type(iterator) is itertools.repeat:
+        return operator.length_hint(iterator, -1) < 0
+    return type(iterator) in _ENDLESS
 
 
 def _may_wrap_file(kind: type) -> bool:
@@ -101,12 +115,12 @@ def _position(source: Any) -> Any:
     kind: type = type(source)
     if _is_stream(kind):
         return _offset(source)
-    if isinstance(source, _CSV_READERS):
+    if issubclass(kind, _CSV_READERS):
         return source.line_num
-    if inspect.isgenerator(source):
+    if kind is GeneratorType:
         state = inspect.getgeneratorstate(source)
         return None if state == inspect.GEN_SUSPENDED else state
-    if inspect.isasyncgen(source):
+    if kind is AsyncGeneratorType:
         # Python 3.11 does not tell whether an async generator has begun. The caller refuses a finished one.
         return None if getattr(source, "ag_suspended", True) else 0
     if kind.__module__ == "builtins" and hasattr(kind, "__length_hint__"):

@@ -15,6 +15,7 @@ import functools
 import inspect
 import logging
 from collections.abc import Callable, Iterable, Iterator
+from types import GeneratorType
 from typing import Final, NamedTuple, TypeVar
 
 from pytikv.calls.blocks import current_block, surrounding_transactions
@@ -122,8 +123,9 @@ class UsedIterators:
         retry = f"with the same {type(iterator).__name__}"
         harm = "The items that the failed attempt has taken from it may not come again"
         error = InvalidArgument(
-            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. If it only gives "
-            "new ids, pass a function that returns the next one. With strict=False, this is a warning"
+            f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. If the retry "
+            "needs none of them, as with new ids, let the function take it from an outer scope. With strict=False, "
+            "this is a warning"
         )
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
         self._report(error, text=text)
@@ -173,7 +175,7 @@ def _ledgers() -> list[UsedIterators]:
 
 
 def _is_finished_generator(iterator: object) -> bool:
-    if inspect.isgenerator(iterator):
+    if type(iterator) is GeneratorType:
         return inspect.getgeneratorstate(iterator) == inspect.GEN_CLOSED
     return inspect.isasyncgen(iterator) and iterator.ag_frame is None
 

@@ -18,6 +18,7 @@ import sqlite3
 import tempfile
 import typing
 import warnings
+from unittest import mock
 
 import pytest
 
@@ -636,6 +637,33 @@ def test_an_endless_source_of_ids_is_retried(places, ids):
     async def script(program):
         await program.retried(lambda txn, given: next(given) and program.lose(txn), ids())
         assert program.attempts == 2
+
+    play(script, places["embedded"])
+
+
+class Proxy:
+    """Like the proxies of Flask, this has every special method, and shows the class of its target."""
+
+    def __init__(self, target):
+        self.target = target
+
+    __class__ = property(lambda self: type(self.target))
+
+    def __iter__(self):
+        return iter(self.target)
+
+    def __next__(self):
+        return next(self.target)
+
+
+def test_an_argument_that_only_looks_like_an_iterator_is_retried(places):
+    async def script(program):
+        harmless = [Proxy(Item(1)), Proxy({}), mock.MagicMock(), itertools.repeat(1)]
+        await program.retried(lambda txn, *_: program.lose(txn), *harmless)
+        for rows in (Proxy(iter("ab")), Proxy(generator("ab")), itertools.repeat(1, 2)):
+            program.attempts = 0
+            with doubt(strict=True):
+                await program.retried(lambda txn, given: next(given) and program.lose(txn), rows)
 
     play(script, places["embedded"])
 
