@@ -164,18 +164,24 @@ async def by_event(work):
 
 
 @pytest.mark.parametrize("wait", [as_completed, in_anyio_group, by_event])
-def test_any_other_task_of_an_open_block_is_warned_and_goes_on(wait):
+def test_any_other_task_of_an_open_block_is_refused_or_warned(wait):
     async def test(db):
+        async def reported(call, remedy):
+            with pytest.raises(InvalidArgument, match=f"given the client in .*task.* still open.* use .*{remedy}"):
+                await helper(db, *call)
+            assert await seats.select().all(db.snapshot()) == []
+            with pytest.warns(UserWarning, match=f"given the client in .*task.* still open.* use .*{remedy}"):
+                await helper(db.with_options(strict=False), *call)
+
         for call, remedy in zip(CALLS, ["db.snapshot", "db.run"], strict=True):
-            with pytest.warns(RuntimeWarning, match=f"given the client in .*task.* still open.* use .*{remedy}"):
-                async with db.begin():
-                    await wait(helper(db, *call))
+            async with db.begin():
+                await wait(reported(call, remedy))
         assert await seats.select().all(db) == [Seat(1)]
 
     with_client(test)
 
 
-def test_each_remedy_of_the_warning_avoids_it():
+def test_each_remedy_of_the_error_avoids_it():
     async def test(db):
         async def own_transactions():
             await db.run(seats.put, Seat(1))
@@ -191,7 +197,7 @@ def test_each_remedy_of_the_warning_avoids_it():
     with_client(test)
 
 
-def test_a_task_is_not_warned_after_the_block_or_with_another_client():
+def test_a_task_is_free_after_the_block_or_with_another_client():
     async def test(db):
         async with await AsyncTransactionClient.connect("embedded://:memory:") as other, db.begin():
             await by_event(helper(other, seats.put, Seat(1)))

@@ -288,9 +288,9 @@ def _repeated_conflict(key: bytes) -> WriteConflict:
 #
 # A table's call that is given the client there is no part of the transaction, which is nearly always a slip.
 #
-# A task that is started inside a block inherits it with the context. If the block is seen to wait for the task, the
-# task belongs to it, and the call is refused. Any other task may be awaited in a way that cannot be followed, or may be
-# meant to run beside the transaction, so it gets a warning. Once the transaction has ended, the task is free.
+# A task that is started inside a block inherits it with the context, and its calls are refused too. If the block is not
+# seen to wait for the task, the task may be meant to run beside the transaction, so its error has other advice. Once
+# the transaction has ended, the task is free.
 
 _UNSEEN: Final = "misses the transaction's writes, and the commit does not check it"
 
@@ -317,7 +317,7 @@ def _report_read(backend: TxnBackend, kind: str) -> None:
         text = f"{slip} inside a transaction, so it {_UNSEEN}: pass the transaction, or db.snapshot()"
         report(Hazard.READ_BESIDE_TRANSACTION, error, strict=backend.config.strict, text=text)
     else:
-        _warn_task(slip, f"it {_UNSEEN}", "db.snapshot()")
+        _report_task(Hazard.READ_BESIDE_TRANSACTION, backend, slip, f"it {_UNSEEN}", "db.snapshot()")
 
 
 def check_write(backend: TxnBackend, operation: str, name: str, kind: str = "table") -> None:
@@ -337,22 +337,23 @@ def _report_write(backend: TxnBackend, call: str) -> None:
         text = f"{slip} inside a transaction, so a rollback will not undo it: {_REMEDY}"
         report(Hazard.WRITE_BESIDE_TRANSACTION, error, strict=backend.config.strict, text=text)
     else:
-        _warn_task(slip, "a rollback will not undo it", "a db.run of its own")
+        _report_task(
+            Hazard.WRITE_BESIDE_TRANSACTION, backend, slip, "a rollback will not undo it", "a db.run of its own"
+        )
 
 
 def _is_inside_block(backend: TxnBackend) -> bool:
     return any(map(is_waiting, _guarded(backend)))
 
 
-def _warn_task(slip: str, harm: str, beside: str) -> None:
-    # The depth of the program's call varies, so the text names the task's function instead of a line.
+def _report_task(hazard: Hazard, backend: TxnBackend, slip: str, harm: str, beside: str) -> None:
     task = running_task()
     function = getattr(task and task.get_coro(), "__qualname__", None)
     where = "a task" if function is None else f"the task {function}"
-    warnings.warn(
+    text = (
         f"{slip} in {where}, which was started inside a transaction that is still open, so {harm}. Pass the "
         f"transaction. If the task is meant to run beside the transaction, use {beside}, or start the task outside "
-        "the block or with create_task(..., context=contextvars.Context())",
-        RuntimeWarning,
-        stacklevel=1,
+        "the block or with create_task(..., context=contextvars.Context())"
     )
+    error = InvalidArgument(f"{text}. The call has done nothing. With strict=False, this is a warning")
+    report(hazard, error, strict=backend.config.strict, text=text)
