@@ -39,3 +39,15 @@ def test_a_conflict_names_both_sides() -> None:
     error = pytikv.WriteConflict("lost", key=b"k", start_ts=3, conflict_start_ts=4, conflict_commit_ts=5, reason="x")
     again = pickle.loads(pickle.dumps(error))
     assert (again.start_ts, again.conflict_start_ts, again.conflict_commit_ts, again.reason) == (3, 4, 5, "x")
+
+
+@pytest.mark.parametrize("outcome", pytikv.Outcome)
+@pytest.mark.parametrize(
+    "name",
+    ["TikvError", "DeadlineExceeded", "ConnectionFailed", "CommitUndetermined", "IncompleteWrite", "ServerError"],
+)
+def test_an_error_that_is_rebuilt_from_its_class_and_args_keeps_its_outcome(name, outcome):
+    error = getattr(pytikv, name)("the store is silent")
+    error.outcome = outcome
+    for rebuilt in (type(error)(*error.args), pickle.loads(pickle.dumps(error))):
+        assert (rebuilt.outcome, str(rebuilt), rebuilt.args) == (outcome, "the store is silent", error.args)

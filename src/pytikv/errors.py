@@ -18,7 +18,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 
 class Outcome(enum.Enum):
@@ -57,6 +57,10 @@ def format_key(key: bytes, limit: int = 64) -> str:
     return repr(key) if len(key) <= limit else f"{key[:limit]!r}... ({len(key)} bytes)"
 
 
+_ARGS: Final = vars(BaseException)["args"]
+_SUFFIXES: Final = {outcome: f" [outcome: {outcome.value}]" for outcome in Outcome}
+
+
 class TikvError(Exception):
     """Base class of all errors of pytikv."""
 
@@ -75,10 +79,32 @@ class TikvError(Exception):
 
     def __init__(self, message: str = "", *, outcome: Outcome | None = None, retryable: bool | None = None) -> None:
         super().__init__(message)
+        if isinstance(message, str) and message.endswith("]"):
+            self.args = (message,)
         if outcome is not None:
             self.outcome = outcome
         if retryable is not None:
             self.retryable = retryable
+
+    @property
+    def args(self) -> tuple[Any, ...]:
+        """The message. It ends with the outcome if that is not the default of the class.
+
+        Task queues such as Celery send only the class and `args`, and the constructor reads the outcome from there.
+        """
+        args: tuple[Any, ...] = _ARGS.__get__(self)
+        if self.outcome is type(self).outcome or not args or not isinstance(args[0], str):
+            return args
+        return (args[0] + _SUFFIXES[self.outcome], *args[1:])
+
+    @args.setter
+    def args(self, args: tuple[Any, ...]) -> None:
+        for outcome, suffix in _SUFFIXES.items():
+            if args and isinstance(args[0], str) and args[0].endswith(suffix):
+                self.outcome = outcome
+                args = (args[0].removesuffix(suffix), *args[1:])
+                break
+        _ARGS.__set__(self, args)
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Exception's own way calls the class with `args`, which loses keyword-only fields: restore the dict instead.
