@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import subprocess
+import sys
 
 import pytest
 
@@ -67,3 +69,11 @@ def test_an_asyncio_client_reports_them_too():
         asyncio.run(forget(None))
     with pytest.raises(ZeroDivisionError):
         asyncio.run(forget(ZeroDivisionError()))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("end", ["", "del kv"])
+def test_a_script_that_never_closes_its_client_is_told(end):
+    script = f"import pytikv; kv = pytikv.RawClient.connect({URL!r}); kv.batch().put(b'k', b'v'); {end}"
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=True)
+    assert done.stderr.count("never sent") == 1

@@ -8,6 +8,7 @@ from typing import Any, Generic, Self, TypeVar
 
 from pytikv.client.arguments import check_count
 from pytikv.client.batch_result import BatchResult, ItemT, log_errors, raise_errors
+from pytikv.client.lifetime import UNSENT
 from pytikv.errors import IncompleteWrite, Outcome
 from pytikv.rt.caller import CallerRuntime
 from pytikv.settings.strictness import Hazard, report
@@ -71,11 +72,7 @@ def report_unsent(unsent: set[object], *, strict: bool) -> None:
     if not unsent:
         return
     unsent.clear()
-    text = (
-        "the client is closed, but a batch has items that were never sent, so they are not stored: use the batch in a "
-        "`with` statement, or call its flush()"
-    )
-    report(Hazard.UNSENT_BATCH, IncompleteWrite(text, outcome=Outcome.NOT_APPLIED), strict=strict)
+    report(Hazard.UNSENT_BATCH, IncompleteWrite(UNSENT, outcome=Outcome.NOT_APPLIED), strict=strict)
 
 
 class Writer(Generic[CoreT, ItemT]):

@@ -15,7 +15,9 @@ sink or loses its last one (`client.observed`).
 
 from __future__ import annotations
 
+import atexit
 import dataclasses
+import logging
 import warnings
 import weakref
 from collections import OrderedDict
@@ -36,6 +38,10 @@ if TYPE_CHECKING:
     from pytikv.settings.url import Target
 
 CLOSED: Final = "the client was closed"
+UNSENT: Final = (
+    "the client has ended, but a batch has items that were never sent, so they are not stored: use the batch in a "
+    "`with` statement, or call its flush()"
+)
 _ASYNC_FORKED: Final = "an asyncio client belongs to its event loop and cannot be used after a fork: connect again"
 EMBEDDED_FORKED: Final = (
     "an embedded store belongs to the process that opened it and cannot be used after a fork: to share a store between "
@@ -248,6 +254,12 @@ class Connection:
         self._hold_slow_log(False)
         return backend
 
+    def log_unsent(self) -> None:
+        """Log that batch items are lost, where a client ends without `close` and so cannot raise."""
+        if self.unsent_batches:
+            self.unsent_batches.clear()
+            logging.getLogger("pytikv").error(UNSENT)
+
     def __del__(self) -> None:
         # At interpreter exit `warnings` may be gone; the OS closes the sockets then.
         if self.__dict__.get("backend") is None or warnings is None:
@@ -257,6 +269,7 @@ class Connection:
             # The collector may have removed the action of this object before the fork was noticed.
             self._leave_to_parent()
             return
+        self.log_unsent()
         warnings.warn("a pytikv client was not closed", ResourceWarning, source=self, stacklevel=2)
         self.abandon(CLOSED)
 
@@ -267,6 +280,12 @@ _open: weakref.WeakSet[Connection] = weakref.WeakSet()
 def open_connections() -> list[Connection]:
     """Return all open connections."""
     return [connection for connection in list(_open) if connection.is_open]
+
+
+@atexit.register
+def _log_unsent_at_exit() -> None:
+    for connection in open_connections():
+        connection.log_unsent()
 
 
 def _stats() -> list[ClusterStats]:
