@@ -193,8 +193,8 @@ def _is_export(columns: Collection[str]) -> bool:
 
 
 def _check_encoding(cell: object, source: RowSource) -> None:
-    """Raise ValueError if the column `ENCODED_AS` contradicts an encoding that is only assumed."""
-    if source.encoding is None and cell != source.text_encoding and isinstance(cell, str) and cell in DECODERS:
+    """Raise ValueError if the column `ENCODED_AS` names another encoding, unless the cells are wanted as text."""
+    if source.encoding != "text" and cell != source.text_encoding and isinstance(cell, str) and cell in DECODERS:
         raise ValueError(f"the row was exported with --encoding {cell}: pass that option here too")
 
 

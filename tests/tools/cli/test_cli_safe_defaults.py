@@ -106,6 +106,7 @@ def test_an_export_is_not_imported_in_another_encoding(run, url, tmp_path, name,
         kv.delete_range(None, None)
         done = run("import", file)
         assert (done.code, f"--encoding {encoding}" in done.err, list(kv.scan())) == (1, True, [])
+        assert (run("import", file, "--encoding", "escaped").code, list(kv.scan())) == (1, [])
         assert run("import", file, "--encoding", encoding).code == 0
         assert dict(kv.scan()) == pairs
 
