@@ -139,7 +139,10 @@ FIXED: dict[str, dict[str, str]] = {
     "beyond it, a load writes the rows of a cycle twice, and the truth cannot see which write is the first": {
         "model.loading.waiting_rows": "_SMALL_BYTES",
     },
-    "it follows from the size of the keys that a store takes": {"model.storage": "_LOCKABLE_BYTES"},
+    "it follows from the size of the keys that a store takes": {
+        "client.txn.admin.deletion_notes": "_BORDER_BYTES",
+        "model.storage": "_LOCKABLE_BYTES",
+    },
     "it measures time or patience, which the faults vary": {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
         "client.txn.retries": "_SPREAD _PAUSE_FACTOR _POLLS",

@@ -18,7 +18,7 @@ restore or copy writes to.
   `end` are the followed key range, and `since` is a timestamp. `run` is the id of the run that is currently allowed to
   follow. `series` is the same for all logs that have the same key range and the same parent folder, and `name` is the
   name of this log's folder. `reached` is the newest commit that the follower has passed on
-* `record/~~deleted/TS`, the note of a range delete; see `client/txn/admin/deletion_notes.py`
+* `record/~~deleted/...`, the note of a range delete; see `client/txn/admin/deletion_notes.py`
 * `running/step/HASH/BEGAN/KEY`, a *receipt* (in the target of an unfinished restore or copy): what one transaction has
   written, in the format of a job's part: the key range that begins at KEY, the counts `pairs` and `bytes`, and the
   notes `digest` and `commit_ts`. HASH is that of the marker, and BEGAN is the marker's field `began`. KEY is cut after

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from pytikv.client.lifetime import Backend
 
 RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
+DELETION_NOTE_PREFIX: Final = RESERVED_PREFIX + b"record/~~deleted/"
+"""The notes of range deletes. Scans hide them like records, and they sort last, after all records of restores."""
 
 TXN_MARKER: Final = RESERVED_PREFIX + b"b7bc9a25542f3451"
 RAW_MARKER: Final = RESERVED_PREFIX + b"cf8c836b283ebcb3"

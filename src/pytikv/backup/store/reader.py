@@ -21,7 +21,7 @@ from pytikv.client.handover import scan_pages
 from pytikv.client.pages import Paging
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.expiry_times import with_expiry_times
-from pytikv.client.txn.admin.deletion_notes import is_deleted_since
+from pytikv.client.txn.admin.deletion_notes import range_delete_since
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.codec.columns import keys_of, values_of
@@ -122,14 +122,15 @@ def reading(
 
 
 def _refuse_range_delete(store: Store, reader: Reader, purpose: str) -> None:
-    def is_deleted(span: Span) -> bool:
+    def look() -> str:
         backend = backend_of(core_of(store.txn))
-        return runtime_of(store.txn).run(is_deleted_since(backend, reader.ts or 0, span.start, span.end))
+        return runtime_of(store.txn).run(range_delete_since(backend, reader.ts or 0, ranges))
 
-    if any(patiently(partial(is_deleted, span)) for span in of_kind("txn", reader.spans)):
+    ranges = [(span.start, span.end) for span in of_kind("txn", reader.spans)]
+    if ranges and (deleted := patiently(look)):
         raise ChangesLost(
-            f"a range delete has removed keys of {store} since the moment of the {purpose}, with their old versions: "
-            "start over (--start-over), at a moment after that delete"
+            f"since the moment of the {purpose}, {deleted} has removed keys of {store} with their old versions: leave "
+            "out that range (--prefix, --start, --end), or start over (--start-over) at a moment after that delete"
         )
 
 

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from pytikv.client.lifetime import Connection
 from pytikv.client.requests.call import RegionStale
-from pytikv.client.txn.admin.deletion_notes import notes_at
+from pytikv.client.txn.admin.deletion_notes import notes_due_after
 from pytikv.client.txn.admin.locks import scan_page
-from pytikv.client.txn.backend.interface import WATCHES, TxnBackend
+from pytikv.client.txn.backend.interface import WATCHES, TxnBackend, shared_service
 from pytikv.client.txn.backend.key_errors import user_key
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import ReadOptions
@@ -18,9 +18,9 @@ from pytikv.client.txn.reads.restores import ended_between, last_restore
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.writes.cleanup import record_rollbacks
 from pytikv.client.watch.changes import Change
-from pytikv.client.watch.feed import start_feed
+from pytikv.client.watch.feed import Lookout, start_feed
 from pytikv.client.watch.options import WatchPlan, check_flag, watched_range
-from pytikv.client.watch.stores import Holder
+from pytikv.client.watch.stores import DeletionNote, Holder
 from pytikv.client.watch.watch import AsyncWatch
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.types import Timestamp
@@ -45,7 +45,9 @@ def new_watch(
     start_key, end_key = watched_range(backend.codec, prefix, start, end, api_v1=api_v1)
     plan = WatchPlan(start_key, end_key, len(backend.codec.prefix), backend.config.timeout, **options)
     stores, running = backend.watched_stores(any_version=any_version), backend.shared.setdefault(WATCHES, {})
-    return AsyncWatch(connection, plan, partial(start_feed, backend.rt, plan, stores, _History(backend), running))
+    lookout = shared_service(backend, Lookout, lambda _: Lookout(backend.rt))
+    begin = partial(start_feed, backend.rt, plan, stores, _History(backend), running, lookout)
+    return AsyncWatch(connection, plan, begin)
 
 
 class _History:
@@ -71,8 +73,8 @@ class _History:
         then, now = self._snapshot(Timestamp(ts)), self._snapshot(None)
         return await ended_between(then, now, [self._user_range(start_key, end_key)])
 
-    async def deletion_notes(self, start_key: bytes, end_key: bytes, ts: int) -> set[bytes]:
-        return await notes_at(self._backend, ts, *self._user_range(start_key, end_key))
+    async def notes_due_after(self, after_ts: int, ts: int) -> list[DeletionNote]:
+        return await notes_due_after(self._backend, after_ts, ts)
 
     def _snapshot(self, ts: Timestamp | None) -> AsyncSnapshot:
         return AsyncSnapshot(self._backend, ts, ReadOptions())

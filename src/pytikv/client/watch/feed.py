@@ -6,12 +6,13 @@ In a blocking client the task runs in the housekeeper's thread, because the stor
 A store does not notice that garbage collection has removed a part of the history that it scans. So after each scan the
 feed asks PD for the safe point, and delivers nothing of that subscription before.
 
-A range delete sends no change, so the feed polls for its notes (`Lookout`).
+A range delete sends no change, so the feeds of a client poll together for its notes (`Lookout`).
 """
 
 from __future__ import annotations
 
 import contextlib
+import copy
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -28,7 +29,7 @@ from pytikv.client.watch.frontier import Frontier, WatchedSpan
 from pytikv.client.watch.inbox import Inbox
 from pytikv.client.watch.options import WatchPlan
 from pytikv.client.watch.spill import Spill
-from pytikv.client.watch.stores import History, Holder, Stores
+from pytikv.client.watch.stores import DeletionNote, History, Holder, SeenNotes, Stores
 from pytikv.client.watch.subscriptions import Subscription, Subscriptions
 from pytikv.errors import ClientClosed, InvalidArgument, SnapshotTooOld, TikvError, format_key
 from pytikv.observe.redaction import quote_error
@@ -53,7 +54,9 @@ class _Stopped(Exception):
     """Ends the feed's task."""
 
 
-async def start_feed(rt: Runtime, plan: WatchPlan, stores: Stores, history: History, running: dict[Feed, None]) -> Feed:
+async def start_feed(
+    rt: Runtime, plan: WatchPlan, stores: Stores, history: History, running: dict[Feed, None], lookout: Lookout
+) -> Feed:
     """Check a plan against the cluster and start its feed. The feed is in `running` until it has ended."""
     await stores.check(effective(rt.now(), plan.timeout_s))
     attempts = 0
@@ -65,14 +68,14 @@ async def start_feed(rt: Runtime, plan: WatchPlan, stores: Stores, history: Hist
             raise InvalidArgument(f"start_ts {start_ts} is in the future: PD's time is {int(now)}")
         try:
             await _secure_start(plan, history, start_ts)
-            notes = await _notes_at_start(plan, history, start_ts, now)
+            seen = await _notes_at_start(plan, history, start_ts, now)
             break
         except SnapshotTooOld:
             # A collection with a very short life time can pass even a new timestamp.
             attempts += 1
             if plan.start_ts is not None or attempts == _ATTEMPTS:
                 raise
-    return Feed(rt, plan, stores, history, start_ts, now, running, notes)
+    return Feed(rt, plan, stores, history, start_ts, now, running, lookout, seen)
 
 
 async def _refuse_restore(plan: WatchPlan, history: History, start_ts: int, *, is_open: bool = False) -> None:
@@ -98,15 +101,24 @@ async def _secure_start(plan: WatchPlan, history: History, start_ts: int) -> Non
     _check_history(start_ts, await history.safe_point())
 
 
-async def _notes_at_start(plan: WatchPlan, history: History, start_ts: int, now: int) -> set[bytes]:
-    """Return the notes of the range deletes before the watch. Raises SnapshotTooOld if there is a later one."""
+async def _notes_at_start(plan: WatchPlan, history: History, start_ts: int, now: int) -> SeenNotes:
+    """Return the notes at `now`. Raises SnapshotTooOld if the watched range was deleted after `start_ts`."""
     if plan.is_log:
-        return set()
-    keys = plan.start_key, plan.end_key
-    notes = await history.deletion_notes(*keys, now)
-    if notes and start_ts < now and not (start_ts and notes <= await history.deletion_notes(*keys, start_ts)):
+        return SeenNotes(now, [])
+    # A reader from 0 has no key that could be stale. But an unordered watch delivers changes while its position is 0.
+    since = now if start_ts == 0 and plan.ordered else start_ts
+    notes = await history.notes_due_after(since, now)
+    if notes and since < now:
+        earlier = SeenNotes(since, await history.notes_due_after(since, since) if since else [])
+        _refuse_notes(plan, earlier.new_among(notes))
+    return SeenNotes(now, notes)
+
+
+def _refuse_notes(plan: WatchPlan, notes: list[DeletionNote]) -> None:
+    # Without the keyspace's prefix, nothing is left of the end of a whole keyspace.
+    start, end = plan.start_key[plan.prefix_bytes :], plan.end_key[plan.prefix_bytes :]
+    if any(note.overlaps(start, end) for note in notes):
         raise _range_deleted()
-    return notes
 
 
 def _range_deleted() -> SnapshotTooOld:
@@ -140,7 +152,8 @@ class Feed:
         start_ts: int,
         now: Timestamp,
         running: dict[Feed, None],
-        notes: set[bytes],
+        lookout: Lookout,
+        seen: SeenNotes,
     ) -> None:
         self._rt = rt
         self._plan = plan
@@ -150,7 +163,7 @@ class Feed:
         self.start_ts = start_ts
         self.inbox = Inbox(start_ts, self._on_read, ordered=plan.ordered, is_log=plan.is_log)
         # A follower has its own notes, and passes on what a restore writes.
-        self._lookout = None if plan.is_log else Lookout(rt, plan, history, self.inbox, notes, now)
+        self._guard = None if plan.is_log else Guard(lookout, plan, history, self.inbox, seen)
         self.keeper = None if plan.keep is None else Keeper(rt, history, plan.keep, plan.keep_ttl, max(start_ts, 1))
         limit, ordered = plan.buffer_bytes, plan.ordered
         spill = Spill(limit, ordered=ordered)
@@ -207,7 +220,7 @@ class Feed:
         forget_record()
         stalls = Stalls(self._rt, self._history, self._frontier, self._subscriptions)
         chores = [stalls.look, self._tend] + ([] if self.keeper is None else [self.keeper.tend])
-        loops = [*map(self._repeat, chores)] + ([] if self._lookout is None else [self._lookout.run()])
+        loops = [*map(self._repeat, chores)] + ([] if self._guard is None else [self._guard.run()])
         try:
             try:
                 await self._rt.gather(self._until_stopped(), self._keep_subscribed(), *loops)
@@ -299,9 +312,9 @@ class Feed:
         now_s = self._rt.now() + self._pd_ahead_s
         part = min(list(self._frontier.parts), key=attrgetter("resolved"))
         behind_s = max(0.0, now_s - _seconds(part.resolved))
-        if self._lookout is not None and self._lookout.trouble:
+        if self._guard is not None and self._guard.trouble:
             oldest = min(self.inbox.position, oldest_unread or self.inbox.position)
-            return Lag(max(0.0, now_s - _seconds(oldest)), "unavailable", self._lookout.trouble)
+            return Lag(max(0.0, now_s - _seconds(oldest)), "unavailable", self._guard.trouble)
         if oldest_unread is not None:
             unread_s = now_s - _seconds(oldest_unread)
             if part.is_parked or unread_s > 2 * behind_s + _READER_SLACK_S:
@@ -332,59 +345,133 @@ class Feed:
 #
 # Both leave a note before they touch the data. So a look that begins after some changes have arrived finds every note
 # that is older than these changes. The inbox holds changes back for such a look where that is needed.
+#
+# One look serves all watches of a client. Each watch has a `Guard`, and the task of the oldest guard does the looking,
+# so that no task outlives the watches. The tasks of a client's feeds all run in one thread.
 
 LOOK_EVERY_S: Final = 1.0
 
 
-class Lookout:
-    """Looks regularly, and whenever the inbox holds something back. `notes` are those that existed at `now`."""
+class Guard:
+    """Applies the looks to one watch."""
 
-    def __init__(
-        self, rt: Runtime, plan: WatchPlan, history: History, inbox: Inbox, notes: set[bytes], now: int
-    ) -> None:
-        self._rt = rt
+    def __init__(self, lookout: Lookout, plan: WatchPlan, history: History, inbox: Inbox, seen: SeenNotes) -> None:
+        self._lookout = lookout
         self._plan = plan
-        self._history = history
-        self._inbox = inbox
-        self._notes = notes
         self._start_ts = inbox.position
-        self._needed: SharedFuture[None] = SharedFuture()
+        self._woken: SharedFuture[None] = SharedFuture()
+        self.history = history
+        self.inbox = inbox
+        self.seen = seen
         self.trouble = ""
         """Why the last look has failed."""
-        inbox.checked_ts = now
-        inbox.on_held = lambda: self._needed.set_result(None)
+        self.error: TikvError | None = None
+        """What ends the watch. The guard's own task raises it."""
+        inbox.checked_ts = seen.ts
+        inbox.on_held = lookout.wake
 
     async def run(self) -> None:
-        """Look until the task is cancelled. Raises SnapshotTooOld, and the errors that will not pass."""
-        while True:
-            self._needed = SharedFuture()
-            if self.trouble:
-                await self._rt.sleep(TICK_S)
-            elif not self._inbox.held:
-                with ignore_timeout():
-                    await self._rt.wait(self._needed, self._rt.now() + LOOK_EVERY_S)
-            try:
-                await self._look()
-            except TikvError as error:
-                if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
-                    raise
-                self.trouble = f"the notes of range deletes and restores cannot be read: {error}"
-
-    async def _look(self) -> None:
-        plan, inbox = self._plan, self._inbox
-        count = len(inbox.held)
-        if inbox.holds_restored():
-            await _refuse_restore(plan, self._history, self._start_ts, is_open=True)
-        now = await self._history.now()
+        """Take part in the looks until cancelled. Raises SnapshotTooOld, and the errors that will not pass."""
+        lookout = self._lookout
+        lookout.join(self)
         try:
-            notes = await self._history.deletion_notes(plan.start_key, plan.end_key, now)
+            while self.error is None:
+                self._woken = SharedFuture()
+                if lookout.oldest() is self:
+                    await lookout.look_when_due(self.history)
+                else:
+                    await lookout.rt.wait(self._woken, None)
+            raise self.error
+        finally:
+            lookout.leave(self)
+
+    def wake(self) -> None:
+        """Make the guard's task look at its state again."""
+        self._woken.set_result(None)
+
+    async def apply(self, new: list[DeletionNote], seen: SeenNotes, count: int) -> None:
+        """Take the result of a look, before which the inbox held `count` items."""
+        try:
+            _refuse_notes(self._plan, new)
+            self.seen = seen
+            if self.inbox.holds_restored():
+                await _refuse_restore(self._plan, self.history, self._start_ts, is_open=True)
+        except TikvError as error:
+            self.fail(error)
+        else:
+            self.trouble, self.inbox.checked_ts = "", seen.ts
+            self.inbox.let_pass(count)
+
+    def fail(self, error: TikvError) -> None:
+        """Note that a look has failed. End the watch unless the error will pass."""
+        if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
+            self.error = copy.copy(error)
+            self.wake()
+        else:
+            self.trouble = f"the notes of range deletes and restores cannot be read: {error}"
+
+
+class Lookout:
+    """Looks for all watches of a client: regularly, and whenever an inbox holds something back."""
+
+    def __init__(self, rt: Runtime) -> None:
+        self.rt = rt
+        self._guards: dict[Guard, None] = {}
+        self._needed: SharedFuture[None] = SharedFuture()
+        self._due_at = 0.0
+
+    def oldest(self) -> Guard | None:
+        """Return the guard whose task does the looking."""
+        return next(iter(self._guards), None)
+
+    def join(self, guard: Guard) -> None:
+        """Include a guard in the next looks."""
+        if not self._guards:
+            self._due_at = self.rt.now() + LOOK_EVERY_S
+        self._guards[guard] = None
+        if guard.inbox.held:
+            self.wake()
+
+    def leave(self, guard: Guard) -> None:
+        """Remove a guard, and let the next one take over if it was the oldest."""
+        was_oldest = self.oldest() is guard
+        del self._guards[guard]
+        if was_oldest and (successor := self.oldest()) is not None:
+            successor.wake()
+
+    def wake(self) -> None:
+        """Ask for a look."""
+        self._needed.set_result(None)
+
+    async def look_when_due(self, history: History) -> None:
+        """Wait until a look is due or needed, and make it."""
+        self._needed = SharedFuture()
+        if any(guard.trouble for guard in self._guards):
+            await self.rt.sleep(TICK_S)
+        elif not any(guard.inbox.held and guard.error is None for guard in self._guards):
+            with ignore_timeout():
+                await self.rt.wait(self._needed, self._due_at)
+        await self._look(history)
+        self._due_at = self.rt.now() + LOOK_EVERY_S
+
+    async def _look(self, history: History) -> None:
+        held = {guard: len(guard.inbox.held) for guard in self._guards}
+        try:
+            now = await history.now()
+            notes = await history.notes_due_after(min(guard.seen.ts for guard in held), now)
         except SnapshotTooOld:
-            self.trouble = "garbage collection has passed even a new timestamp"
-            return
-        if not notes <= self._notes:
-            raise _range_deleted()
-        self.trouble, inbox.checked_ts = "", now
-        inbox.let_pass(count)
+            for guard in held:
+                guard.trouble = "garbage collection has passed even a new timestamp"
+        except TikvError as error:
+            for guard in held:
+                guard.fail(error)
+        else:
+            seen = SeenNotes(now, notes)
+            # All guards that took part in the last look have the same `seen`.
+            new = {earlier: earlier.new_among(notes) for earlier in {guard.seen for guard in held}}
+            for guard, count in held.items():
+                if guard in self._guards and guard.error is None:
+                    await guard.apply(new[guard.seen], seen, count)
 
 
 # --- keeper -----------------------------------------------------------------------------------------------------------

@@ -20,7 +20,7 @@ from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
 from pytikv._support.atomic_files import replace_atomically
 from pytikv._support.properties import cached_property
-from pytikv.client.txn.admin.deletion_notes import is_deleted_since
+from pytikv.client.txn.admin.deletion_notes import range_delete_since
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
@@ -289,6 +289,15 @@ async def check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
         pass
 
 
+async def refuse_range_delete(db: AsyncTransactionClient, keys: tuple[bytes, bytes], ts: int) -> None:
+    """Raise SnapshotTooOld if a range delete has removed some of a table's `keys` since `ts`."""
+    if deleted := await range_delete_since(backend_of(db), ts, [keys]):
+        raise SnapshotTooOld(
+            f"since the export's timestamp, {deleted} has removed keys of the table with their old versions: export "
+            "again, at a later timestamp"
+        )
+
+
 class ExportLedger(FileLedger):
     """The ledger in a working directory, with a summary in the store.
 
@@ -382,11 +391,7 @@ class ExportLedger(FileLedger):
 
     async def refuse_range_delete(self, ts: int) -> None:
         """Raise SnapshotTooOld if a range delete has removed keys of the table since `ts`."""
-        if await is_deleted_since(backend_of(self._db), ts, *self._scope.keys):
-            raise SnapshotTooOld(
-                f"a range delete has removed keys of {self.label.subject} since the export's timestamp, with their old "
-                "versions: export again, at a later timestamp"
-            )
+        await refuse_range_delete(self._db, self._scope.keys, ts)
 
     async def release(self, record: Record) -> None:
         """Delete the summary and the GC barrier of a job that no call will continue. Otherwise the barrier expires."""

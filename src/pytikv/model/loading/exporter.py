@@ -32,6 +32,7 @@ from pytikv.model.loading.export_steps import (
     TextFiles,
     WorkFolder,
     check_timestamp,
+    refuse_range_delete,
     rest_of,
 )
 from pytikv.model.loading.load_ledger import digest
@@ -67,7 +68,8 @@ async def export_to_stdout(
         await check_timestamp(db, ts)
     await _readable_rows(db, table)
     async with AsyncHeldBarrier(db, "export", ts) as held:
-        await read_fence(db, scope_of(table.schema.place), held)
+        scope = scope_of(table.schema.place)
+        await read_fence(db, scope, held)
         parts = await table_parts(db, table, held)
         report = ExportReport(parts[0].ts, len(parts))
         out = standard_output(form.format)
@@ -81,6 +83,7 @@ async def export_to_stdout(
                 report.formulas += written.formulas
                 part = part.moved(written.last_key, is_done=written.last_key is None)
             report.done_parts += 1
+        await refuse_range_delete(db, scope.keys, report.ts)
     out.flush()
     return with_notes(report, table, has_old_rows=False)
 

@@ -7,9 +7,11 @@ import pytest
 import pytikv
 from pytikv.backup import ChangesLost, backup, copy, restore, verify
 from pytikv.client.txn.admin import deletion_notes
-from pytikv.client.txn.admin.deletion_notes import NOTE_PREFIX, around_notes, decode_note, encode_note
+from pytikv.client.txn.admin.deletion_notes import NOTE_VALUE, around_notes, decode_note, encode_note
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.reads.restores import RESERVED_PREFIX
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX as NOTE_PREFIX
+from pytikv.client.watch.stores import DeletionNote
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.model.export import export
 from pytikv.testing.wiping import wipe
@@ -18,14 +20,21 @@ from tests.jobs.orders import orders, some_orders
 from tests.support.table_parts import layout_of
 from tests.support.waiting import until
 
-SAMPLE = (
-    b'{"operation": "delete_range", "source": "", "spans": [], "identity": "", "ts": 0, "written": [], '
-    b'"deleted": ["YQ==", "/w=="]}'
-)
+SAMPLE_KEY = b"\xff\xffpytikv/unfinished/record/~~deleted/000000000000001f:0000000000000010:YQ==:/w=="
+SAMPLE_VALUE = b'{"operation": "delete_range", "source": "", "spans": [], "identity": "", "ts": 0, "written": []}'
+
+
+def stored_notes(db):
+    return sorted((decode_note(key) for key, _ in db.snapshot().scan_prefix(NOTE_PREFIX)), key=lambda note: note.ts)
 
 
 def notes(db):
-    return [decode_note(key, value) for key, value in db.snapshot().scan_prefix(NOTE_PREFIX)]
+    return [(note.start, note.end) for note in stored_notes(db)]
+
+
+@pytest.fixture(autouse=True)
+def no_late_notes(monkeypatch):
+    monkeypatch.setattr(deletion_notes, "LEAD_MS", 600_000)
 
 
 def once(action):
@@ -40,9 +49,15 @@ def filled(db):
 
 
 def test_the_stored_form():
-    assert (decode_note(b"", SAMPLE), encode_note(b"a", b"\xff")) == ((b"a", b"\xff"), SAMPLE)
+    note = DeletionNote(31, 16, b"a", b"\xff")
+    assert (decode_note(SAMPLE_KEY), encode_note(note), NOTE_VALUE) == (note, SAMPLE_KEY, SAMPLE_VALUE)
     with pytest.raises(pytikv.StorageError, match="no note of a range delete"):
-        decode_note(b"", b"{}")
+        decode_note(NOTE_PREFIX + b"1")
+
+
+def test_long_borders_are_rounded_outwards(db):
+    db.delete_range(b"a" * 4000, b"b" * 4000)
+    assert notes(db) == [(b"a" * 1024, b"b" * 1023 + b"c")] * 2
 
 
 def test_a_range_loses_exactly_the_keys_of_notes():
@@ -58,7 +73,7 @@ def test_a_delete_of_everything_spares_earlier_notes_and_scans_hide_them(filled,
     filled.run(lambda txn: txn.put(b"\xff" * 9, b"4"))
     filled.delete_range(b"a", b"b")
     getattr(filled, call)(b"b", ABOVE_ALL)
-    assert notes(filled) == [(b"a", b"b")] * 2 + [(b"b", ABOVE_ALL)] * 2
+    assert notes(filled) == [(b"a", b"b")] * 2 + [(b"b", b"")] * 2
     assert list(filled.snapshot().scan()) == []
 
 
@@ -67,7 +82,7 @@ def test_notes_go_only_behind_the_safe_point(db, monkeypatch):
     db.delete_range(b"a", b"b")
     db.gc(life_time=0)
     assert len(notes(db)) == 2
-    monkeypatch.setattr(deletion_notes, "MARGIN_MS", 0)
+    monkeypatch.setattr(deletion_notes, "MARGIN_MS", -deletion_notes.LEAD_MS)
     moment = db.current_timestamp()
     until(lambda: db.current_timestamp().physical_ms > moment.physical_ms)
     db.set_gc_barrier("report", db.current_timestamp(), ttl=60)
@@ -119,3 +134,36 @@ def test_an_overlapping_export_fails_and_the_next_one_starts_again(db, tmp_path)
     assert not path.exists()
     table.put_many(db, some_orders()[:7])
     assert export(db, table, path).rows == 7
+
+
+def test_a_note_that_commits_late_is_followed_by_another(db, monkeypatch):
+    def encode(note):
+        read_meanwhile(None)
+        return encode_note(note)
+
+    moments = []
+    read_meanwhile = once(lambda: elsewhere(lambda: moments.append(db.current_timestamp())))
+    monkeypatch.setattr(deletion_notes, "LEAD_MS", 0)
+    monkeypatch.setattr(deletion_notes, "_ATTEMPTS", 100)
+    monkeypatch.setattr(deletion_notes, "encode_note", encode)
+    db.delete_range(b"a", b"b")
+    late, *later = stored_notes(db)
+    assert late.due_ts < moments[0] < later[0].due_ts
+    commits = {note: db.mvcc(encode_note(note)).versions[0].commit_ts for note in later}
+    assert sum(commit_ts <= note.due_ts for note, commit_ts in commits.items()) == 2
+
+
+def test_a_refused_backup_names_the_range_delete_and_the_way_around_it(filled, tmp_path):
+    before = filled.current_timestamp()
+    filled.delete_range(b"m", b"n")
+    with pytest.raises(ChangesLost, match=r"from b'm' to b'n' at \d{4}-.*--prefix"):
+        backup(filled, tmp_path, kind="txn", at=before)
+    assert backup(filled, tmp_path, kind="txn", at=before, end=b"m").pairs == 1
+
+
+def test_an_overlapping_export_to_standard_output_fails(db, capsysbinary):
+    table = orders()
+    table.put_many(db, some_orders())
+    (rows,) = layout_of(table).ranges(None)
+    with pytest.raises(pytikv.SnapshotTooOld, match="range delete"):
+        export(db, table, "-", format="jsonl", on_progress=once(lambda: elsewhere(db.delete_range, *rows)))

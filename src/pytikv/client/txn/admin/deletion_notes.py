@@ -5,63 +5,74 @@ another one afterwards. A reader that depends on the timestamp T has lost data i
 did not exist at T. The first note stops a reader that ends during the delete, and the second one a reader that began
 during the delete.
 
-The key of a note is `\xff\xffpytikv/unfinished/record/~~deleted/TS`, where TS is the start_ts of its transaction in 16
-hex digits. The value has the form of a restore's record without ranges, which earlier releases pass over. Its member
-`deleted` has the start and the end of the range in Base64. A note never changes, and range deletes spare all notes.
+The key of a note is `\xff\xffpytikv/unfinished/record/~~deleted/DUE:TS:START:END`. DUE is a timestamp by which the note
+should commit, and TS is the start_ts of its transaction, both in 16 hex digits. START and END are the range in Base64.
+A note that commits after DUE is followed by another. So every range delete that a reader has not seen at T leaves a
+note whose DUE is after T, and the reader skips all older keys, however many there are.
+
+The value has the form of a restore's record without ranges, which earlier releases pass over. It is short, so with API
+v1 it stays out of the column family of raw data. A note never changes, and range deletes spare all notes.
 """
 
 from __future__ import annotations
 
 import base64
 import contextlib
-import json
 import operator
-from collections.abc import Awaitable, Callable
-from typing import Final
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeVar
 
 from pytikv.calls.outcome import uncounted
 from pytikv.client.arguments import prefix_end
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import ReadOptions, TxnOptions
-from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
+from pytikv.client.txn.reads.restores import encode_record
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX
 from pytikv.client.watch.changes import HIDDEN_SOURCE
-from pytikv.errors import StorageError, TikvError, format_key
-from pytikv.types import Timestamp
+from pytikv.client.watch.stores import DeletionNote, SeenNotes
+from pytikv.errors import DeadlineExceeded, StorageError, TikvError, format_key
+from pytikv.types import LOGICAL_BITS, Timestamp
 
-NOTE_PREFIX: Final = RECORD_PREFIX + b"~~deleted/"
-"""Scans hide these keys like records. They sort last, so that a search for restores does not read them."""
+T = TypeVar("T")
+
+NOTE_VALUE: Final = encode_record("delete_range", [], 0)
+LEAD_MS: Final = 1000
+"""The time that a note has for its commit at first. Readers scan each note repeatedly for this long."""
 MARGIN_MS: Final = 60_000
-"""The safe point must be this far past a note. A note commits after the timestamp in its key, and an open watch needs
-time to find it even if the life time is 0."""
+"""The safe point must be this far past a note. An open watch needs time to find it even if the life time is 0."""
+_ATTEMPTS: Final = 5
+_BORDER_BYTES: Final = 1024
+"""Longer borders are rounded outwards, so that the key of a note stays within the limit for keys."""
 _REMOVED_AT_ONCE: Final = 1024
 
 
-def encode_note(start: bytes, end: bytes) -> bytes:
-    """Return the value of a note for a range of user keys."""
-    deleted = [base64.b64encode(key).decode() for key in (start, end)]
-    return json.dumps({**json.loads(encode_record("delete_range", [], 0)), "deleted": deleted}).encode()
+def encode_note(note: DeletionNote) -> bytes:
+    """Return the key of a note."""
+    start = note.start[:_BORDER_BYTES]
+    end = note.end if len(note.end) <= _BORDER_BYTES else prefix_end(note.end[:_BORDER_BYTES])
+    return b":".join([_key_at(note.due_ts), b"%016x" % note.ts, base64.b64encode(start), base64.b64encode(end)])
 
 
-def decode_note(key: bytes, value: bytes) -> tuple[bytes, bytes]:
-    """Return the range in a note. Raises StorageError."""
+def decode_note(key: bytes) -> DeletionNote:
+    """Return the note with this key. Raises StorageError."""
     try:
-        start, end = map(base64.b64decode, json.loads(value)["deleted"])
-    except (ValueError, TypeError, KeyError):
+        due_ts, ts, start, end = key.removeprefix(DELETION_NOTE_PREFIX).split(b":")
+        return DeletionNote(int(due_ts, 16), int(ts, 16), base64.b64decode(start), base64.b64decode(end))
+    except ValueError:
         raise StorageError(f"the reserved key {format_key(key)} is no note of a range delete: delete it") from None
-    return start, end
 
 
 def _key_at(ts: int) -> bytes:
-    return NOTE_PREFIX + b"%016x" % ts
+    return DELETION_NOTE_PREFIX + b"%016x" % ts
 
 
 def around_notes(keyspace_prefix: bytes, low: bytes, high: bytes) -> list[tuple[bytes, bytes]]:
     """Return what is left of a bounded range of wire keys without the keys of notes."""
-    first = keyspace_prefix + NOTE_PREFIX
+    first = keyspace_prefix + DELETION_NOTE_PREFIX
     sides = [(low, min(high, first)), (max(low, prefix_end(first)), high)]
     return [(start, end) for start, end in sides if start < end]
 
@@ -71,30 +82,49 @@ def _options() -> TxnOptions:
     return TxnOptions(isolation="SI", disk_full="almost_full", txn_source=HIDDEN_SOURCE)
 
 
-async def _commit(backend: TxnBackend, write: Callable[[AsyncTransaction], Awaitable[None]]) -> None:
+async def _commit(backend: TxnBackend, write: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    attempts = Attempts(backend, None, is_own=True)
     # Notes are no data, so they do not count for the outcome of an error.
-    await uncounted(run_retried(AsyncTransaction, backend, write, (), Attempts(backend, None, is_own=True), _options))
+    return await uncounted(run_retried(AsyncTransaction, backend, write, (), attempts, _options))
 
 
 async def leave_note(backend: TxnBackend, start: bytes, end: bytes) -> None:
-    """Commit a new note for a range of user keys."""
-    await _commit(backend, lambda txn: txn.put(_key_at(txn.start_ts), encode_note(start, end)))
+    """Commit a new note for a range of user keys, in time for all readers."""
+
+    async def write(txn: AsyncTransaction) -> AsyncTransaction:
+        await txn.put(encode_note(DeletionNote(txn.start_ts + lead, txn.start_ts, start, end)), NOTE_VALUE)
+        return txn
+
+    lead = LEAD_MS << LOGICAL_BITS
+    for _ in range(_ATTEMPTS):
+        txn = await _commit(backend, write)
+        assert txn.commit_ts is not None
+        needed = txn.commit_ts - txn.start_ts
+        if needed <= lead:
+            return
+        lead = 4 * needed
+    raise DeadlineExceeded("the note of the range delete cannot be stored in time, because commits get ever slower")
 
 
-async def notes_at(backend: TxnBackend, ts: int | None, start: bytes, end: bytes) -> set[bytes]:
-    """Return the keys of the notes that concern a range of user keys, as of a timestamp (None: now)."""
-    found = set()
-    async for key, value in AsyncSnapshot(backend, ts, ReadOptions()).scan_prefix(NOTE_PREFIX):
-        low, high = decode_note(key, value)
-        if (not end or low < end) and (not high or start < high):
-            found.add(key)
-    return found
+async def notes_due_after(backend: TxnBackend, after_ts: int, ts: int | None) -> list[DeletionNote]:
+    """Return the notes that are due after `after_ts`, as of `ts` (None: now). Raises SnapshotTooOld."""
+    snapshot = AsyncSnapshot(backend, ts, ReadOptions())
+    pairs = snapshot.scan(_key_at(after_ts + 1), prefix_end(DELETION_NOTE_PREFIX), keys_only=True)
+    return [decode_note(key) async for key, _ in pairs]
 
 
-async def is_deleted_since(backend: TxnBackend, ts: int, start: bytes, end: bytes) -> bool:
-    """Return True if a range delete has begun or ended in a range of user keys after `ts`. Raises SnapshotTooOld."""
-    notes = await notes_at(backend, None, start, end)
-    return bool(notes) and not notes <= await notes_at(backend, ts, start, end)
+async def range_delete_since(backend: TxnBackend, ts: int, ranges: Sequence[tuple[bytes, bytes]]) -> str:
+    """Describe the first range delete that has begun or ended in ranges of user keys after `ts`, or return "".
+
+    Raises SnapshotTooOld.
+    """
+    seen = SeenNotes(ts, await notes_due_after(backend, ts, ts))
+    for note in seen.new_among(await notes_due_after(backend, ts, None)):
+        if any(note.overlaps(start, end) for start, end in ranges):
+            at = Timestamp(note.ts).datetime
+            end = format_key(note.end) if note.end else "the end"
+            return f"a range delete from {format_key(note.start)} to {end} at {at.isoformat(timespec='seconds')}"
+    return ""
 
 
 async def remove_old_notes(backend: TxnBackend, safe_point: int) -> None:
@@ -102,7 +132,8 @@ async def remove_old_notes(backend: TxnBackend, safe_point: int) -> None:
     if (until_ms := Timestamp(safe_point).physical_ms - MARGIN_MS) <= 0:
         return
     with contextlib.suppress(TikvError):
-        old = AsyncSnapshot(backend, None, ReadOptions()).scan(NOTE_PREFIX, _key_at(Timestamp.compose(until_ms)))
+        end = _key_at(Timestamp.compose(until_ms))
+        old = AsyncSnapshot(backend, None, ReadOptions()).scan(DELETION_NOTE_PREFIX, end, keys_only=True)
         keys = [key async for key, _ in old]
         for at in range(0, len(keys), _REMOVED_AT_ONCE):
             await _commit(backend, operator.methodcaller("batch_delete", keys[at : at + _REMOVED_AT_ONCE]))

@@ -169,8 +169,8 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
     ) -> Watch[Change]:
         """Return the committed changes of the keys with `prefix`, or of `[start, end)`, for a `with` statement.
 
-        Each change comes once, and whole transactions come in commit order. The stores do not report range deletes,
-        garbage collection, and transactions with a `txn_source` above 255.
+        Each change comes once, and whole transactions come in commit order. The stores do not report garbage collection
+        and transactions with a `txn_source` above 255. A range delete in the watched keys raises SnapshotTooOld.
 
         Args:
             prefix: the beginning of the keys. Without a prefix or a range, all keys are watched.
@@ -189,7 +189,8 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
             api_v1: allow a store with API v1. There, a raw put into a watched region can crash TiKV.
             any_version: allow the versions of TiKV that a watch can crash, for builds that have the fix.
 
-        Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point.
+        Raises InvalidArgument, UnsupportedByServer, and SnapshotTooOld if `start_ts` is below the GC safe point, or
+        before a range delete or a restore in the watched keys.
         """
         # By hand: a blocking watch has begun when this method returns.
         from pytikv.client.watch.blocking import Watch
