@@ -51,3 +51,9 @@ def test_an_error_that_is_rebuilt_from_its_class_and_args_keeps_its_outcome(name
     error.outcome = outcome
     for rebuilt in (type(error)(*error.args), pickle.loads(pickle.dumps(error))):
         assert (rebuilt.outcome, str(rebuilt), rebuilt.args) == (outcome, "the store is silent", error.args)
+
+
+def test_a_rebuilt_batch_error_has_its_outcome_and_claims_no_key_to_be_done():
+    lost = pytikv.DeadlineExceeded("late", outcome=Outcome.UNDETERMINED)
+    rebuilt = pytikv.BatchError(*pytikv.BatchError("one key", failed={b"k": lost}).args)
+    assert (rebuilt.outcome, rebuilt.retryable, hasattr(rebuilt, "failed")) == (Outcome.UNDETERMINED, False, False)

@@ -219,8 +219,11 @@ class BatchError(TikvError):
 
     _quotes_values = False
 
-    def __init__(self, message: str = "", *, failed: Mapping[bytes, TikvError]) -> None:
+    def __init__(self, message: str = "", *, failed: Mapping[bytes, TikvError] | None = None) -> None:
         super().__init__(message)
+        if failed is None:
+            # The error is rebuilt from its `args`. An empty `failed` would say that all keys are done.
+            return
         self.failed = dict(failed)
         outcomes = {error.outcome for error in self.failed.values()}
         self.outcome = outcomes.pop() if len(outcomes) == 1 else Outcome.UNDETERMINED
