@@ -124,7 +124,7 @@ def _loss(path: str, damage: str) -> str:
 
 
 _NAMES_OF_ROCKSDB: Final = re.compile(
-    r"LOG(\.old(\..*)?)?|IDENTITY|(OPTIONS|MANIFEST)-\d+(\.dbtmp)?|\d+\.(log|sst|ldb|blob|dbtmp)"
+    r"CURRENT|LOG(\.old(\..*)?)?|IDENTITY|(OPTIONS|MANIFEST)-\d+(\.dbtmp)?|\d+\.(log|sst|ldb|blob|dbtmp)"
 )
 
 
@@ -135,12 +135,13 @@ def refuse_foreign_files(directory: str) -> None:
     except (OSError, ValueError):
         # The directory is still to be created, and that reports any problem.
         return
-    if any(name in ("CURRENT", LOCK_FILE, _MARK_FILE) for name in names):
+    # Every release has left its lock file. RocksDB's own files could be those of another program's database.
+    if any(name in (LOCK_FILE, _MARK_FILE) for name in names):
         return
     for name in filter(_NAMES_OF_ROCKSDB.fullmatch, names):
         raise StorageError(
             f"{directory} is no store, and a new one would replace or delete its file {name}. Nothing was changed. "
-            "Give the store a directory of its own"
+            f"Give the store a directory of its own. If a store has only lost its file {LOCK_FILE}, create it empty"
         )
 
 
