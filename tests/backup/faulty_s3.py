@@ -105,6 +105,12 @@ def rotated_credentials(server, db, url, patch, status, code):
                 call()
             set_key(key)
             assert call()
+        accept_only("rewritten")
+        Path(os.environ["AWS_SHARED_CREDENTIALS_FILE"]).write_text("")
+        with pytest.raises(BackupError, match="credentials"):
+            folder.files()
+        set_key("rewritten")
+        assert folder.files()
     # A new call takes the new key even while the old one is valid.
     seen = []
     server.fault = lambda request: seen.append(request.headers["Authorization"])

@@ -7,6 +7,7 @@ means damage. But a missing bucket gives a 404 too, and proxies answer 404, 429 
 from __future__ import annotations
 
 import errno
+import importlib
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
@@ -52,6 +53,8 @@ class S3FileSystem:
         self._url = url
         self._options = options
         self._fs, self.root = self._open()
+        # botocore comes with s3fs, and fsspec has explained by now if that is missing.
+        self._no_credentials: type[Exception] = importlib.import_module("botocore.exceptions").NoCredentialsError
 
     def _open(self) -> tuple[Any, str]:
         # An instance keeps the credentials that it has read first, so none is taken from the cache of fsspec.
@@ -74,14 +77,23 @@ class S3FileSystem:
                     time.sleep(waits_s.pop(0))
                 elif response.status in _REFUSED and may_reopen:
                     may_reopen = False
-                    # Another thread may have been refused first.
-                    if fs is self._fs:
-                        self._fs, _ = self._open()
+                    self._reopen(fs)
                 elif _is_misjudged(error, response):
                     reason = error.strerror or str(error)
                     raise OSError(errno.EAGAIN, f"{reason} (HTTP {response.status})") from None
                 else:
                     raise
+            except self._no_credentials:
+                # The credentials may have been read while their file was being rewritten.
+                if not may_reopen:
+                    raise
+                may_reopen = False
+                self._reopen(fs)
+
+    def _reopen(self, refused: Any) -> None:
+        # Another thread may have been refused first.
+        if refused is self._fs:
+            self._fs, _ = self._open()
 
     def invalidate_cache(self) -> None:
         """Forget earlier listings."""
