@@ -164,3 +164,13 @@ def test_others_cannot_read_new_files_if_the_server_has_modes(server, remote, fo
     remote.write("replaced", b"1")
     assert [remote.write_new("new", data) for data in (b"1", b"2")] == [True, False]
     assert [path.stat().st_mode & 0o777 for path in folder.iterdir()] == [0o660 if has_modes else 0o664] * 2
+
+
+def test_a_line_without_a_port_counts_unless_the_port_has_its_own(server, known_hosts, folder):
+    key, other = server.keys[0], paramiko.ECDSAKey.generate()
+    line = f"127.0.0.1 {key.get_name()} {key.get_base64()}\n"
+    known_hosts.write_text(line)
+    assert list_backups(f"{server.url}/{folder.name}", storage_options=OPTIONS) == []
+    known_hosts.write_text(f"{line}{server.name} {other.get_name()} {other.get_base64()}")
+    with pytest.raises(BackupError, match="differs from"):
+        list_backups(f"{server.url}/{folder.name}", storage_options=OPTIONS)

@@ -21,7 +21,7 @@ def with_host_check(url: str, options: Mapping[str, Any]) -> dict[str, Any]:
     target = {**infer_storage_options(url), **options}
     host, port = target["host"].lower(), int(target.get("port") or 22)
     name = host if port == 22 else f"[{host}]:{port}"
-    return {**options, "transport_factory": functools.partial(_CheckedTransport, name)}
+    return {**options, "transport_factory": functools.partial(_CheckedTransport, name, host)}
 
 
 def trusted_keys(lines: Iterable[str], name: str) -> set[tuple[str, str]]:
@@ -57,12 +57,15 @@ def _read_lines() -> list[str]:
 
 
 class _CheckedTransport(paramiko.Transport):  # type: ignore[misc]  # paramiko has no annotations
-    def __init__(self, host_name: str, *arguments: Any, **options: Any) -> None:
+    def __init__(self, host_name: str, host: str, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._host_name = host_name
+        self._host = host
 
     def start_client(self, event: Any = None, timeout: float | None = None) -> None:
-        trusted = trusted_keys(_read_lines(), self._host_name)
+        lines = _read_lines()
+        # Like OpenSSH, take the lines without a port if the port has none of its own.
+        trusted = trusted_keys(lines, self._host_name) or trusted_keys(lines, self._host)
         self._prefer({key_type for key_type, _ in trusted})
         try:
             super().start_client(event, timeout)
