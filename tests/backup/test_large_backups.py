@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -182,3 +183,12 @@ def test_workers_fetch_a_file_once_for_all_its_turns(data, keyspaces, folder, mo
     assert data.txn(target) == data.txn(source)
     # The file that covers the reserved keys is also checked before the first write.
     assert max(Counter(reads).values()) <= 2
+
+
+def test_the_group_of_a_folder_can_read_its_volumes(source, tmp_path):
+    before = os.umask(0o002)
+    try:
+        backup(source, tmp_path)
+    finally:
+        os.umask(before)
+    assert {path.stat().st_mode & 0o777 for path in tmp_path.glob("volume-*") if path.is_dir()} == {0o770}

@@ -251,7 +251,8 @@ class _Run:
     def _complete_volume(self, plan: BackupPlan, ledger: FolderLedger, volume: Volume) -> list[BackupPart]:
         entries = {}
         if volume.number:
-            volume.within(self.folder).create()
+            # The backup's own folder decides whether the group has access.
+            volume.within(self.folder).create(0o770)
             entries = volume.entries(self.folder)
         ledger.open_volume(volume, entries)
         # Version 0.4.0 wrote the parts of all regions into the backup's own folder.

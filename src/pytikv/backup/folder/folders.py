@@ -259,11 +259,11 @@ class Folder:
             raise OSError(errno.EIO, "the transfer has ended early")
         return data
 
-    def create(self) -> None:
-        """Create the folder if necessary. A new local folder is private to its owner."""
+    def create(self, mode: int = 0o700) -> None:
+        """Create the folder if necessary. A new local folder gets `mode` under the umask."""
         with self._reporting("create", self.name):
             if self._is_local:
-                _create_private(Path(self._root))
+                _create_local(Path(self._root), mode)
             # Object stores, whose file systems are asynchronous, have no folders. They would create the bucket.
             elif not self._fs.async_impl:
                 self._fs.makedirs(self._root, exist_ok=True)
@@ -339,11 +339,11 @@ def _entry(info: Mapping[str, Any]) -> Entry:
     return Entry(info.get("size") or 0, is_folder, changed if isinstance(changed, (int, float)) else None)
 
 
-def _create_private(folder: Path) -> None:
-    """Create a folder and its missing parents, for their owner alone. Folders that exist keep their mode."""
+def _create_local(folder: Path, mode: int) -> None:
+    """Create a folder and its missing parents. Folders that exist keep their mode."""
     for each in [*reversed(folder.parents), folder]:
         if not each.is_dir():
-            each.mkdir(mode=0o700, exist_ok=True)
+            each.mkdir(mode=mode, exist_ok=True)
             sync_directory(each.parent)
 
 
