@@ -69,8 +69,9 @@ def test_restore_and_verify_go_to_the_end_of_the_log(data, folder, logged):
     verify(folder, whole)
     verify(folder, logged, same_ts=True)
     verify(folder, alone, to="backup")
-    with pytest.raises(VerifyFailed):
+    with pytest.raises(VerifyFailed) as failure:
         verify(folder, alone)
+    assert re.search(r"the end of the backup's log, \d+ \(\d{4}-.*--to", failure.value.__notes__[0])
 
 
 def test_a_restore_into_the_logged_keyspace_needs_a_moment(data, folder, logged):

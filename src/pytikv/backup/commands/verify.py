@@ -17,7 +17,7 @@ from pytikv.backup.format.logs import has_log
 from pytikv.backup.format.manifests import File, Outline, is_encrypted
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job, OnProgress, Report, warn
-from pytikv.backup.moments import LogMoment, Moment, check_log_moment
+from pytikv.backup.moments import LogMoment, Moment, check_log_moment, show
 from pytikv.backup.plan.requests import JOBS, Location, Scope
 from pytikv.backup.plan.restore_plan import moment_in, selected
 from pytikv.backup.spans import KIND_NAMES, Kind, Span
@@ -97,7 +97,12 @@ def _verify_end_of_log(archive: Archive, scope: Scope, against: ConnectTarget, c
     except BackupDamaged as error:
         check.note([str(error)])
     else:
-        check.job.report.position = check.job.report.ts
+        report = check.job.report
+        report.position = report.ts
+        check.advice = (
+            f"the store was compared with the end of the backup's log, {show(report.ts or 0)}. If it was restored to "
+            "another moment, or the log has grown since, give the moment of the restore with --to"
+        )
 
 
 def _verify_contents(
@@ -162,6 +167,8 @@ class _Check:
 
     def __init__(self, subject: str, job: Job, sides: tuple[str, str] = ("backup", "store")) -> None:
         self.readers: dict[Kind, Reader] = {}
+        self.advice = ""
+        """A harmless cause that the problems may have."""
         self._subject = subject
         self._sides = sides
         self.job = job
@@ -205,5 +212,8 @@ class _Check:
         if self._count:
             more = f", and {self._count - 1:,} more" if self._count > 1 else ""
             message = f"verifying {self._subject} failed: {self._problems[0]}{more}"
-            raise VerifyFailed(message, problems=self._problems, count=self._count)
+            error = VerifyFailed(message, problems=self._problems, count=self._count)
+            if self.advice:
+                error.add_note(self.advice)
+            raise error
         return self.job.finish()

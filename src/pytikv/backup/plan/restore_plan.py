@@ -250,7 +250,8 @@ def require_moment(request: RestoreRequest, moment: Choice, log: LogFacts | None
     if 0 < log.before_restore < (moment.ts or 0):
         raise BackupError(
             "the log ends in the middle of a restore or copy into its source, so its end may have only a part of that "
-            f"data: choose --to {log.before_restore}, which is before it, or accept the end with --to latest"
+            f"data: choose --to {log.before_restore}, which is before it, or accept the end with --to latest. "
+            f"The first gives the data of {show(log.before_restore)}, and the second that of {show(moment.ts or 0)}"
         )
     if is_logged:
         raise BackupError(

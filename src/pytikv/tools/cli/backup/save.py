@@ -98,4 +98,6 @@ def verify(
             output.line("\n".join(error.problems))
             shown = f"; the first {len(error.problems)} are shown" if error.count > len(error.problems) else ""
             output.note(f"error: {output.amount(error.count, 'problem')} found{shown}")
+            for note in getattr(error, "__notes__", ()):
+                output.note(note)
         raise typer.Exit(FAILED) from None
