@@ -24,6 +24,7 @@ from pytikv.backup.spans import Span
 from pytikv.backup.store import blocks, comparing, occupancy, reader, stores, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.backup.store.stores import open_store, patiently
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer
 from pytikv.types import EVERYTHING
 from tests.backup.memory_folders import Files, failing
@@ -337,6 +338,28 @@ def test_the_keys_of_other_writers_are_known_up_to_their_limit(store, monkeypatc
             assert others.keys() == known
     assert caplog.text.count("another program has written into") == 1
     assert others.untouched_until < store.txn.mvcc(b"a").versions[0].commit_ts
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_range_delete_in_the_target_makes_all_keys_suspect(store, monkeypatch, caplog, is_running):
+    monkeypatch.setattr("pytikv.backup.follow.mirror._WAIT_S", 0.001)
+    marker = replace(MARKER, spans=[Span("txn", b"a", b"m")], untouched_until=int(store.txn.current_timestamp()))
+    with contextlib.closing(OtherWriters(store, 1 << 20)) as others:
+        others.begin(marker)
+        store.txn.delete_range(b"m", b"n")
+        assert others.keys() == []
+        store.txn.delete_range(b"b", b"c")
+        deleted_by = store.txn.current_timestamp()
+        if not is_running:
+            others.begin(replace(marker, untouched_until=others.untouched_until))
+        assert others.keys() is None
+    assert others.untouched_until < deleted_by
+    assert "a range delete" in caplog.text
+
+
+def test_the_search_for_restored_ranges_reads_no_note_of_a_range_delete(store):
+    store.txn.run(pytikv.Transaction.put, DELETION_NOTE_PREFIX + b"0", b"no record")
+    assert Markers(store, MARKER.spans).restored(store.txn.current_timestamp()) == set()
 
 
 def test_without_pipelined_transactions_each_portion_is_applied_at_once(store, mirror, monkeypatch, caplog):

@@ -19,8 +19,10 @@ from pytikv.backup.job import Job, logger
 from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished
 from pytikv.backup.moments import show
 from pytikv.backup.plan.table_search import point
+from pytikv.backup.spans import Span
 from pytikv.backup.store import comparing
 from pytikv.backup.store.marking import Markers, passed_on_record, write_options
+from pytikv.backup.store.reader import range_delete_in
 from pytikv.backup.store.stores import Store, patiently, write_all
 from pytikv.backup.store.tables import outwait_catalogs
 from pytikv.client.handover import flush_portion, next_changes, watch_log
@@ -162,11 +164,13 @@ class Mirror:
 # * Garbage collection in the target has passed the position of the watch. This can happen while no follower runs.
 # * Other programs have written more than 1,000 keys in the target. If the target runs TiKV before 6.5, the follower's
 #   own writes count too, because the follower cannot tell them from the writes of other programs.
+# * A range delete, which a watch does not report, has removed keys in the target.
 # * A follower of pytikv before 0.2.0 has worked on this copy.
 
 MAX_KEYS: Final = 1000
 CATCH_UP_S: Final = 60.0
 _WAIT_S: Final = 0.1
+_NOTES_EVERY_S: Final = 1.0
 
 
 class OtherWriters:
@@ -180,6 +184,10 @@ class OtherWriters:
         self._watch: Watch[Change] | None = None
         self._keys: set[bytes] = set()
         self._has_warned = False
+        self._spans: list[Span] = []
+        self._undeleted_until = 0
+        """No range delete has come up to this timestamp."""
+        self._notes_due_at = 0.0
 
     def begin(self, marker: Unfinished) -> None:
         """Forget what was seen, and watch from the moment in `marker`."""
@@ -188,6 +196,7 @@ class OtherWriters:
         if not self.untouched_until:
             return self._give_up("pytikv before 0.2.0 has worked on this copy")
         [span] = marker.spans
+        self._spans, self._undeleted_until = [span], self.untouched_until
         keys = KeyRange(span.start, span.end)
         with self._watching():
             self._watch = watch_log(self._store.txn, keys, self.untouched_until, buffer_bytes=self._buffer_bytes)
@@ -217,9 +226,20 @@ class OtherWriters:
             while self._watch is not None and (changes := next_changes(self._watch, wait_s)):
                 self._note([one.key for one in changes if one.source != RESTORE_SOURCE])
                 wait_s = 0.0
+        if monotonic() >= self._notes_due_at:
+            self._look_for_range_delete()
         # The keys are not stored, so the next run must see their commits again.
         if self._watch is not None and not self._keys:
-            self.untouched_until = int(self._watch.resume_ts)
+            self.untouched_until = min(int(self._watch.resume_ts), self._undeleted_until)
+
+    def _look_for_range_delete(self) -> None:
+        if self._watch is None:
+            return
+        now = int(patiently(self._store.txn.current_timestamp))
+        with self._watching():
+            if range_delete_in(self._store, self._spans, self._undeleted_until):
+                return self._give_up("a range delete has removed keys there")
+            self._undeleted_until, self._notes_due_at = now, monotonic() + _NOTES_EVERY_S
 
     def _note(self, written: list[bytes]) -> None:
         keys = [key for key in written if not key.startswith(MARKER_PREFIX)]
@@ -236,4 +256,5 @@ class OtherWriters:
             if monotonic() > limit:
                 self._give_up("its watch does not catch up")
             self.look(_WAIT_S)
+        self._look_for_range_delete()
         return None if self._watch is None else sorted(self._keys)

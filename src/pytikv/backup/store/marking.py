@@ -22,13 +22,13 @@ from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, hash_of, in_
 from pytikv.backup.spans import KINDS, Kind, Span, check_kind, meet
 from pytikv.backup.store.stores import Store, is_missing, open_store, patiently
 from pytikv.calls.current import deadline
-from pytikv.client.arguments import prefix_end
 from pytikv.client.base import ConnectTarget
 from pytikv.client.handover import last_restore
 from pytikv.client.pages import Pair
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.option_types import TransactionOptions
 from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX
 from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.errors import Outcome, TikvError, format_key
 from pytikv.settings.url import parse_target
@@ -74,7 +74,7 @@ class Markers:
 
     def restored(self, ts: int) -> set[tuple[Span, int]]:
         """Return the parts of our spans that have a record as of `ts`, each with the timestamp in that record."""
-        pairs = self._scan(RECORD_PREFIX, prefix_end(RECORD_PREFIX), ts)
+        pairs = self._scan(RECORD_PREFIX, DELETION_NOTE_PREFIX, ts)
         records = [self._decode(key, value, _Record) for key, value in pairs]
         written = [(keys, record.ts) for record in records for keys in record.written]
         return {(part, until) for keys, until in written for ours in self._spans if (part := ours.within(*keys))}

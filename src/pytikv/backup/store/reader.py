@@ -121,13 +121,18 @@ def reading(
         yield Reader(store, spans, held, job)
 
 
-def _refuse_range_delete(store: Store, reader: Reader, purpose: str) -> None:
-    def look() -> str:
-        backend = backend_of(core_of(store.txn))
-        return runtime_of(store.txn).run(range_delete_since(backend, reader.ts or 0, ranges))
+def range_delete_in(store: Store, spans: Sequence[Span], ts: int) -> str:
+    """Describe the first range delete in the transactional ones of `spans` after `ts`, or return ""."""
 
-    ranges = [(span.start, span.end) for span in of_kind("txn", reader.spans)]
-    if ranges and (deleted := patiently(look)):
+    def look() -> str:
+        return runtime_of(store.txn).run(range_delete_since(backend_of(core_of(store.txn)), ts, ranges))
+
+    ranges = [(span.start, span.end) for span in of_kind("txn", spans)]
+    return patiently(look) if ranges else ""
+
+
+def _refuse_range_delete(store: Store, reader: Reader, purpose: str) -> None:
+    if deleted := range_delete_in(store, reader.spans, reader.ts or 0):
         raise ChangesLost(
             f"since the moment of the {purpose}, {deleted} has removed keys of {store} with their old versions: leave "
             "out that range (--prefix, --start, --end), or start over (--start-over) at a moment after that delete"

@@ -19,6 +19,7 @@ from pytikv.client.base import ConnectTarget
 from pytikv.client.handover import confirm_version, connect_for_admin, use_large_requests
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.client import AsyncRawClient
+from pytikv.client.raw.range_guard import STORED_NOTES
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec import memcomparable
@@ -257,7 +258,8 @@ class Store:
         return ""
 
     def _family_has(self, cf: str, span: Span) -> bool:
-        return edge_key(self.raw.with_options(cf=cf), span) is not None
+        parts = [span] if cf == "default" else span.without([Span(span.kind, *STORED_NOTES)])
+        return any(edge_key(self.raw.with_options(cf=cf), part) is not None for part in parts)
 
     def first_data(self, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
         """Return the first of `spans` that has a key now, and that key. Reserved and `ignored` keys do not count."""

@@ -13,6 +13,7 @@ from typing import Final
 
 from pytikv.client.pages import Span
 from pytikv.client.raw.backend import RawBackend
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX
 from pytikv.codec import memcomparable
 from pytikv.codec.api import prefix_end
 from pytikv.errors import InvalidArgument, format_key
@@ -25,6 +26,11 @@ _LOWEST_MARKER: Final = 0xF7
 _SUFFIX_BYTES: Final = {"lock": 0, "write": _TS_BYTES}
 """What follows the encoded key in each family. A commit turns a lock into a version, so locks are searched first."""
 _KEYS_EXAMINED: Final = 64
+STORED_NOTES: Final = (
+    memcomparable.encode_border(DELETION_NOTE_PREFIX),
+    memcomparable.encode_border(prefix_end(DELETION_NOTE_PREFIX)),
+)
+"""Where both families have the notes of range deletes. These are no data, and have no value in the family `default`."""
 
 
 def is_guarded(backend: RawBackend) -> bool:
@@ -82,7 +88,7 @@ async def refuse_transactional_data(backend: RawBackend, start: bytes, end: byte
     encoded = (memcomparable.encode_border(start), memcomparable.encode_border(end))
     for cf, suffix_bytes in _SUFFIX_BYTES.items():
         family = backend.with_config(backend.config.replace(cf=cf))
-        for bounds in dict.fromkeys([(start, end), encoded]):
+        for bounds in dict.fromkeys([*_without_notes(start, end), *_without_notes(*encoded)]):
             for stored in await _first_keys(family, family.codec.encode_range(*bounds)):
                 if (key := _transactional_key(stored, suffix_bytes)) is not None:
                     raise InvalidArgument(
@@ -90,6 +96,12 @@ async def refuse_transactional_data(backend: RawBackend, start: bytes, end: byte
                         "in a store with API v1: delete that with `pytikv txn delete-range START END` or a "
                         "transactional client, and raw keys beside it one by one"
                     )
+
+
+def _without_notes(start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
+    first, last = STORED_NOTES
+    sides = [(start, min(end or first, first)), (max(start, last), end)]
+    return [(low, high) for low, high in sides if not high or low < high]
 
 
 async def _first_keys(family: RawBackend, span: Span | None) -> list[bytes]:

@@ -23,7 +23,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pytikv.calls.iterators import take_all
-from pytikv.calls.outcome import counted
+from pytikv.calls.outcome import counted, uncounted
 from pytikv.client.txn.blocking.client import Snapshot, Transaction, TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import (
@@ -344,7 +344,14 @@ def on_whole_table(
         check_write(backend_of(core_of(db)), operation, table.name)
     if writes and not checks_restores:
         work = functools.partial(_unless_half_restored, table, work)
+    if not writes:
+        work = functools.partial(_without_writes, work)
     return in_client(db, lambda core: recorded_in_client(table, operation, core, counted(work, core, *args)))
+
+
+async def _without_writes(work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
+    # A GC barrier and the record of a job are no data, so they leave the outcome of an error alone.
+    return await uncounted(work(db, *args))
 
 
 async def _unless_half_restored(table: DeclaredTable, work: Work[T], db: AsyncTransactionClient, *args: object) -> T:

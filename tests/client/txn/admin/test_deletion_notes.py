@@ -129,8 +129,9 @@ def test_an_overlapping_export_fails_and_the_next_one_starts_again(db, tmp_path)
     table, path = orders(), tmp_path / "orders.jsonl"
     table.put_many(db, some_orders())
     (rows,) = layout_of(table).ranges(None)
-    with pytest.raises(pytikv.SnapshotTooOld, match="range delete"):
+    with pytest.raises(pytikv.SnapshotTooOld, match="range delete") as failure:
         export(db, table, path, on_progress=once(lambda: elsewhere(db.delete_range, *rows)))
+    assert failure.value.outcome is pytikv.Outcome.NOT_APPLIED
     assert not path.exists()
     table.put_many(db, some_orders()[:7])
     assert export(db, table, path).rows == 7
@@ -167,3 +168,17 @@ def test_an_overlapping_export_to_standard_output_fails(db, capsysbinary):
     (rows,) = layout_of(table).ranges(None)
     with pytest.raises(pytikv.SnapshotTooOld, match="range delete"):
         export(db, table, "-", format="jsonl", on_progress=once(lambda: elsewhere(db.delete_range, *rows)))
+
+
+def test_notes_do_not_stop_raw_work_with_api_v1(new_place, tmp_path):
+    place = new_place("served v1")
+    with place.connect() as db, pytikv.RawClient.connect(place.url) as raw:
+        db.delete_range(b"a" * 300, b"b" * 300)
+        raw.put(b"raw", b"1")
+        assert list(raw.scan()) == [(b"raw", b"1")]
+        assert backup(place.url, tmp_path, kind="raw").pairs == 1
+        raw.delete_range(None, None)
+        assert len(notes(db)) == 2
+        db.run(lambda txn: txn.put(b"\xff" * 9, b"after the notes"))
+        with pytest.raises(pytikv.InvalidArgument, match="transactional data"):
+            raw.delete_range(None, None)

@@ -118,13 +118,15 @@ async def range_delete_since(backend: TxnBackend, ts: int, ranges: Sequence[tupl
 
     Raises SnapshotTooOld.
     """
-    seen = SeenNotes(ts, await notes_due_after(backend, ts, ts))
-    for note in seen.new_among(await notes_due_after(backend, ts, None)):
-        if any(note.overlaps(start, end) for start, end in ranges):
-            at = Timestamp(note.ts).datetime
-            end = format_key(note.end) if note.end else "the end"
-            return f"a range delete from {format_key(note.start)} to {end} at {at.isoformat(timespec='seconds')}"
-    return ""
+    notes = [note for note in await notes_due_after(backend, ts, None) if any(note.overlaps(*one) for one in ranges)]
+    if notes:
+        notes = SeenNotes(ts, await notes_due_after(backend, ts, ts)).new_among(notes)
+    if not notes:
+        return ""
+    first = notes[0]
+    end = format_key(first.end) if first.end else "the end"
+    at = Timestamp(first.ts).datetime.isoformat(timespec="seconds")
+    return f"a range delete from {format_key(first.start)} to {end} at {at}"
 
 
 async def remove_old_notes(backend: TxnBackend, safe_point: int) -> None:
