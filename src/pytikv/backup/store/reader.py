@@ -21,7 +21,7 @@ from pytikv.client.handover import scan_pages
 from pytikv.client.pages import Paging
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.raw.expiry_times import with_expiry_times
-from pytikv.client.txn.admin.deletion_notes import is_deleted_since
+from pytikv.client.txn.admin.deletion_notes import range_delete_since
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.codec.columns import keys_of, values_of
@@ -121,15 +121,21 @@ def reading(
         yield Reader(store, spans, held, job)
 
 
-def _refuse_range_delete(store: Store, reader: Reader, purpose: str) -> None:
-    def is_deleted(span: Span) -> bool:
-        backend = backend_of(core_of(store.txn))
-        return runtime_of(store.txn).run(is_deleted_since(backend, reader.ts or 0, span.start, span.end))
+def range_delete_in(store: Store, spans: Sequence[Span], ts: int) -> str:
+    """Describe the first range delete in the transactional ones of `spans` after `ts`, or return ""."""
 
-    if any(patiently(partial(is_deleted, span)) for span in of_kind("txn", reader.spans)):
+    def look() -> str:
+        return runtime_of(store.txn).run(range_delete_since(backend_of(core_of(store.txn)), ts, ranges))
+
+    ranges = [(span.start, span.end) for span in of_kind("txn", spans)]
+    return patiently(look) if ranges else ""
+
+
+def _refuse_range_delete(store: Store, reader: Reader, purpose: str) -> None:
+    if deleted := range_delete_in(store, reader.spans, reader.ts or 0):
         raise ChangesLost(
-            f"a range delete has removed keys of {store} since the moment of the {purpose}, with their old versions: "
-            "start over (--start-over), at a moment after that delete"
+            f"since the moment of the {purpose}, {deleted} has removed keys of {store} with their old versions: leave "
+            "out that range (--prefix, --start, --end), or start over (--start-over) at a moment after that delete"
         )
 
 

@@ -186,9 +186,9 @@ class ObservedRun(Attempts):
         self._attempt.note(attempt=self.made)
         self._attempt.begin()
 
-    def failed(self, error: BaseException, txn: AsyncTransaction, fn: object, args: Sequence[Any]) -> bool:
+    def failed(self, error: BaseException, txn: AsyncTransaction) -> bool:
         self._end_attempt(error)
-        return super().failed(error, txn, fn, args)
+        return super().failed(error, txn)
 
     def _end_attempt(self, error: BaseException | None) -> None:
         attempt, self._attempt = self._attempt, None

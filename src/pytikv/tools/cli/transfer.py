@@ -176,7 +176,8 @@ def _load(
     return report
 
 
-def _content(row: Row) -> bytes:
+def _content(row: Row | BadRow) -> bytes:
+    assert isinstance(row, Row)
     return b"%d %d %b%b" % (row.expires, len(row.key), row.key, row.value)
 
 

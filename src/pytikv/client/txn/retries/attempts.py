@@ -176,7 +176,8 @@ class Attempts:
     def note_arguments(self, fn: object, args: Sequence[object]) -> None:
         """Note where the files and iterators among the arguments stand, before the first attempt."""
         for given in all_arguments(fn, args):
-            if may_be_source(type(given)) and (is_intact := watcher_of(given)):
+            kind: type = type(given)
+            if may_be_source(kind) and (is_intact := watcher_of(given)):
                 self.used_iterators().watch(given, is_intact)
 
     def is_past_half_time(self) -> bool:
