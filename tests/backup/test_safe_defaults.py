@@ -18,6 +18,7 @@ from pytikv.backup.spans import Span
 from pytikv.client import unfinished as markers
 from pytikv.client.requests import peek
 from pytikv.jobs import RestoreUnfinished, engine
+from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from tests.backup.following import at_once, running
 from tests.backup.running import command
 from tests.support.executors import Elsewhere
@@ -30,6 +31,16 @@ CLIENTS = {"txn": pytikv.TransactionClient, "raw": pytikv.RawClient}
 class Pickling(Elsewhere):
     def submit(self, function, /, *args):
         return super().submit(function, *pickle.loads(pickle.dumps(args)))
+
+
+def stale_at_first(send, times):
+    """Return a `peek._send` whose first responses say that the region has split."""
+    responses = [kvrpcpb.BatchGetResponse(region_error={"epoch_not_match": {}})] * times
+
+    async def stale(*arguments, **options):
+        return responses.pop() if responses else await send(*arguments, **options)
+
+    return stale
 
 
 def log_more(data, source, folder, pairs):
@@ -184,6 +195,12 @@ def test_who_connects_during_a_restore_and_after_giving_up(data, keyspaces, fold
     with monkeypatch.context() as patch:
         patch.setattr(peek, "_send", fail)
         assert not refused_kinds(target)
+    with monkeypatch.context() as patch:
+        patch.setattr(peek, "_send", stale_at_first(peek._send, 6))
+        patch.setattr(peek, "_PAUSE_S", 0.001)
+        patch.setattr(peek, "_PATIENCE_S", 60.0)
+        with pytest.raises(RestoreUnfinished):
+            asyncio.run(connect())
 
     written = {key: value for key, value in data.txn(target).items() if not key.startswith(markers.RESERVED_PREFIX)}
     assert "leave out the folder" in command("restore", tmp_path, "--give-up", "--url", target, code=1).stderr

@@ -22,7 +22,8 @@ from pytikv.types import MAX_TIMESTAMP, Peer, Region
 from pytikv.wire.errors import RpcError
 
 _PATIENCE_S: Final = 2.0
-_ATTEMPTS: Final = 3
+_PAUSE_S: Final = 0.05
+"""After a split or an election, PD needs a moment to learn of it."""
 
 
 async def peek(
@@ -38,9 +39,10 @@ async def peek(
     unread = [codec.encode_key(key) for key in keys]
     values: list[bytes] = []
     named_leader = 0
-    for _ in range(_ATTEMPTS):
+    while unread:
         region = await cluster.pd.get_region(codec.region_key(unread[0]), until)
-        if region is None or not region.peers:
+        if region is None or not region.peers or not region.contains(codec.region_key(unread[0])):
+            await _pause(cluster, until)
             continue
         # A restore moves leaders, which the stores know before PD does.
         peer = next((one for one in region.peers if one.id == named_leader), region.leader or region.peers[0])
@@ -52,13 +54,19 @@ async def peek(
         body = context_field(_context(region, peer) + options) + request.SerializeToString()
         response = await _send(cluster, peer, body, until, is_raw=is_raw)
         if response.HasField("region_error"):
-            named_leader = response.region_error.not_leader.leader.id
+            was_named, named_leader = named_leader, response.region_error.not_leader.leader.id
+            if was_named or not named_leader:
+                await _pause(cluster, until)
             continue
         values += [pair.value for pair in response.pairs if not pair.HasField("error")]
         unread = [key for key in unread if key not in inside]
-        if not unread:
-            return values
-    raise RegionUnavailable("the region of the keys has not responded")
+    return values
+
+
+async def _pause(cluster: Cluster, until: float) -> None:
+    if cluster.rt.now() + _PAUSE_S >= until:
+        raise RegionUnavailable("the region of the keys has not responded")
+    await cluster.rt.sleep(_PAUSE_S)
 
 
 def _context(region: Region, peer: Peer) -> bytes:
