@@ -353,7 +353,7 @@ def _report_task(hazard: Hazard, backend: TxnBackend, slip: str, harm: str, besi
     text = (
         f"{slip} in {where}, which was started inside a transaction that is still open, so {harm}. Pass the "
         f"transaction. If the task is meant to run beside the transaction, use {beside}, or start the task outside "
-        "the block or with create_task(..., context=contextvars.Context())"
+        "the block, or run an async function of your own with create_task(..., context=contextvars.Context())"
     )
     error = InvalidArgument(f"{text}. The call has done nothing. With strict=False, this is a warning")
     report(hazard, error, strict=backend.config.strict, text=text)
