@@ -11,6 +11,7 @@ import pytest
 from pytikv.model import CheckViolation, Index, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation, columns
 from tests.model.automatic.tables import dicts, pairs, record, table
 from tests.support.messages import message
+from tests.support.table_parts import encoded_row
 
 TEXT, NUMBER = (str, ""), (int, 0)
 
@@ -245,3 +246,18 @@ def test_a_first_migration_must_keep_the_stored_defaults_and_rules(db, migration
     migrations.make([first], "initial", from_store=db)
     migrations.apply(db, stopped=True)
     assert second.get(db, 1).tier == "free"
+
+
+@pytest.mark.parametrize("writes_first", [False, True])
+def test_entries_without_rows_do_not_make_a_ready_index(db, writes_first):
+    # A restore that was given up leaves this, because entries sort before the rows and the catalog.
+    one = table(city=TEXT, options={"index": ["city"]})
+    entries = {entry.key: entry.value for entry in encoded_row(one, one.cls(1, "a")).entries}
+    db.run(lambda txn: txn.batch_put(entries))
+    if writes_first:
+        one.insert(db, one.cls(2, "b"))
+        with pytest.raises(SchemaError, match="build_index"):
+            one.select(city="a").count(db)
+    one.build_index(db, "city")
+    assert one.select(city="a").count(db) == 0
+    assert one.check(db).is_sound

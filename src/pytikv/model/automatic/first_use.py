@@ -150,7 +150,7 @@ class FirstUse:
         described = await read_stored(reader, self._place)
         first_rows = [value async for _, value in reader.scan(*prefix_range(self._place.rows_head), limit=1)]
         # All versions but the first store a description before they write, so such a table has no running writer.
-        if described is None and not first_rows:
+        if described is None and not first_rows and await is_empty(reader, self._place.data_ranges[1:]):
             schema = self._own_schema()
             check_schema(schema)
             return schema, None

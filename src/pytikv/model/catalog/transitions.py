@@ -117,7 +117,8 @@ class Transitions:
             # The next write stores an automatic schema again.
             schema = "" if wiped.is_automatic else wiped.schema
             return dataclasses.replace(wiped, work={}, description="", schema=schema, is_automatic=False)
-        if has_no_rows:
+        # A restore that was given up may leave entries without rows.
+        if has_no_rows and await is_empty(txn, declaration.schema.place.data_ranges[1:]):
             rows = first_rows(await self._new_family(txn), int(txn.start_ts))
             await claim(txn, declaration.schema, declaration.forms)
             row = rows.pop(declaration.schema.place)
@@ -146,8 +147,7 @@ class Transitions:
         key = place.catalog_key
         if await (txn.get_for_update(key) if txn.is_pessimistic else txn.get(key)) is not None:
             return False
-        has_no_rows = await is_empty(txn, [prefix_range(place.rows_head)])
-        return has_no_rows and not await is_followed(self._backend, key, txn.start_ts)
+        return await is_empty(txn, place.data_ranges) and not await is_followed(self._backend, key, txn.start_ts)
 
     async def introduce(self) -> None:
         """Create the row, or note the declaration in it. An empty table takes any declaration.

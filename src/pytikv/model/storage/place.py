@@ -19,6 +19,8 @@ _DESCRIPTION: Final = encode((5,))
 GUARDS: Final = encode((6,))
 _JOBS: Final = encode((7,))
 _SCHEMA: Final = encode((8,))
+_TEXT_TAG: Final = encode(("",))[:1]
+"""The name of every index begins with this byte."""
 
 
 class Place(NamedTuple):
@@ -93,6 +95,12 @@ class Place(NamedTuple):
     def index_head(self, index: str) -> bytes:
         """Return the first bytes of the keys of an index's entries."""
         return self.prefix + f"idx_{index}_".encode() if self.is_text else self.head + encode((index,))
+
+    @property
+    def data_ranges(self) -> list[tuple[bytes, bytes]]:
+        """The ranges of the rows and of the entries of all indexes. Text keys do not show whose an entry is."""
+        rows = prefix_range(self.rows_head)
+        return [rows] if self.is_text else [rows, (self.head + _TEXT_TAG, self.head + bytes([_TEXT_TAG[0] + 1]))]
 
     def index_in(self, key: bytes) -> str | None:
         """Return the name of the index if a key is an entry of this table. Text keys do not show that."""

@@ -18,7 +18,7 @@ from tests.support.earlier_tables import add_code, description_of, remove_schema
 from tests.support.frozen import opened
 from tests.support.paths import ROOT
 from tests.support.sample_paths import EARLIER_DESCRIPTIONS, FACTS_0_4, JOBS_0_4, REVIEWS_0_3
-from tests.support.table_parts import key_ranges_of
+from tests.support.table_parts import encoded_row, key_ranges_of
 
 
 def store_hex(db, stored):
@@ -217,3 +217,15 @@ def test_an_adoption_whose_rows_do_not_fit_can_be_corrected(folder, db):
     folder.write(1, USER % "").finish(db)
     fill(db)
     assert folder.states(db) == ["finished"]
+
+
+def test_entries_without_rows_are_removed(folder, db):
+    # A restore that was given up leaves this, because entries sort before the rows and the catalog.
+    cls = dataclasses.make_dataclass("User", [("id", int), ("city", str)])
+    one = Table("user", cls, key="id", index=["city"])
+    db.run(lambda txn: txn.batch_put({entry.key: entry.value for entry in encoded_row(one, cls(1, "a")).entries}))
+    folder.make([one], "initial")
+    folder.apply(db)
+    assert one.select(city="a").count(db) == 0
+    folder.finish(db)
+    assert one.check(db).is_sound

@@ -104,8 +104,8 @@ async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:
     """A catalog row alone does not count, because the first write of a related table may leave one."""
     if row is not None and (row.schema or row.description):
         return row.closed != CREATING
-    # The first releases stored no descriptions.
-    return not await is_empty(reader, [prefix_range(place.rows_head)])
+    # The first releases stored no descriptions, and a restore that was given up may leave only entries.
+    return not await is_empty(reader, place.data_ranges)
 
 
 def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) -> TableRecord | None:

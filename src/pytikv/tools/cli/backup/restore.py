@@ -121,12 +121,15 @@ def _give_up(source: str | None, url: str, scope: ScopeFlags, tables: list[str],
     from pytikv.backup.commands.give_up import give_up
     from pytikv.backup.plan.requests import Scope
 
-    given_up = [str(marker) for marker in give_up(url, Scope(**scope.arguments()), tables, source)]
+    markers = give_up(url, Scope(**scope.arguments()), tables, source)
+    given_up = [str(marker) for marker in markers]
     if as_json:
         output.print_json({"given_up": given_up})
     elif given_up:
         output.line("\n".join(f"gave up {run}" for run in given_up))
         output.note("the data is incomplete: check the tables with `pytikv table check --tables MODULE`")
+        if any(marker.follows for marker in markers):
+            output.note("the copy holds back garbage collection in its source until its --hold-gc has passed")
     else:
         output.line("there is no unfinished restore or copy to give up")
 
