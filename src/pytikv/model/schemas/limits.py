@@ -5,6 +5,7 @@ A bound that is no int or float is kept as the codec JSON stores it. `mask` has 
 
 from __future__ import annotations
 
+import contextlib
 import decimal
 import fractions
 import math
@@ -96,6 +97,21 @@ def with_limits(arm: Type, limits: Mapping[str, Any]) -> Type:
     if not kept:
         return arm
     return {**arm, LIMITS: {**arm.get(LIMITS, {}), **kept}}
+
+
+def with_described_limits(arm: Type) -> Type:
+    """Return an alternative of a description with its constraints in the form of a schema.
+
+    A description has each bound that is not whole as Python prints it. That of a timedelta cannot be read back.
+    """
+    kind, limits = kind_of(arm), {}
+    for name, limit in arm.get(LIMITS, {}).items():
+        if not isinstance(limit, str) or name == "pattern" or kind == "date":
+            limits[name] = limit
+        elif kind in ("int", "float", "Decimal"):
+            with contextlib.suppress(decimal.InvalidOperation):
+                limits[name] = decimal.Decimal(limit)
+    return with_limits({word: value for word, value in arm.items() if word != LIMITS}, limits)
 
 
 def _stored(kind: str, name: str, value: Any) -> Any:

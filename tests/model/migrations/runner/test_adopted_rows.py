@@ -115,6 +115,7 @@ class Tree(pydantic.BaseModel):
         *(Any, dict[int, Any], set[str], tuple[int, str], Point, Tree, Literal["a", 1, None], datetime.datetime),
         *(enum.Enum("Color", "red green"), enum.Flag("Right", "read write"), pydantic.AwareDatetime, pydantic.HttpUrl),
         *(Annotated[decimal.Decimal, pydantic.Field(gt=0, max_digits=5)], pydantic.constr(pattern="a"), pydantic.UUID4),
+        *(pydantic.confloat(ge=0.01, multiple_of=0.5), pydantic.condecimal(le=decimal.Decimal("9.5"))),
     ],
     ids=lambda hint: str(hint)[:30],
 )

@@ -38,6 +38,7 @@ from pytikv.model.migrations.steps.fields import AlterField, DropField, SetMissi
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schemas.fields import Field, Record, definitions_in
+from pytikv.model.schemas.limits import with_described_limits
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
 from pytikv.model.schemas.subtypes import conflict, includes
 from pytikv.model.schemas.types import Type, arms_of, choice, inner_types, map_records, with_inner_types
@@ -200,7 +201,7 @@ def _comparable(described: Type) -> Type:
         elif "enum" in arm:
             arms += arms_of(choice(arm["enum"]))
         elif CLASS not in arm and not is_flag:
-            arms.append(with_inner_types(arm, list(map(_comparable, inner_types(arm)))))
+            arms.append(with_inner_types(with_described_limits(arm), list(map(_comparable, inner_types(arm)))))
     return {"anyOf": arms}
 
 
