@@ -2,14 +2,13 @@
 
 import json
 from pathlib import Path
-from typing import Literal
 
 import pytest
 
 from pytikv.model import SchemaError
 from tests.model.automatic import changed_0_6
-from tests.model.automatic.changed_0_6 import DAY, RELEASES, plans, staff
-from tests.model.automatic.tables import dicts, pairs, table
+from tests.model.automatic.changed_0_6 import RELEASES, plans, staff
+from tests.model.automatic.tables import dicts, pairs
 
 
 @pytest.fixture(autouse=True)
@@ -19,8 +18,7 @@ def sample(db):
 
 
 FIRST_ROWS = {
-    "type": {"day": DAY},
-    "narrower": {"count": 0},
+    "ids": {"stars": 1.0},
     "wider": {"count": 0},
     "expiry": {"until": None},
     "staff": {"members": [{"role": 1}]},
@@ -46,11 +44,17 @@ def test_a_row_that_lacks_a_computed_field_stays_writable(db):
     assert one.update(db, 1, count=5) == one.get(db, 1)
 
 
-def test_a_class_that_is_narrower_than_all_recorded_ones_stores_no_schema(db):
-    script, before = table("narrower", count=(Literal[0, 1], 0)), pairs(db)
-    with pytest.raises(SchemaError, match="allows fewer values than int, its stored type: let a class"):
-        script.put(db, script.cls(3))
+@pytest.mark.parametrize("name", ["narrower", "type"])
+def test_only_a_migration_gives_a_field_a_type_that_another_class_exceeds(db, migrations, name):
+    _, one = RELEASES[name]()
+    before = pairs(db)
+    assert len(dicts(db, one)) == 2
+    with pytest.raises(SchemaError, match=r"allows fewer values than .*, its stored type: let a class"):
+        one.put(db, one.cls(3))
     assert pairs(db) == before
+    migrations.make([one], "initial")
+    migrations.apply(db)
+    one.put(db, one.cls(3))
 
 
 @pytest.mark.parametrize("name", ["wider", "staff", "expiry", "revision"])

@@ -6,6 +6,7 @@ import datetime
 import enum
 import random
 import sys
+from decimal import Decimal
 from typing import Annotated
 
 import msgspec
@@ -342,3 +343,14 @@ def test_generated_validators_indexes_and_rows(db, seed):
     fields = ("name", "note", "tags", "home", "rank")
     new.select().allow_scan().backfill(db, lambda row: {field: getattr(row, field) for field in fields})
     assert (len(new.select().allow_scan().all(db)), new.check(db).problems) == (12, [])
+
+
+def test_a_validator_may_give_a_covered_field_an_equal_value(db):
+    class Item(pydantic.BaseModel):
+        id: int
+        shop: str = "a"
+        price: Annotated[Decimal, pydantic.AfterValidator(lambda value: value.quantize(Decimal("0.01")))] = Decimal(0)
+
+    items = Table("item", Item, key="id", index=[Index("shop", covering=["price"])])
+    items.put(db, Item(id=1))
+    assert items.get(db, 1).price == 0
