@@ -8,8 +8,12 @@ import datetime
 import enum
 import json
 import uuid
+from typing import Annotated
+
+import msgspec
 
 import pytikv
+from pytikv.model import Sequence, Table
 from tests.model.automatic.tables import pairs, record, table
 
 NUMBER = (int, 0)
@@ -36,6 +40,11 @@ def plans(default):
     return table("plans", plan=(str, default))
 
 
+def generated():
+    cls = record(id=(int | None, None), stars=(Annotated[float, msgspec.Meta(ge=0.5, multiple_of=0.5)], 1.0))
+    return Table("ids", cls, key="id", ids=Sequence("ids"))
+
+
 # The classes of each table wrote in turn, the first the row with the id 1, and so on.
 RELEASES = {
     "type": lambda: (table("type", day=(str, str(DAY))), table("type", day=(datetime.date, DAY))),
@@ -48,6 +57,7 @@ RELEASES = {
     "staff": lambda: (staff("guest", "editor"), staff("guest", "editor", "admin")),
     "revision": lambda: (table("rev", rev=NUMBER), table("rev", rev=NUMBER, options={"revision": "rev"})),
     "defaults": lambda: (table("plans"), plans("free"), plans("pro")),
+    "ids": lambda: (generated(), generated()),
     "no field": lambda: (table("no-field", count=NUMBER, fax=(str, "1")), table("no-field", count=NUMBER)),
     "no revision": lambda: (table("no-rev", rev=NUMBER, options={"revision": "rev"}), table("no-rev", rev=NUMBER)),
     "no expiry": lambda: (table("no-end", until=TIME, options={"expires": "until"}), table("no-end", until=TIME)),

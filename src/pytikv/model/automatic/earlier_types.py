@@ -10,10 +10,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.model.description import field_types
-from pytikv.model.description.field_types import CLASS, MEMBERS, TOP
+from pytikv.model.description.field_types import CLASS, LIMITS, MEMBERS, TOP
 from pytikv.model.description.stored_form import fields_in
 from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.schemas.fields import Record
+from pytikv.model.schemas.limits import with_described_limits
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.subtypes import conflict, includes
 from pytikv.model.schemas.types import (
@@ -25,6 +26,7 @@ from pytikv.model.schemas.types import (
     is_record,
     kind_of,
     map_records,
+    union,
     with_inner_types,
 )
 
@@ -58,11 +60,20 @@ def conflicts(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[
 
 
 def narrower_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
-    """Name the fields for which a schema allows fewer values than the last class that has them."""
-    latest = {path: types for one in classes for path, types in _field_types(schema, one).items()}
-    for path, types in latest.items():
-        if not includes(types.own, comparable(types.stored)):
-            yield f"the field {path!r} allows fewer values than {types.stored_text}, its stored type"
+    """Name the fields for which a schema allows fewer values than one of the classes.
+
+    Constraints are not compared, because descriptions do not have all of them in a form that can be read back.
+    """
+    for described in classes:
+        for path, types in _field_types(schema, described).items():
+            # A class may allow None in a key, to ask for a generated id.
+            if path not in schema.key_fields and not includes(_without_limits(types.own), comparable(types.stored)):
+                yield f"the field {path!r} allows fewer values than {types.stored_text}, its stored type"
+
+
+def _without_limits(type_: Type) -> Type:
+    arms = [{word: value for word, value in arm.items() if word != LIMITS} for arm in arms_of(type_)]
+    return union(with_inner_types(arm, list(map(_without_limits, inner_types(arm)))) for arm in arms)
 
 
 def described_names(schema: StoredSchema, described: Description) -> dict[str, str]:
@@ -80,7 +91,7 @@ def comparable(described: Type) -> Type:
         elif "enum" in arm:
             arms += arms_of(choice(arm["enum"]))
         elif CLASS not in arm and not is_flag:
-            arms.append(with_inner_types(arm, list(map(comparable, inner_types(arm)))))
+            arms.append(with_inner_types(with_described_limits(arm), list(map(comparable, inner_types(arm)))))
     return {"anyOf": arms}
 
 

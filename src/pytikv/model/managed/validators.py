@@ -64,6 +64,11 @@ class ValidatorCheck(RecordChecks):
         inputs = _inputs_of(declared.key_fields, indexes.values())
         self._own_inputs = records.picker(inputs)
         self._stored_inputs = encoder.entry_rows.records.picker(_in_stored_names(inputs, declared, schema))
+        self._covered_values = {
+            name: encoder.entry_rows.records.picker(_in_stored_names(index.covering, declared, schema))
+            for name, index in indexes.items()
+            if index.covering
+        }
         # Unlike `==`, the encoded form tells 1 from 1.0, and takes a member of an enumeration for its value.
         self._encode = codec.translated.library.Encoder(enc_hook=str).encode
 
@@ -148,10 +153,13 @@ class ValidatorCheck(RecordChecks):
                 return True
             if not stored or not self._layout.schema.indexes[index].covering:
                 return False
-            rewritten = self._entries_of(index, row, self._as_rewritten(row, record))
+            rewritten = self._as_rewritten(row, record)
         except RowError:
             return True
-        return {entry.value for entry in rewritten} != {entry.value for entry in stored}
+        # Equal values may have other bytes, as 0 and 0.00 have. A query that returns either of them is right.
+        covered = self._covered_values[index]
+        old, new = covered(plain), covered(rewritten)
+        return bool(old != new and self._encode(old) != self._encode(new))
 
     def _entries_of(self, index: str, row: StoredRow, plain: Any) -> list[Entry]:
         return self._encoder.entry_layout.entries(plain, row.encoded_key, row.key, (self._stored_names[index],))
