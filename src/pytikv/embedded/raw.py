@@ -215,7 +215,7 @@ class EmbeddedRaw(EmbeddedView):
                 await self._finish(await self.rt.run_blocking(lambda: self._raw.delete_range(low, high, cf=self._cf)))
                 count_writes()
             for edge in plan.edges:
-                await delete_by_name(self, edge)
+                await delete_by_name(self, edge)  # pyright: ignore[reportArgumentType]  # it misreads cached_property
 
     async def checksum(self, start: bytes, end: bytes) -> Checksum:
         deadline = end_of_call(self.rt.now(), self.config)

@@ -93,7 +93,7 @@ class Inbox:
         self.checked_ts: int = MAX_TIMESTAMP
         """No range delete has come up to this timestamp. The reader's position stays behind it, because a later watch
         from that position would not notice the delete."""
-        self.on_held: Callable[[], None] = lambda: None
+        self.on_held: Callable[[], object] = lambda: None
         self._on_empty = on_empty
         self._ordered = ordered
         self._is_log = is_log
