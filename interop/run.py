@@ -35,7 +35,8 @@ MODES = {"v1": "1", "v1ttl": "1ttl", "v2": "2"}
 CLUSTER = "cluster"
 """Like `v1`, with three stores, while leaders move and regions split."""
 SHARED = 50
-_PROGRAM_SECONDS = 60
+_PROGRAM_SECONDS = 600
+"""The programs' default for `-timeout`. It ends a hang, so a busy machine must stay far below it."""
 
 
 @contextlib.contextmanager
@@ -132,7 +133,7 @@ def _run_txn(program: Callable[[], None], url: str, api_version: int, prefix: st
 
 def _run_program(command: list[str], result: Result) -> None:
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=2 * _PROGRAM_SECONDS, check=False)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=_PROGRAM_SECONDS + 60, check=False)
     except subprocess.TimeoutExpired:
         result.failures.append("the program did not end")
         return

@@ -35,7 +35,7 @@ var (
 	ttl        = flag.Bool("ttl", false, "the store keeps TTLs: check them")
 	apiVersion = flag.Int("api-version", 1, "API version of the store: 1 or 2")
 	txn        = flag.Bool("txn", false, "check transactions instead of raw calls")
-	timeout    = flag.Duration("timeout", 60*time.Second, "of the whole run")
+	timeout    = flag.Duration("timeout", 600*time.Second, "of the whole run")
 )
 
 type check struct {

@@ -28,7 +28,7 @@ var (
 	pdAddress = flag.String("pd", "127.0.0.1:2379", "address of PD")
 	useRouter = flag.Bool("router", false, "look up regions over the QueryRegion stream")
 	keyspace  = flag.String("keyspace", "", "connect to this keyspace (API version 2)")
-	timeout   = flag.Duration("timeout", 60*time.Second, "of the whole run")
+	timeout   = flag.Duration("timeout", 600*time.Second, "of the whole run")
 )
 
 func main() {

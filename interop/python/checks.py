@@ -141,7 +141,7 @@ def run_all(make: Callable[[argparse.Namespace], Mapping[str, Callable[[], None]
     parser.add_argument("-prefix", default="interop_")
     parser.add_argument("-ttl", action="store_true")
     parser.add_argument("-txn", action="store_true")
-    parser.add_argument("-timeout", type=float, default=60)
+    parser.add_argument("-timeout", type=float, default=600)
     arguments = parser.parse_args()
 
     def out_of_time() -> None:

@@ -37,7 +37,7 @@ fn arguments() -> Result<Arguments, String> {
         ttl: false,
         txn: false,
         keyspace: None,
-        timeout: Duration::from_secs(60),
+        timeout: Duration::from_secs(600),
     };
     let mut given = std::env::args().skip(1);
     while let Some(flag) = given.next() {

@@ -25,6 +25,7 @@ import org.tikv.txn.KVClient;
 public final class Main {
   private static final int SHARED = 50;
   private static final int BATCH = 300;
+  private static final int PATIENCE_MS = 60_000;
 
   private final RawKVClient client;
   private final String prefix;
@@ -43,7 +44,7 @@ public final class Main {
     String pd = "127.0.0.1:2379";
     String prefix = "interop_";
     boolean ttl = false;
-    long timeoutS = 60;
+    long timeoutS = 600;
     boolean v2 = false;
     boolean txn = false;
     for (int i = 0; i < arguments.length; i++) {
@@ -62,13 +63,26 @@ public final class Main {
     stopAfter(timeoutS);
     TiConfiguration configuration = txn ? TiConfiguration.createDefault(pd) : TiConfiguration.createRawDefault(pd);
     configuration.setEnableAtomicForCAS(true);
-    configuration.setTimeout(5_000);
+    allowSlowMachine(configuration);
     if (v2) {
       configuration.setApiVersion(TiConfiguration.ApiVersion.V2);
     }
     boolean passed = txn ? transactions(configuration, prefix) : raw(configuration, prefix, ttl);
     System.out.flush();
     Runtime.getRuntime().halt(passed ? 0 : 1); // the client's threads would delay the end of the process by seconds
+  }
+
+  /** By default a raw call may take 2 s with all its retries, and a store that needs 100 ms counts as unreachable. */
+  private static void allowSlowMachine(TiConfiguration configuration) {
+    configuration.setTimeout(PATIENCE_MS);
+    configuration.setScanTimeout(PATIENCE_MS);
+    configuration.setPdFirstGetMemberTimeout(PATIENCE_MS);
+    configuration.setGrpcHealthCheckTimeout(PATIENCE_MS);
+    configuration.setRawKVReadTimeoutInMS(PATIENCE_MS);
+    configuration.setRawKVWriteTimeoutInMS(PATIENCE_MS);
+    configuration.setRawKVBatchReadTimeoutInMS(PATIENCE_MS);
+    configuration.setRawKVBatchWriteTimeoutInMS(PATIENCE_MS);
+    configuration.setRawKVScanTimeoutInMS(PATIENCE_MS);
   }
 
   private static boolean raw(TiConfiguration configuration, String prefix, boolean ttl) {
