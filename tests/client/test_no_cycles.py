@@ -6,14 +6,20 @@ import asyncio
 import contextlib
 import gc
 import logging
+import socket
 
 import pytest
 
 import pytikv
+from pytikv.client.txn.writes import heartbeat
 from pytikv.observe import telemetry
+from pytikv.rt.aio import AioRuntime
 from pytikv.testing import ServerProcess
-from pytikv.wire.errors import ConnectionLost, RpcError, Status
+from pytikv.wire.channel import ClientChannel
+from pytikv.wire.client_connection import ClientConnection
+from pytikv.wire.errors import ConnectFailed, ConnectionLost, RpcError, Status
 from tests.support.every_call import CALLS, LEFT_OUT, Clients, done, inside, prepare, run_now
+from tests.support.waiting import until_async
 
 TWINS = {
     "blocking": (pytikv.RawClient, pytikv.TransactionClient),
@@ -39,10 +45,15 @@ def test_every_public_method_is_used(public):
 
 
 @pytest.fixture(scope="module")
-def server_url():
+def server():
     """A server in another process, because the collector would see its objects too."""
     with ServerProcess(None, "--cdc-min-ts-interval", "0.05", api_version="2") as server:
-        yield server.url
+        yield server
+
+
+@pytest.fixture
+def server_url(server):
+    return server.url
 
 
 def garbage():
@@ -50,7 +61,8 @@ def garbage():
     gc.set_debug(gc.DEBUG_SAVEALL)
     gc.collect()
     gc.set_debug(0)
-    left = {id(item): item for item in gc.garbage}
+    # In Python 3.11, a closed transport of asyncio still references its own method.
+    left = {id(item): item for item in gc.garbage if not isinstance(item, asyncio.Transport)}
     gc.garbage.clear()
     while ends := [key for key, item in left.items() if not any(id(to) in left for to in gc.get_referents(item))]:
         for key in ends:
@@ -137,8 +149,8 @@ async def cycles_of_a_watch(twin, url):
         return garbage()
 
 
-# With asyncio, the small objects of a closed connection still form a cycle.
-@pytest.mark.parametrize(("twin", "is_served"), [("blocking", False), ("blocking", True), ("asyncio", False)])
+@pytest.mark.parametrize("is_served", [False, True])
+@pytest.mark.parametrize("twin", TWINS)
 def test_a_closed_watch(twin, is_served, server_url):
     url = server_url if is_served else "embedded://:memory:"
     with no_collector():
@@ -205,3 +217,79 @@ def test_a_request_that_is_cancelled_behind_an_interceptor(server_url):
 
     with no_collector():
         assert not asyncio.run(cycles())
+
+
+# --- what happens only when time passes -------------------------------------------------------------------------------
+# On a slow machine, these events would leave their cycles in the middle of the tests above.
+
+
+def check_event(url, event, **options):
+    async def cycles():
+        async with pytikv.AsyncTransactionClient.connect(url, **options) as db:
+            # The first round imports modules. The second one ends what was opened before the freeze.
+            await event(db)
+            gc.collect()
+            gc.freeze()
+            for _ in range(2):
+                await event(db)
+                await db.snapshot().get(b"a")
+            return garbage()
+
+    with no_collector():
+        assert not asyncio.run(cycles())
+
+
+def test_an_idle_connection_is_closed(server_url, monkeypatch):
+    closed, connection_lost = [], ClientConnection.connection_lost
+    monkeypatch.setattr(ClientConnection, "connection_lost", lambda *args: closed.append(connection_lost(*args)))
+
+    async def idle(db):
+        await db.snapshot().get(b"a")
+        closed.clear()
+        await until_async(lambda: closed)
+
+    check_event(server_url, idle, idle_timeout=0.05)
+
+
+def test_a_heartbeat_behind_an_interceptor(server_url, monkeypatch):
+    monkeypatch.setattr(heartbeat, "PERIOD_S", 0.0)
+    beats = []
+
+    async def note(rpc, proceed):
+        response = await proceed(rpc)
+        if rpc.name == "KvTxnHeartBeat":
+            beats.append(rpc.name)
+        return response
+
+    async def commit(db):
+        beats.clear()
+        async with db.begin(pipelined=True, isolation="SI", flush_keys=1, flush_bytes=1) as txn:
+            await txn.put(b"beating", b"1")
+            await until_async(lambda: beats)
+
+    check_event(server_url, commit, interceptors=note)
+
+
+def test_a_timestamp_that_comes_too_late(server):
+    async def wait_in_vain(db):
+        await db.current_timestamp()
+        server.pause()
+        try:
+            with contextlib.suppress(pytikv.TikvError):
+                await db.with_options(timeout=0.02).current_timestamp()
+                raise AssertionError("a paused server has responded")
+        finally:
+            server.resume()
+
+    check_event(server.url, wait_in_vain)
+
+
+def test_a_connection_that_is_refused(server_url):
+    async def connect_in_vain(_):
+        rt = AioRuntime()
+        with socket.socket() as unused, contextlib.suppress(ConnectFailed):
+            unused.bind(("127.0.0.1", 0))
+            await ClientChannel(rt, address="unused").connect(*unused.getsockname(), rt.now() + 60)
+            raise AssertionError("the connection was accepted")
+
+    check_event(server_url, connect_in_vain)

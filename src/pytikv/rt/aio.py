@@ -444,6 +444,8 @@ class AioTransport(asyncio.BaseProtocol):
         """Called by asyncio when the connection has ended."""
         self.is_lost = True
         self._protocol.connection_lost(exc)
+        # The protocol references this transport, and asyncio calls it no more.
+        del self._protocol, self.data_received
 
     def eof_received(self) -> bool:
         """Called by asyncio when the peer sends no more. Half-open streams are not supported."""

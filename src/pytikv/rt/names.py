@@ -52,7 +52,11 @@ async def connect_to_name(
             pass_interrupt()
             failure = error if failure is None or not isinstance(error, TimeoutError) else failure
     assert failure is not None, "getaddrinfo returns an address or raises"
-    raise failure
+    try:
+        raise failure
+    finally:
+        # The error references this frame, so this name would form a reference cycle.
+        del failure
 
 
 async def _resolve(host: str, port: int, deadline: float, wait: Wait) -> Found:

@@ -38,6 +38,11 @@ class LazyTimer:
             self._timer = None
         self.when = math.inf
 
+    def close(self) -> None:
+        """Stop the timer for good, and drop its reference to `fire`, whose owner references the timer."""
+        self.cancel()
+        self._fire = lambda now: None
+
     def _run(self) -> None:
         # A loop may run a timer slightly early. The owner must find the deadline passed, otherwise it would ask again
         # and again until the time has come.

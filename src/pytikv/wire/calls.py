@@ -363,7 +363,11 @@ class ClientStream(Call):
                 # The channel's timer ends this wait. A timer for each message would cost as much as the message.
                 self._recv_until = deadline
                 self.owner.expire_at(deadline)
-                await self._recv_waiter
+                try:
+                    await self._recv_waiter
+                finally:
+                    # A timeout references this stream by its traceback, so keeping it would form a reference cycle.
+                    self._recv_waiter = None
         message = self._arrived.popleft()
         self._waiting_bytes -= len(message) + _MESSAGE_COST
         if self._uncredited and self.stream is not None and not self._is_full(self.stream):

@@ -87,6 +87,7 @@ class ClientConnection(ConnectionHandler):
         try:
             transport = await self.rt.connect(host, port, self, deadline=deadline, tls=tls)
         except (OSError, EOFError) as error:
+            self._break_cycles()
             pass_interrupt()
             raise explain_connect_error(self.address, error, self._secure) from error
         self.transport = transport
@@ -330,6 +331,13 @@ class ClientConnection(ConnectionHandler):
             self._end(ConnectionLost(f"{self.address}: the connection broke: {error or type(error).__name__}"))
         else:
             self._end(ConnectionLost(f"{self.address}: the server closed the connection"))
+        self._break_cycles()
+
+    def _break_cycles(self) -> None:
+        """Let a connection that has ended be freed at once, and not by the cycle collector."""
+        self.engine.detach()
+        self._timer.close()
+        self._batch, self._retired = None, []
 
     def _early_end(self, error: BaseException | None) -> ConnectionLost:
         """Explain why the connection ended before the server's first frame."""

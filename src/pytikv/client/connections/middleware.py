@@ -357,6 +357,7 @@ class MiddlewarePool:
         self._guards = guards
         self._interceptors = interceptors
         self._channels: dict[str, MiddlewareChannel] = {}
+        self._side_channels: dict[str, MiddlewareChannel] = {}
 
     async def channel(self, address: str, deadline: float) -> MiddlewareChannel:
         """Return the channel to `address` (`host:port`), which may be kept. Connections are opened on use."""
@@ -367,7 +368,12 @@ class MiddlewarePool:
         return channel
 
     async def side_channel(self, address: str, deadline: float) -> MiddlewareChannel:
-        return MiddlewareSideChannel(self.plain, address, self._guard(address), self._interceptors)
+        # A channel references its own method, so a new one for each request would be left to the cycle collector.
+        channel = self._side_channels.get(address)
+        if channel is None:
+            channel = MiddlewareSideChannel(self.plain, address, self._guard(address), self._interceptors)
+            channel = self._side_channels.setdefault(address, channel)
+        return channel
 
     async def open_dedicated(self, address: str, deadline: float, owner: Owner) -> DedicatedChannel:
         """Return a channel with a dedicated connection. Close it with `close_dedicated`."""

@@ -147,6 +147,13 @@ class Connection:
 
     # --- methods for the owner --------------------------------------------------------------------------------------
 
+    def detach(self) -> None:
+        """Drop the references that form cycles, so that a connection that has ended is freed with its buffers."""
+        self.handler = ConnectionHandler()
+        self._handlers = {}
+        for stream in self.streams.values():
+            stream.sink = NO_SINK
+
     def start(self) -> None:
         """Queue the preface and SETTINGS. Requests may follow at once."""
         config = self.config
