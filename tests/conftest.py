@@ -21,7 +21,15 @@ from hypothesis.internal.conjecture import providers
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.cluster import processes
 from pytikv.model.storage import registry
-from tests.support import memory_files, missing_packages, older_tikv, packed_reports, selection, watch_witness
+from tests.support import (
+    memory_files,
+    missing_packages,
+    older_tikv,
+    packed_reports,
+    plan_clock,
+    selection,
+    watch_witness,
+)
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries
@@ -169,6 +177,7 @@ def guarded(request: pytest.FixtureRequest, wire_guard: WireGuard, witness: watc
     patch = request.getfixturevalue("monkeypatch")
     # A test may reuse the table names of other tests.
     patch.setattr(registry, "_registered", weakref.WeakValueDictionary())
+    plan_clock.install(patch)
     if is_on_tikv:
         # On a cluster, garbage collection and changes of an index wait for other programs. A test has none.
         patch.setattr(Visibility, "notice_s", 0.0)

@@ -29,12 +29,6 @@ def tickets_at(prefix, cls=Ticket, index=("owner", "state")):
     return Table("ticket", cls, key="id", index=list(index), prefix=prefix)
 
 
-@pytest.fixture(autouse=True)
-def no_slow_responses(monkeypatch):
-    """A response that the machine has delayed would change which path starts first."""
-    monkeypatch.setattr(trial, "_LEAST_LAG_S", 3600)
-
-
 @pytest.fixture
 def long_lease(monkeypatch):
     """A query that renews the lease runs a trial, and a slow machine would need that in the middle of a test."""

@@ -184,8 +184,6 @@ def test_a_union_guards_a_property_wherever_it_stands(db, orders):
 
 @pytest.mark.parametrize("index", [["customer", "status"], ["status", "customer"]])
 def test_another_path_takes_over_if_the_winner_meets_a_damaged_row(db, new_prefix, index, monkeypatch):
-    # A path that a busy machine delays would lose, and the other one needs no fallback.
-    monkeypatch.setattr("pytikv.model.queries.running.trial._LEAST_LAG_S", float("inf"))
     orders = orders_table(new_prefix(), index)
     orders.put_many(db, [Order(id, id % 50, "open" if id == 57 else "paid") for id in range(150)])
     db.run(lambda txn: txn.put(row_key_of(orders, 57), b"damaged"))

@@ -41,6 +41,7 @@ from pytikv.model.queries.running.sorting import after_rank, ranks_of
 from pytikv.model.queries.running.steps import MAX_HELD, Estimate, QueryStep, raise_final
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.table_schema import Part
+from pytikv.rt.interface import Runtime
 
 HEAD_START_BYTES: Final = 16_384
 """An option that starts late waits until the others have cost this much."""
@@ -275,6 +276,11 @@ def _sample_of(values: Collection[object]) -> list[object]:
 # --- trials -----------------------------------------------------------------------------------------------------------
 
 
+def _clock_of(rt: Runtime) -> Callable[[], float]:
+    """Return the clock that times the options. Tests replace it, so that a busy machine changes no plan."""
+    return rt.now
+
+
 class _Option:
     """An option that has started: its step, the paused call of that step, and what it has cost and found."""
 
@@ -400,7 +406,7 @@ class Trial:
         if self._cost_limit is not None and min(option.call.cost for option in self._running) > self._cost_limit:
             self._give_up()
         new = [option for option in self._running if not option.meter.requests]
-        clock = backend_of(self._reads.txn).rt.now
+        clock = _clock_of(backend_of(self._reads.txn).rt)
         try:
             await send_cheapest(self._reads, [option.call for option in self._running], clock if new else None)
         finally:
