@@ -80,9 +80,10 @@ def test_one_object_is_for_one_block() -> None:
 
 
 def test_a_reserve_is_kept_for_the_caller() -> None:
+    before = time.monotonic()
     with deadline(1.0, reserve=0.25):
         outer = current_deadline()
-        assert 0.7 < outer - time.monotonic() <= 0.75
+        assert before <= outer - 0.75 <= time.monotonic()
         with deadline(10.0, reserve=0.25):
             assert current_deadline() == outer - 0.25
         with deadline(math.inf, reserve=0.25):

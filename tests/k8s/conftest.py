@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from pytikv.k8s import OperatorClient
-from tests.support.kube.api_server import HOME, ApiServer, program
+from tests.support.kube.api_server import HOME, PATIENCE_S, ApiServer, program
 from tests.support.kube.crds_v2 import KINDS, crd
 from tests.support.kube.simulated_operator import SimulatedOperator
 
@@ -55,7 +55,7 @@ def _is_established(crd: dict[str, Any]) -> bool:
 
 
 def _wait_established(server: ApiServer) -> None:
-    end = time.monotonic() + 60
+    end = time.monotonic() + PATIENCE_S
     while not all(map(_is_established, json.loads(server.request("GET", CRDS))["items"])):
         assert time.monotonic() < end, server.log()
         # There is no event to wait for in another process.

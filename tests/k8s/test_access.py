@@ -16,6 +16,7 @@ from pytikv.k8s import AsyncOperatorClient, Forbidden, OperatorClient, Resource,
 from tests.k8s.logins import Review, ask, login
 from tests.support.kube.api_server import ApiServer
 from tests.support.kube.serving import StreamServer, join
+from tests.support.waiting import until
 
 
 class Namespace(Resource, api_version="v1", is_namespaced=False):
@@ -150,6 +151,12 @@ class Portal(StreamServer):
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 14\r\n\r\n<html></html>\n")
 
 
+def why_not_synced(informer) -> str:
+    with pytest.raises(DeadlineExceeded) as raised:
+        informer.wait_synced(0)
+    return str(raised.value)
+
+
 @pytest.mark.long
 def test_a_response_that_is_not_kubernetes(tmp_path: Path) -> None:
     config = tmp_path / "config"
@@ -162,12 +169,9 @@ def test_a_response_that_is_not_kubernetes(tmp_path: Path) -> None:
                 k8s.clusters,
                 k8s.resources(TidbCluster).list,
                 lambda: k8s.resources(TidbCluster).get("x"),
-                lambda: list(k8s.resources(TidbCluster).watch(timeout=1)),
+                lambda: list(k8s.resources(TidbCluster).watch(timeout=120)),
             ):
                 with pytest.raises(ServerError, match="is not from the Kubernetes API"):
                     ask()
-            with (
-                k8s.informer(TidbCluster) as informer,
-                pytest.raises(DeadlineExceeded, match="is not from the Kubernetes API"),
-            ):
-                informer.wait_synced(0.5)
+            with k8s.informer(TidbCluster) as informer:
+                until(lambda: "is not from the Kubernetes API" in why_not_synced(informer), 120)

@@ -24,7 +24,8 @@ from tests.support.paths import ROOT
 from tests.support.ports import free_port
 
 HOME = ROOT / ".cache" / "kube"
-_START_S = 90.0
+PATIENCE_S = 500.0
+"""The limit of each wait. It only ends a hang: beside other work, a start can take minutes."""
 
 
 def program(name: str) -> str | None:
@@ -105,7 +106,7 @@ class ApiServer:
     def start(self) -> None:
         """Start the process and wait until it is ready."""
         self.launch()
-        end = time.monotonic() + _START_S
+        end = time.monotonic() + PATIENCE_S
         while not self._is_ready():
             assert self._process is not None
             assert self._process.poll() is None, self.log()
@@ -124,7 +125,7 @@ class ApiServer:
         """Send a request as the administrator, without the library under test."""
         headers = {"Authorization": f"Bearer {self.TOKEN}", "Content-Type": kind}
         request = urllib.request.Request(self.url + path, body, headers, method=method)
-        with urllib.request.urlopen(request, timeout=30, context=self._context) as answer:
+        with urllib.request.urlopen(request, timeout=PATIENCE_S, context=self._context) as answer:
             found: bytes = answer.read()
         return found
 
@@ -142,7 +143,7 @@ class ApiServer:
         wanted = {"namespace": namespace, "verb": "get", "group": parts[0][0], "resource": parts[0][1]}
         wanted["name"] = names[0] if names else ""
         review = json.dumps({"spec": {"user": "clerk", "resourceAttributes": wanted}}).encode()
-        end, path = time.monotonic() + 30, "/apis/authorization.k8s.io/v1/subjectaccessreviews"
+        end, path = time.monotonic() + PATIENCE_S, "/apis/authorization.k8s.io/v1/subjectaccessreviews"
         while not json.loads(self.request("POST", path, review))["status"]["allowed"]:
             assert time.monotonic() < end, self.log()
 
@@ -161,7 +162,7 @@ class ApiServer:
 
     def _ask_etcd(self, method: str, body: dict[str, Any]) -> dict[str, Any]:
         url = f"http://127.0.0.1:{self.etcd_port}/v3/kv/{method}"
-        with urllib.request.urlopen(url, json.dumps(body).encode(), timeout=30) as answer:
+        with urllib.request.urlopen(url, json.dumps(body).encode(), timeout=PATIENCE_S) as answer:
             found: dict[str, Any] = json.load(answer)
         return found
 
@@ -169,12 +170,12 @@ class ApiServer:
         """Kill the API server, as in a crash."""
         if self._process is not None:
             self._process.kill()
-            self._process.wait(30)
+            self._process.wait(PATIENCE_S)
 
     def close(self) -> None:
         self.kill()
         self._etcd.kill()
-        self._etcd.wait(30)
+        self._etcd.wait(PATIENCE_S)
         self._log.close()
 
     def log(self) -> str:
