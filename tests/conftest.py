@@ -34,6 +34,7 @@ from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
 from tests.support.places import db, new_module_place, new_place, real_binaries
 from tests.support.ports import OWN_PORTS
+from tests.support.rivals import short_retry_locks
 from tests.support.wire_guard import MARKS, WireGuard
 
 __all__ = [
@@ -42,6 +43,7 @@ __all__ = [
     "new_module_place",
     "new_place",
     "real_binaries",
+    "short_retry_locks",
 ]
 
 _ENDS_FILE = pytest.StashKey[bool]()

@@ -14,7 +14,7 @@ import pytest
 
 import pytikv
 from pytikv import Outcome
-from tests.support.waiting import until
+from tests.support.waiting import until, until_async
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 
@@ -127,12 +127,23 @@ def test_a_timeout_of_asyncio_ends_a_fan_out(served, watch) -> None:
                 served.split(key)
             await client.batch_get(keys)
             watch.hold.add("RawBatchGet")
+            earlier, limit = len(watch.seen), asyncio.timeout(None)
+
+            def sent() -> list:
+                return [seen for seen in watch.seen[earlier:] if seen.method == "RawBatchGet"]
+
+            async def expire_when_all_are_held() -> None:
+                await until_async(lambda: len(sent()) >= 10)
+                limit.reschedule(0)
+
+            expiry = asyncio.create_task(expire_when_all_are_held())
             with pytikv.context(user_token="of-alice"), pytest.raises(TimeoutError):
-                async with asyncio.timeout(0.1):
+                async with limit:
                     await client.batch_get(keys)
+            await expiry
             assert in_flight(client) == 0
             assert len(asyncio.all_tasks()) == 1
-            held = [seen for seen in watch.seen if seen.method == "RawBatchGet" and seen.left_s is not None]
+            held = sent()
             assert len(held) == 10
             await asyncio.to_thread(until, lambda: all(seen.ended == "cancelled" for seen in held))
 

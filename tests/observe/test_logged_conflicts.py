@@ -60,6 +60,7 @@ def with_asyncio(way, conflicts):
         ("begin", 1, "txn_commit failed"),
     ],
 )
+@pytest.mark.usefixtures("short_retry_locks")
 def test_only_the_conflict_that_is_raised_is_a_warning(calls, twin, way, conflicts, warning):
     stream = io.StringIO()
     ending = pytest.raises(pytikv.WriteConflict) if warning else contextlib.nullcontext()

@@ -5,7 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
+import pytest
+
 from pytikv.calls import blocks
+from pytikv.client.txn.writes import retry_locks
 
 
 @contextlib.contextmanager
@@ -19,3 +22,9 @@ def as_rival() -> Iterator[None]:
         yield
     finally:
         blocks._current.reset(token)
+
+
+@pytest.fixture
+def short_retry_locks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A rival inside a late attempt must wait until the locks of that attempt expire, which would take 3 s."""
+    monkeypatch.setattr(retry_locks, "TTL_MS", 1)

@@ -17,6 +17,7 @@ def test_any_number_of_missing_keys_may_come_before_the_first_lock(db):
         assert [(lock.key, lock.primary) for lock in db.list_locks()] == [(keys[1400],) * 2, (keys[1450], keys[1400])]
 
 
+@pytest.mark.usefixtures("short_retry_locks")
 def test_a_deadline_that_passes_after_conflicts_names_them(db):
     attempts = []
 

@@ -466,6 +466,7 @@ def test_an_independent_inner_transaction_commits_and_stays(places, helper, twin
 
 @pytest.mark.long(after=2, on_tikv=True)
 @each_pair(HELPERS, TWINS, MODES)
+@pytest.mark.usefixtures("short_retry_locks")
 def test_retries_that_repeat_an_inner_transaction_warn_once(places, helper, twin, pessimistic):
     async def script(program):
         async def order(txn):
