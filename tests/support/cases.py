@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import heapq
 import itertools
+from collections import Counter
 from collections.abc import Collection
 from typing import Any
 
@@ -39,36 +41,52 @@ def _combined(marks, size):
     # Like pytest, begin the ids with the last mark.
     marks = marks[::-1]
     axes = [list(_cases(mark)) for mark in marks]
+    product = [tuple(enumerate(case)) for case in itertools.product(*(range(len(axis)) for axis in axes))]
     cases = []
-    for positions in _covering([len(axis) for axis in axes], size):
+    for positions in covering(product, size):
         parts = [axes[axis][at] for axis, at in positions]
         values = [value for _, held in parts for value in held]
         cases.append(pytest.param(*values, id="-".join(label for label, _ in parts)))
-    indirect = [name for mark in marks if mark.kwargs.get("indirect") for name in _names(mark)]
-    return pytest.mark.parametrize([name for mark in marks for name in _names(mark)], cases, indirect=indirect)
+    indirect = [name for mark in marks if mark.kwargs.get("indirect") for name in names_of(mark)]
+    return pytest.mark.parametrize([name for mark in marks for name in names_of(mark)], cases, indirect=indirect)
 
 
-def _covering(lengths, size):
-    """Choose cases until every combination of `size` values occurs. Among equal cases, prefer rarely used values."""
-    cases = [tuple(enumerate(case)) for case in itertools.product(*map(range, lengths))]
-    covers = {case: set(itertools.combinations(case, size)) for case in cases}
-    missing, chosen, used = set().union(*covers.values()), [], []
-    while missing:
-        best = max(cases, key=lambda case: (len(covers[case] & missing), -sum(map(used.count, case))))
-        missing -= covers[best]
-        chosen.append(best)
-        used += best
+def covering(cases, size=1, earlier=()):
+    """Choose cases until every combination of `size` values occurs. Among equal cases, prefer rarely used values.
+
+    A case is a tuple of values, and no two parameters have the same value. `earlier` lists values that other cases
+    have used; they need not occur again. The result has at least one case if there is any.
+    """
+    covers = [set(itertools.combinations(case, size)) for case in cases]
+    chosen, used = [], Counter(earlier)
+    missing = set().union(*covers) - {(value,) for value in used}
+
+    def rank(at):
+        return -len(covers[at] & missing), sum(used[value] for value in cases[at]), at
+
+    # A choice never improves the rank of another case, so only the first one in the queue must be ranked again.
+    queue = sorted(map(rank, range(len(cases))))
+    while queue and (missing or not chosen):
+        known = heapq.heappop(queue)
+        at = known[-1]
+        if (current := rank(at)) != known:
+            heapq.heappush(queue, current)
+            continue
+        missing -= covers[at]
+        chosen.append(cases[at])
+        used.update(cases[at])
     return chosen
 
 
-def _names(mark):
-    names = mark.args[0]
-    return [names] if isinstance(names, str) else names
+def names_of(mark):
+    """Return the parameters of a `parametrize` mark."""
+    names = mark.args[0] if mark.args else mark.kwargs["argnames"]
+    return [name.strip() for name in names.split(",")] if isinstance(names, str) else names
 
 
 def _cases(mark):
     """Yield the id and the values of each case of a mark."""
-    names, ids = _names(mark), mark.kwargs.get("ids")
+    names, ids = names_of(mark), mark.kwargs.get("ids")
     for at, case in enumerate(mark.args[1]):
         values = case if len(names) > 1 else [case]
         if ids is None:

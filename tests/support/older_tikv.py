@@ -262,16 +262,15 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize("tikv_profile", [None, *MAIN_RELEASES], indirect=True, ids=ids)
 
 
-def pytest_collection_modifyitems(items: list[Any]) -> None:
-    def is_wanted(item: Any) -> bool:
-        given = item.callspec.params if hasattr(item, "callspec") else {}
-        release = given.get("tikv_profile") or item.config.getoption("tikv")
-        if release is None or item.get_closest_marker("tikv"):
-            return True
-        entry = _main_tests_of(item) if "tikv_profile" in given else None
-        return entry is None or given.get(entry[0]) == entry[1]
-
-    items[:] = filter(is_wanted, items)
+@pytest.hookimpl(specname="pytest_generate_tests", wrapper=True)
+def pytest_narrow_main_tests(metafunc: pytest.Metafunc) -> Iterator[None]:
+    """Under an older release, keep only the cases with the parameter that `MAIN_TESTS` names."""
+    yield
+    entry = _main_tests_of(metafunc.definition)
+    if entry is not None and not metafunc.definition.get_closest_marker("tikv"):
+        fixture, value, _ = entry
+        cases = metafunc._calls
+        cases[:] = [one for one in cases if not one.params.get("tikv_profile") or one.params.get(fixture) == value]
 
 
 @pytest.fixture(autouse=True)

@@ -4,16 +4,26 @@
 * `make test-tikv` passes `--pytikv-binaries`. It runs every test that gets its store from `tests/support/places.py` or
   from the fixtures of pytikv's plugin, unless the test has the mark `own_server`. Of the long tests, it runs only
   those with `long(on_tikv=True)`, unless it gets `--long`.
+* Where the parameters of a test multiply, `make test` runs enough cases for each value to occur, and the other cases
+  count as long. The tests of a file take turns with the values of a fixture. `make test-tikv` runs all combinations,
+  and so does a run that names files or has `-k`.
 """
 
 from __future__ import annotations
 
+import inspect
 import re
 from collections import Counter
+from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
+from tests.support.cases import covering, names_of
+
 _LONG_TIMEOUT_S = 600
+_FIXTURE_VALUES = pytest.StashKey[list[tuple[str, int]]]()
+"""The values of fixtures in the quick cases of a file so far, each as a name and a position."""
 _MARKS = {
     "long(after=0)": "a fault run, a simulation or another slow test. Without --long, only the first `after` cases run",
     "own_server(reason)": "reaches into pytikv's own store or would crash TiKV, so it does not run on real TiKV",
@@ -28,6 +38,65 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     for name, meaning in _MARKS.items():
         config.addinivalue_line("markers", f"{name}: {meaning}")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pycollect_makeitem(collector: pytest.Collector, obj: object) -> list[pytest.Item] | None:
+    """Build nothing for a long function in `make test`. Each worker would do that, only to deselect it."""
+    if not inspect.isfunction(obj) or collector.config.getoption("--long") or not _is_whole_suite(collector.config):
+        return None
+    mark = _long_mark(getattr(obj, "pytestmark", []))
+    return [] if _is_long(mark, 0) else None
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> Iterator[None]:
+    """Drop the long cases of a function before they are built. With `--long`, mark those that only repeat values."""
+    yield
+    if not _is_whole_suite(metafunc.config):
+        return
+    cases, test = metafunc._calls, metafunc.definition
+    outer = list(test.parent.iter_markers())
+    marks = [_long_mark([*test.own_markers, *case.marks, *outer]) for case in cases]
+    quick = [case for number, case in enumerate(cases) if not _is_long(marks[number], number)]
+    needed = _cases_for_each_value(metafunc, quick)
+    if metafunc.config.getoption("--long"):
+        for case in quick:
+            if id(case) not in needed:
+                case.marks.append(pytest.mark.long.mark)
+    else:
+        # Without any case, pytest would build the function without its parameters. The last one is deselected below.
+        cases[:] = [case for case in quick if id(case) in needed] or cases[:1]
+
+
+def _is_whole_suite(config: pytest.Config) -> bool:
+    is_narrowed = config.args != config.getini("testpaths") or config.getoption("keyword")
+    return not is_narrowed and not config.getoption("--pytikv-binaries")
+
+
+def _long_mark(marks: list[pytest.Mark]) -> pytest.Mark | None:
+    return next((mark for mark in marks if mark.name == "long"), None)
+
+
+def _is_long(mark: pytest.Mark | None, number: int) -> bool:
+    """Return True if the mark applies to the case with this number. The first case has the number 0."""
+    return mark is not None and number >= mark.kwargs.get("after", 0)
+
+
+def _cases_for_each_value(metafunc: pytest.Metafunc, cases: list[Any]) -> set[int]:
+    """Return the identities of enough cases for each value to occur: in this test, or in its file for a fixture."""
+    earlier = metafunc.definition.getparent(pytest.Module).stash.setdefault(_FIXTURE_VALUES, [])
+    by_values = {tuple(case.indices.items()): case for case in cases}
+    fixtures = _fixtures_with_values(metafunc)
+    chosen = covering(list(by_values), earlier=[value for value in earlier if value[0] in fixtures])
+    earlier += [value for values in chosen for value in values if value[0] in fixtures]
+    return {id(by_values[values]) for values in chosen}
+
+
+def _fixtures_with_values(metafunc: pytest.Metafunc) -> set[str]:
+    """Return the fixtures of a test that have `params`, except those whose values the test chooses itself."""
+    chosen = {name for mark in metafunc.definition.iter_markers("parametrize") for name in names_of(mark)}
+    return {name for name, versions in metafunc._arg2fixturedefs.items() if versions[-1].params} - chosen
 
 
 @pytest.hookimpl(trylast=True)
@@ -62,7 +131,7 @@ def _long_cases(items: list[pytest.Item], config: pytest.Config) -> set[pytest.I
         mark = item.get_closest_marker("long")
         if mark is None or (mark.kwargs.get("on_tikv") and config.getoption("--pytikv-binaries")):
             continue
-        if seen[function] > mark.kwargs.get("after", 0):
+        if _is_long(mark, seen[function] - 1):
             found.add(item)
     return found
 
