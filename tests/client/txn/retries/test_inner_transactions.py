@@ -632,7 +632,8 @@ async def beside(work):
 
 
 @pytest.mark.long(after=2, on_tikv=True)
-@each_pair(STORES)
+@STORES
+@pytest.mark.usefixtures("short_retry_locks")
 def test_conflicts_with_a_task_from_before_the_block_are_retried(places, kind):
     async def script(program):
         asked, answered = asyncio.Queue(), asyncio.Queue()
@@ -668,7 +669,7 @@ def test_one_conflict_with_a_task_that_the_block_has_only_started_is_retried(pla
     play(script, places[kind], "asyncio")
 
 
-@each_pair(STORES)
+@STORES
 def test_the_repeated_commit_of_a_task_is_refused(places, kind):
     async def script(program):
         async def order(txn):
@@ -682,7 +683,7 @@ def test_the_repeated_commit_of_a_task_is_refused(places, kind):
     play(script, places[kind], "asyncio")
 
 
-@each_pair(STORES)
+@STORES
 def test_a_task_that_the_block_has_only_started_waits_for_its_lock(places, kind):
     async def script(program):
         tasks, is_locking = [], asyncio.Event()
