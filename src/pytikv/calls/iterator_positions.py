@@ -20,6 +20,7 @@ from typing import Any, Final
 
 _CSV_READERS: Final = (type(csv.reader(())), csv.DictReader)
 _ENDLESS: Final = (itertools.count, itertools.cycle)
+_CALLING: Final = type(iter(int, 1))
 _ADAPTERS: Final = (enumerate, filter, map, zip)
 _FILE_ATTRIBUTES: Final = ("file", "stream", "_file")
 """Where the file wrappers of `tempfile`, aiofiles and the web frameworks keep their file."""
@@ -31,15 +32,32 @@ def may_be_source(kind: type) -> bool:
     return issubclass(kind, (Iterator, AsyncIterator)) or _may_wrap_file(kind)
 
 
-def watcher_of(given: object) -> Callable[[], bool] | None:
+def watcher_of(given: object) -> Callable[[], bool | None] | None:
     """Note the positions of an argument's sources, and return a function that says whether all are still intact.
 
-    Return None if the argument has no source.
+    That function returns None if only sources that may be endless are in doubt. Return None if there is no source.
     """
     starts = [(source, _position(source)) for source in _sources(given)]
     if not starts:
         return None
-    return lambda: all(start is not None and start == _position(source) for source, start in starts)
+
+    def is_intact() -> bool | None:
+        doubted = [source for source, start in starts if start is None or start != _position(source)]
+        if not doubted:
+            return True
+        return None if all(map(_may_be_endless, doubted)) else False
+
+    return is_intact
+
+
+def _may_be_endless(source: object) -> bool:
+    """Return True for `iter(function, sentinel)` and for a class of the application, which often give new ids."""
+    kind = source.__class__
+    if kind is _CALLING:
+        return True
+    is_known = kind.__module__.partition(".")[0] in ("builtins", "itertools", "pytikv")
+    has_rows = _is_stream(kind) or issubclass(kind, _CSV_READERS) or hasattr(kind, "fetchone")
+    return not is_known and not has_rows
 
 
 def _sources(given: Any) -> list[object]:

@@ -6,7 +6,8 @@ each iterator gave. A later attempt is refused if it gets none of them. It goes 
 that it has executed again, or if a write beside the transaction has committed them (`note_committed`).
 
 An iterator that the program has wrapped or read itself cannot be recognized. If it is an argument of `run`, it is
-judged before the retry, which is refused unless the argument shows that it is intact (`iterator_positions`).
+judged before the retry, which is refused unless the argument shows that it is intact, or may be an endless source of
+ids (`iterator_positions`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from __future__ import annotations
 import functools
 import inspect
 import logging
+import warnings
 from collections.abc import Callable, Iterable, Iterator
 from types import GeneratorType
 from typing import Final, NamedTuple, TypeVar
@@ -63,11 +65,11 @@ class UsedIterators:
         """The generators from which the program had taken items before a call read the rest."""
         self._report = report
         self._may_be_empty = False
-        self._reported: set[type] = set()
-        self._watched: dict[int, tuple[object, Callable[[], bool]]] = {}
+        self._reported: set[tuple[type, bool]] = set()
+        self._watched: dict[int, tuple[object, Callable[[], bool | None]]] = {}
 
-    def watch(self, given: object, is_intact: Callable[[], bool]) -> None:
-        """Note an argument, and the function that says whether it is known to have lost no item since now."""
+    def watch(self, given: object, is_intact: Callable[[], bool | None]) -> None:
+        """Note an argument, and the function that says whether it is intact (None: it may be a source of ids)."""
         self._watched.setdefault(id(given), (given, is_intact))
 
     def begin_use(self, iterator: object) -> None:
@@ -108,18 +110,18 @@ class UsedIterators:
             elif id(given) in self._begun:
                 self._report_reuse(given)
 
-    def _check_argument(self, given: object, is_intact: Callable[[], bool]) -> None:
+    def _check_argument(self, given: object, is_intact: Callable[[], bool | None]) -> None:
         use = self._earlier.get(id(given))
         if _is_finished_generator(given) and (use is None or use.items != 0):
             raise _used_up(given)
         # What a call has read is judged when the retry reads it again.
-        if use is None and not is_intact():
-            self._report_reuse(given)
+        if use is None and not (verdict := is_intact()):
+            self._report_reuse(given, may_be_ids=verdict is None)
 
-    def _report_reuse(self, iterator: object) -> None:
-        if type(iterator) in self._reported:
+    def _report_reuse(self, iterator: object, *, may_be_ids: bool = False) -> None:
+        if (type(iterator), may_be_ids) in self._reported:
             return
-        self._reported.add(type(iterator))
+        self._reported.add((type(iterator), may_be_ids))
         retry = f"with the same {type(iterator).__name__}"
         harm = "The items that the failed attempt has taken from it may not come again"
         error = InvalidArgument(
@@ -128,7 +130,10 @@ class UsedIterators:
             "this is a warning"
         )
         text = f"a transaction is retried {retry}. {harm}. If the retry needs them, {_REMEDY}"
-        self._report(error, text=text)
+        if may_be_ids:
+            warnings.warn(text, stacklevel=1)
+        else:
+            self._report(error, text=text)
         # Python shows a warning only once, but each such call may have lost rows.
         logger.warning(text)
 

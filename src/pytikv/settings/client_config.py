@@ -319,7 +319,7 @@ class ClientConfig(kinds.Checked):
     """Whether the few checks that can misjudge a correct program raise errors. If False, they give warnings and the
     call continues, also where the check was right: a write may then stay after its transaction is rolled back, a retry
     may skip items of an iterator, or a query may miss rows. So prefer `with_options(strict=False)` for the one call
-    that needs it. All other checks that prevent a wrong result always raise, and no other option depends on this
+    that needs it. All other checks that find a wrong result always raise, and no other option depends on this
     one."""
 
     disk_full: DefaultDiskFull = field(

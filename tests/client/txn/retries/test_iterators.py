@@ -464,7 +464,7 @@ ARGUMENTS = {
     "file": lambda: io.BytesIO(b"a"),
     "iter": lambda: iter("abcd"),
     "range": lambda: iter(range(10**9)),
-    "own class": lambda: Inbox("abcd"),
+    "cursor": lambda: type("Cursor", (Inbox,), {"fetchone": None})("abcd"),
 }
 
 
@@ -664,6 +664,16 @@ def test_an_argument_that_only_looks_like_an_iterator_is_retried(places):
             program.attempts = 0
             with doubt(strict=True):
                 await program.retried(lambda txn, given: next(given) and program.lose(txn), rows)
+
+    play(script, places["embedded"])
+
+
+@pytest.mark.parametrize("ids", [lambda: Inbox("abcd"), lambda: iter(object, None), lambda: map(str, Inbox("abcd"))])
+def test_an_iterator_that_may_be_an_endless_source_of_ids_is_retried_with_a_warning(places, ids):
+    async def script(program):
+        with doubt(strict=False):
+            await program.retried(lambda txn, given: next(given) and program.lose(txn), ids())
+        assert program.attempts == 2
 
     play(script, places["embedded"])
 

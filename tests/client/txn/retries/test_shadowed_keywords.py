@@ -39,9 +39,9 @@ def test_run_refuses_an_option_that_its_function_names_too(db, function):
     assert [one.filename for one in caught] == [__file__]
 
 
-def test_run_refuses_an_option_if_its_function_takes_any_keyword(db):
-    with pytest.raises(pytikv.InvalidArgument, match=r"run takes priority= .* does not get this value"):
-        db.run(lambda txn, **fields: fields, priority="high")
+def test_run_only_warns_if_its_function_takes_any_keyword(db):
+    with pytest.warns(UserWarning, match=r"run takes priority= .* does not get this value"):
+        assert db.run(lambda txn, **fields: fields, priority="high") == {}
 
 
 def test_run_is_quiet_if_the_default_is_the_given_value(db):

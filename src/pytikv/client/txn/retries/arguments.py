@@ -12,7 +12,7 @@ from typing import Final, TypeVar, cast
 
 from pytikv.client.txn.options import TxnOptions
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.settings.strictness import Hazard, report
+from pytikv.settings.strictness import Hazard, report, warn_caller
 
 F = TypeVar("F", bound=Callable[..., object])
 T = TypeVar("T")
@@ -73,6 +73,10 @@ def check_keywords(
             f"run takes {name}= as its own option, so {title} does not get this value. Pass the "
             f"function's value by position, or with functools.partial(function, {name}=...)"
         )
+        if name not in _signature(fn).parameters:
+            # The function only takes any keyword, which does not show that it wants this one.
+            warn_caller(text)
+            continue
         error = InvalidArgument(f"{text}. The function has not run. With strict=False, this is a warning")
         report(Hazard.SHADOWED_KEYWORD, error, strict=strict, text=text)
 
