@@ -186,7 +186,7 @@ def test_a_paused_cluster_is_reported_until_it_is_gone(k8s: OperatorClient, api:
     k8s.resources(Cluster).patch("orders", {"metadata": {"finalizers": ["core.pingcap.com/finalizer"]}})
     k8s.pause("orders")
     environment = {"KUBECONFIG": str(kubeconfig)}
-    done = CliRunner().invoke(app, ["k8s", "delete", "orders", "--yes", "--json"], env=environment)
+    done = CliRunner().invoke(app, ["k8s", "delete", "orders", "--yes", "--for-good", "--json"], env=environment)
     where = {"namespace": k8s.namespace, "name": "orders", "context": "tests", "server": api.url}
     assert json.loads(done.stdout) == {**where, "deleted": False, "deleting": True}
     state = k8s.cluster("orders")
@@ -201,7 +201,7 @@ def test_a_paused_cluster_is_reported_until_it_is_gone(k8s: OperatorClient, api:
     ("generation", "options", "fate"),
     [
         ("v1", [], "claims are kept"),
-        ("v2", [], "set to Retain, but NO CLUSTER CAN START"),
+        ("v2", ["--for-good"], "set to Retain, but NO CLUSTER CAN START"),
         ("v2", ["--delete-data"], "data will be DELETED"),
     ],
 )

@@ -431,3 +431,13 @@ def test_an_informer_does_not_answer_from_an_incomplete_copy(api_at, read) -> No
     api_at(lambda request: (403, {}))
     with OperatorClient() as k8s, k8s.informer(PersistentVolume, indexes=indexes) as volumes, pytest.raises(Forbidden):
         read(volumes)
+
+
+def test_a_delete_that_ends_a_cluster_for_good_needs_an_option(api_at) -> None:
+    server = api_at(operator_with(v2_objects()))
+    words = ["k8s", "delete", "orders", "--yes"]
+    done = CliRunner().invoke(app, words)
+    assert (done.exit_code, "--for-good" in done.output) == (2, True)
+    assert all(request.startswith("GET") for request in server.requests)
+    CliRunner().invoke(app, [*words, "--for-good"])
+    assert any(request.startswith("DELETE") for request in server.requests)

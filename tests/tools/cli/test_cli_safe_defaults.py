@@ -119,3 +119,16 @@ def test_an_import_resumes_only_into_its_own_store(run, tmp_path):
     done = run(*words, other, "--on-bad", "skip")
     assert (done.code, "into another" in done.err) == (2, True)
     assert run(*words, first, "--on-bad", "skip").code == 0
+
+
+def test_verify_gives_a_pipe_all_problems(run, url, tmp_path, monkeypatch):
+    words = ["verify", str(tmp_path / "backup"), "--against", url]
+    fill(url, 1)
+    assert run("backup", str(tmp_path / "backup")).code == 0
+    with pytikv.RawClient.connect(url) as kv:
+        kv.batch_put({b"new%03d" % number: b"v" for number in range(120)})
+    piped = run(*words)
+    assert (piped.code, len(piped.out.splitlines()), "are shown" in piped.err) == (1, 120, False)
+    assert len(run(*words, "--json").json_lines()[-1]["problems"]) == 120
+    monkeypatch.setattr(typer.testing._NamedTextIOWrapper, "isatty", lambda _: True, raising=False)
+    assert "the first 100 are shown" in run(*words).err

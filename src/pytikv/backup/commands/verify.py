@@ -31,6 +31,7 @@ from pytikv.errors import InvalidArgument, format_key
 from pytikv.types import EVERYTHING, KeyRange, Timestamp
 
 MAX_PROBLEMS: Final = 100
+OnProblem = Callable[[str], object]
 
 
 def verify(
@@ -48,10 +49,11 @@ def verify(
     on_progress: OnProgress | None = None,
     identity: Location | None = None,
     to: Moment | Literal["latest", "backup"] | None = None,
+    on_problem: OnProblem | None = None,
 ) -> Report:
     """Read a whole backup with its log, and check its hashes, counts and ranges. Return only if all is well.
 
-    The arguments from `prefix` on are those of `restore`.
+    The arguments from `prefix` to `to` are those of `restore`.
 
     Args:
         source: The folder of the backup: a path, or a URL of fsspec. Or a store, to compare its copy `against` with it.
@@ -62,6 +64,7 @@ def verify(
             saved.
         identity: The file with the secret key of an encrypted backup. Without it, only the hashes of the whole backup
             can be checked, and the report has `hashes_only`.
+        on_problem: Called with each problem when it is found, from one thread at a time. The error keeps the first 100.
 
     Raises:
         VerifyFailed: Parts are missing or damaged, or the store differs. `problems` names the files and keys.
@@ -75,9 +78,9 @@ def verify(
     if against is not None and names_store(source):
         if same_ts or to is not None:
             raise InvalidArgument("two stores are compared at the moment that the copy has, so give no other")
-        return _compare_stores(cast("ConnectTarget", source), against, scope.keys, kind, job)
+        return _compare_stores(cast("ConnectTarget", source), against, scope.keys, kind, job, on_problem)
     with Folder(cast("Location", source), storage_options) as folder:
-        check = _Check(str(folder), job)
+        check = _Check(str(folder), job, on_problem)
         needs_contents = any(given is not None for given in (identity, against, to, kind))
         if not needs_contents and scope.keys == EVERYTHING:
             sizes = folder.files()
@@ -151,11 +154,18 @@ def _verify_hashes(folder: Folder, sizes: Mapping[str, int], outline: Outline, c
     return check.conclude()
 
 
-def _compare_stores(source: ConnectTarget, copy: ConnectTarget, keys: KeyRange, kind: Kind | None, job: Job) -> Report:
+def _compare_stores(
+    source: ConnectTarget,
+    copy: ConnectTarget,
+    keys: KeyRange,
+    kind: Kind | None,
+    job: Job,
+    on_problem: OnProblem | None,
+) -> Report:
     with open_store(source, must_exist=True) as origin, open_store(copy, must_exist=True) as store:
         if origin.origin == store.origin:
             raise InvalidArgument(f"both sides are {store}: give the source first, and its copy with --against")
-        check = _Check(f"the copy in {store}", job, ("source", "copy"))
+        check = _Check(f"the copy in {store}", job, on_problem, ("source", "copy"))
         with both_sides(origin, store, keys, kind, job) as (original, copied):
             check.readers = {span.kind: copied for span in original.spans}
             job.run(lambda span: check.examine(span, original.read(span)), origin.regions(original.spans))
@@ -165,7 +175,9 @@ def _compare_stores(source: ConnectTarget, copy: ConnectTarget, keys: KeyRange, 
 class _Check:
     """Collects the problems of all tasks. `sides` names what is read, and what it is compared with."""
 
-    def __init__(self, subject: str, job: Job, sides: tuple[str, str] = ("backup", "store")) -> None:
+    def __init__(
+        self, subject: str, job: Job, on_problem: OnProblem | None, sides: tuple[str, str] = ("backup", "store")
+    ) -> None:
         self.readers: dict[Kind, Reader] = {}
         self.advice = ""
         """A harmless cause that the problems may have."""
@@ -175,11 +187,14 @@ class _Check:
         self._lock = threading.Lock()
         self._problems: list[str] = []
         self._count = 0
+        self._on_problem = on_problem
 
     def note(self, problems: Iterable[str]) -> None:
         for problem in problems:
             with self._lock:
                 self._count += 1
+                if self._on_problem is not None:
+                    self._on_problem(problem)
                 if len(self._problems) < MAX_PROBLEMS:
                     self._problems.append(problem)
 

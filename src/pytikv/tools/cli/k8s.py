@@ -260,6 +260,10 @@ def delete(
     delete_data: Annotated[
         bool, typer.Option("--delete-data", help="Delete the volume claims too, and with them the data.")
     ] = False,
+    for_good: Annotated[
+        bool,
+        typer.Option("--for-good", help="With operator v2, accept that no cluster can start from the kept volumes."),
+    ] = False,
     flags: Flags = Flags(),
 ) -> None:
     """Delete a cluster. Its volumes are kept, unless --delete-data is given.
@@ -270,6 +274,12 @@ def delete(
     with _client(flags) as client:
         where = _announce(client, flags.as_json)
         state = client.cluster(name)
+        if state.operator == "v2" and not delete_data and not for_good:
+            raise Failure(
+                f"with operator v2, no cluster could start from the volumes of {name} again, so it was not deleted",
+                advice="add --for-good or --delete-data, or stop it with spec.suspendAction.suspendCompute",
+                code=USAGE,
+            )
         if not yes:
             require_terminal("a cluster")
             question = f"Delete cluster {name} in namespace {state.namespace}, using {_place(client)}?"

@@ -88,15 +88,25 @@ def verify(
     """
     from pytikv.backup import VerifyFailed, verify
 
-    call = partial(verify, source, against, same_ts=same_ts, identity=identity, to=log_moment(to))
+    limit = output.limit_of(None)
+    problems: list[str] = []
+
+    def found(problem: str) -> None:
+        if not limit and not as_json:
+            output.line(problem)
+        elif not limit or len(problems) < limit:
+            problems.append(problem)
+
+    call = partial(verify, source, against, same_ts=same_ts, identity=identity, to=log_moment(to), on_problem=found)
     try:
         carry_out("verify", call, as_json=as_json, **scope.arguments())
     except VerifyFailed as error:
         if as_json:
-            output.print_json({"problem_count": error.count, "problems": error.problems})
+            output.print_json({"problem_count": error.count, "problems": problems})
         else:
-            output.line("\n".join(error.problems))
-            shown = f"; the first {len(error.problems)} are shown" if error.count > len(error.problems) else ""
+            for problem in problems:
+                output.line(problem)
+            shown = f"; the first {limit} are shown" if 0 < limit < error.count else ""
             output.note(f"error: {output.amount(error.count, 'problem')} found{shown}")
             for note in getattr(error, "__notes__", ()):
                 output.note(note)
