@@ -217,6 +217,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
         self.rows.origin = functools.partial(_reduced, self.references, arguments)
         self.rows.bind = functools.partial(_bound, self.references, arguments)
         self.rows.awaits_schema = True
+        self.rows.bindings.has_validators = self.rows.records.runs_code
         self.rows.bindings.automatic = functools.partial(_first_use, self.references, arguments)
 
     def __getstate__(self) -> dict[str, Any]:

@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import restore
-from pytikv.model import Index, SchemaError, Table, UniqueViolation, columns
+from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
 from tests.model.automatic import sample_0_6 as old
 from tests.model.automatic.tables import dicts, pairs, record, table
 from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
@@ -199,6 +199,16 @@ def test_a_rename_that_is_not_declared_reads_no_blanks(db_0_6):
         old.renamed().get(db_0_6, 1)
     with pytest.raises(SchemaError, match="may have renamed it"):
         table("half", title=TEXT).get(db_0_6, 1)
+
+
+def test_a_validator_that_changes_an_indexed_value_is_noticed_before_the_first_write(db_0_6):
+    class Shouting(old.text_keys().cls):
+        def __post_init__(self):
+            self.name = self.name.upper()
+
+    one = Table("text", dataclasses.dataclass(Shouting), key="id", keys="text", unique=["name"])
+    with pytest.raises(RowError, match="reads with other values in index 'name'"):
+        one.get(db_0_6, 1)
 
 
 def test_another_rule_for_a_stored_reference_is_refused(db_0_6):

@@ -211,9 +211,8 @@ def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> It
         return
     classes = _recorded_classes(past, own.place)
     yield from _of_options(own, classes)
-    if own.codec != "protobuf" and past.description.has_meanings:
-        for text in earlier_types.narrower_fields(own, classes):
-            yield f"{text}: {_WRITE_IN_FULL}. If all classes have the narrower type, {ADOPT}"
+    for text in _narrower_fields(own, classes):
+        yield f"{text}: {_WRITE_IN_FULL}. If all classes have the narrower type, {ADOPT}"
     yield from _changed_defaults(own, past)
     yield from _ambiguous_defaults(own, past)
     for _, field, old in _fields_that_rows_may_lack(own, past):
@@ -224,6 +223,15 @@ def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> It
             yield f"the new field {field.name!r} has no constant default for the stored rows: {_ADOPT_AS_STORED}"
         if field.stored_name in retired_names(past.row).get(TOP, ()):
             yield f"the new field {field.name!r} has the name of a removed one, which old rows may store: {ADOPT}"
+
+
+def _narrower_fields(own: StoredSchema, classes: list[Description]) -> Iterator[str]:
+    if own.codec == "protobuf":
+        from pytikv.model.automatic.earlier_messages import narrower_message_fields
+
+        yield from narrower_message_fields(own, classes)
+    elif classes[0].has_meanings:
+        yield from earlier_types.narrower_fields(own, classes)
 
 
 def _of_options(own: StoredSchema, classes: list[Description]) -> Iterator[str]:

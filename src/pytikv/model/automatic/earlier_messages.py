@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any
 
+from pytikv.model.automatic.earlier_types import ANY_RECORD
 from pytikv.model.description.message_types import message_class
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
@@ -13,7 +14,9 @@ from pytikv.model.schemas.fields import Record, records_in
 from pytikv.model.schemas.fit import type_conflict
 from pytikv.model.schemas.messages import message_fields, oneof_conflict
 from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schemas.subtypes import includes
 from pytikv.model.schemas.text import type_text
+from pytikv.model.schemas.types import map_records
 
 
 def message_differences(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
@@ -28,12 +31,35 @@ def message_differences(schema: StoredSchema, classes: Sequence[Description]) ->
             yield difference
 
 
+def narrower_message_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
+    """Name the fields for which a schema allows fewer values than the message of one of the classes."""
+    for described in classes:
+        if described.descriptor and schema.codec == described.codec:
+            yield from _narrower_in(_record_of(described), schema.record, "")
+
+
+def _narrower_in(earlier: Record, record: Record, prefix: str) -> Iterator[str]:
+    by_number = {field.number: field for field in record.fields.values()}
+    for old in earlier.fields.values():
+        if field := by_number.get(old.number):
+            path = prefix + field.name
+            own, stored = (map_records(one.type, lambda arm: ANY_RECORD) for one in (field, old))
+            if not includes(own, stored):
+                yield f"the field {path!r} allows fewer values than {type_text(old.type)}, its stored type"
+            for inner in zip(records_in(old.type), records_in(field.type), strict=False):
+                yield from _narrower_in(*inner, f"{path}.")
+
+
+def _record_of(described: Description) -> Record:
+    cls: Any = message_class(described.message, described.descriptor)
+    return Record("", message_fields(cls.DESCRIPTOR))
+
+
 def _differences(schema: StoredSchema, described: Description) -> dict[str, str]:
     """Return what differs for each subject that was compared, or an empty string."""
     if not described.descriptor or schema.codec != described.codec:
         return {}
-    cls: Any = message_class(described.message, described.descriptor)
-    return dict(_of_record(Record("", message_fields(cls.DESCRIPTOR)), schema.record, ""))
+    return dict(_of_record(_record_of(described), schema.record, ""))
 
 
 def _of_record(earlier: Record, record: Record, prefix: str) -> Iterator[tuple[str, str]]:

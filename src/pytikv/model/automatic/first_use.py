@@ -72,6 +72,14 @@ class FirstUse:
         rows.await_schema(stored)
         return rows
 
+    def check_validators(self) -> None:
+        """Give the declared rows the read checks that they would have under their own schema."""
+        # An upgrade function changes stored values on purpose.
+        if not self._options["upgrade"]:
+            with contextlib.suppress(SchemaError):
+                rows = bound(self._relations, self._options, self._own_schema())
+                self._rows.catalog.record_checks = rows.catalog.record_checks
+
     def _extended(self, stored: StoredSchema, own: StoredSchema, row: CatalogRow) -> StoredSchema:
         # The text keys of these indexes belong to the table of which this one is a copy.
         self._declaration.refuse_foreign(row)

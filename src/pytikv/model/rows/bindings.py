@@ -57,6 +57,9 @@ class AutomaticSchemas(Protocol[T_co]):
     async def check_first_write(self, reader: Reader, row: CatalogRow) -> None:
         """Raise the SchemaError that a write would get from a table without a schema."""
 
+    def check_validators(self) -> None:
+        """Let the reads of a table without a schema notice a validator that changes keys or index entries."""
+
 
 def _cache_key(row: CatalogRow) -> str:
     # A migration may take a schema over without changing it, after which classes can no longer extend it.
@@ -81,6 +84,8 @@ class Bindings(Generic[T]):
         """The backend of the last call, its leases, their view, when that is due, and the rows for it."""
         self.automatic: Callable[[], AutomaticSchemas[T]] | None = None
         """Only a declared table sets this. Other rows follow an automatic schema like any other."""
+        self.has_validators = False
+        """Whether the class of a declared table runs code when a row is read."""
         self.has_schemas = False
         """Whether the table was managed in any store."""
 
@@ -186,6 +191,8 @@ class Bindings(Generic[T]):
             from pytikv.model.catalog.stored_schema import schema_in
 
             schema = await schema_in(backend, self._place, view)
+        elif self.has_validators:
+            (await self._automatic(backend)).check_validators()
         if schema is None or not view.row.is_automatic:
             return self.to(view.row.schema, schema)
         if self.automatic is None:

@@ -7,7 +7,7 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from pytikv.model import CheckViolation, Index, SchemaError, Table
-from pytikv.model.automatic.earlier_messages import message_differences
+from pytikv.model.automatic.earlier_messages import message_differences, narrower_message_fields
 from pytikv.model.description.message_types import described
 from pytikv.model.description.value import Description
 from pytikv.model.managed.binding import rows_of
@@ -125,6 +125,13 @@ def test_a_message_is_compared_with_the_classes_of_an_earlier_version(tuples, fi
     classes = [Description(name="user", key=(), codec="protobuf", **described(view)) for view in views]
     found = list(message_differences(schema_of(tuples.table(fields)), classes))
     assert [text[: len(difference or "")] for text in found] == ([difference] if difference else [])
+
+
+def test_a_message_is_narrower_if_any_class_of_an_earlier_version_allows_more(tuples):
+    narrow, wide = (tuples.table("Part part = 2", Part=f"{kind} size = 1") for kind in ("int32", "int64"))
+    classes = [Description(name="t", key=(), codec="protobuf", **described(view_of(one.cls))) for one in (wide, narrow)]
+    assert list(narrower_message_fields(schema_of(wide), classes)) == []
+    assert "'part.size' allows fewer values" in next(narrower_message_fields(schema_of(narrow), classes))
 
 
 def test_an_index_that_an_earlier_version_has_added_stops_writes_until_it_is_dropped(new_place):
