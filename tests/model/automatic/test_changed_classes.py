@@ -2,13 +2,15 @@
 
 import json
 from pathlib import Path
+from typing import Annotated
 
+import msgspec
 import pytest
 
-from pytikv.model import SchemaError
+from pytikv.model import SchemaError, Sequence
 from tests.model.automatic import changed_0_6
 from tests.model.automatic.changed_0_6 import RELEASES, plans, staff
-from tests.model.automatic.tables import dicts, pairs
+from tests.model.automatic.tables import dicts, pairs, table
 
 
 @pytest.fixture(autouse=True)
@@ -55,6 +57,12 @@ def test_only_a_migration_gives_a_field_a_type_that_another_class_exceeds(db, mi
     migrations.make([one], "initial")
     migrations.apply(db)
     one.put(db, one.cls(3))
+
+
+def test_a_class_with_a_tighter_constraint_stores_no_schema(db):
+    script = table("ids", stars=(Annotated[float, msgspec.Meta(ge=0.75)], 1.0), options={"ids": Sequence("ids")})
+    with pytest.raises(SchemaError, match="'stars' allows fewer values"):
+        script.delete(db, 3)
 
 
 @pytest.mark.parametrize("name", ["wider", "staff", "expiry", "revision"])

@@ -60,20 +60,23 @@ def conflicts(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[
 
 
 def narrower_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
-    """Name the fields for which a schema allows fewer values than one of the classes.
-
-    Constraints are not compared, because descriptions do not have all of them in a form that can be read back.
-    """
+    """Name the fields for which a schema allows fewer values than one of the classes."""
     for described in classes:
         for path, types in _field_types(schema, described).items():
             # A class may allow None in a key, to ask for a generated id.
-            if path not in schema.key_fields and not includes(_without_limits(types.own), comparable(types.stored)):
+            if path in schema.key_fields:
+                continue
+            if not includes(_with_readable_limits(types.own), comparable(types.stored)):
                 yield f"the field {path!r} allows fewer values than {types.stored_text}, its stored type"
 
 
-def _without_limits(type_: Type) -> Type:
-    arms = [{word: value for word, value in arm.items() if word != LIMITS} for arm in arms_of(type_)]
-    return union(with_inner_types(arm, list(map(_without_limits, inner_types(arm)))) for arm in arms)
+def _with_readable_limits(type_: Type) -> Type:
+    """Return a type without the bounds of timedeltas, which cannot be read from a description."""
+    arms = []
+    for arm in arms_of(type_):
+        kept = {word: value for word, value in arm.items() if word != LIMITS or kind_of(arm) != "timedelta"}
+        arms.append(with_inner_types(kept, list(map(_with_readable_limits, inner_types(arm)))))
+    return union(arms)
 
 
 def described_names(schema: StoredSchema, described: Description) -> dict[str, str]:
