@@ -26,7 +26,7 @@ def row(place, key=b"1"):
 
 def stored(*places, catalog=PLAIN):
     """Return the pairs of tables with two rows."""
-    rows = {row(place, key): b"row" for place in places for key in (b"1", b"2")}
+    rows = {row(place, key): b'\x01\x00{"id":1}' for place in places for key in (b"1", b"2")}
     return rows | {place.catalog_key: catalog for place in places if catalog}
 
 

@@ -16,9 +16,12 @@ from pytikv.model.upkeep.footprint import (
     TEXT_CATALOGS,
     Footprint,
     Place,
+    Walk,
     footprint,
     is_catalog,
-    place_of,
+    is_row,
+    place_of_catalog,
+    places_of,
     sequence_key,
     sequence_name,
 )
@@ -57,10 +60,9 @@ def table_at(scan: Scan, place: Place) -> Footprint | None:
     if is_catalog(catalog):
         return footprint(place, catalog)
     # The first release wrote no catalog row for a table without indexes.
-    table = footprint(place, None)
-    first = None if place.is_text else next(scan(Span("txn", *table.data[0])), None)
-    if first is not None and place_of(first[0]) == place:
-        return table
+    first = None if place.is_text else next(scan(Span("txn", place.rows_head, place.group_range[0])), None)
+    if first is not None and place in places_of(first[0]) and is_row(first[1]):
+        return footprint(place, None)
     return None
 
 
@@ -68,7 +70,7 @@ def text_tables(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
     """Iterate over the tables that have text keys and this prefix."""
     head = prefix + TEXT_CATALOGS
     for key, value in scan(Span("txn", head, head + b"\xff")):
-        if is_catalog(value) and (place := place_of(key)) is not None:
+        if is_catalog(value) and (place := place_of_catalog(key)) is not None:
             yield footprint(place, value)
 
 
@@ -80,19 +82,17 @@ def all_tables(
     With `on_limit`, the search ends after `MAX_OTHER_KEYS` keys that belong to no table, and calls it with that number.
     """
     rest: list[Span] = [within or Span("txn", b"", b"")]
-    others, refuted = 0, None
+    walk = Walk()
     while rest:
         span = rest.pop()
         for key, _ in scan(span):
-            if (place := place_of(key)) is not None and place != refuted:
-                if (table := table_at(scan, place)) is not None:
-                    yield table
-                    known = [Span("txn", b"", key + b"\0"), *essentials(table), *spans_of(table.notes)]
-                    rest = [part for each in [*rest, span] for part in reversed(each.without(known))]
-                    break
-                refuted = place
-            others += 1
-            if on_limit is not None and others > MAX_OTHER_KEYS:
+            if table := next(filter(None, (table_at(scan, place) for place in walk.visit(key))), None):
+                walk.found(table.place)
+                yield table
+                known = [Span("txn", b"", key + b"\0"), *essentials(table), *spans_of(table.notes)]
+                rest = [part for each in [*rest, span] for part in reversed(each.without(known))]
+                break
+            if on_limit is not None and walk.other_keys > MAX_OTHER_KEYS:
                 on_limit(MAX_OTHER_KEYS)
                 return
 
@@ -100,15 +100,16 @@ def all_tables(
 def _tables_around(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes] = ()) -> list[Footprint]:
     """Return the tables that may have keys on both sides of a bound of `spans`, and those of some catalog keys."""
     bounds = {key for span in spans if span.kind == "txn" for key in (span.start, span.end) if key}
-    evident = {place_of(key) or place_of(key[:-1]) for key in bounds} | set(map(place_of, catalogs))
+    evident = {place for key in bounds for place in (places_of(key) or places_of(key[:-1]))[:1]}
+    evident.update(filter(None, map(place_of_catalog, catalogs)))
     # A key between two keys of a table begins with the table's prefix.
     prefixes = sorted({key[:size] for key in bounds for size in range(len(key) + 1)})
-    possible = {place_of(prefix + ROWS) for prefix in prefixes}
+    possible = {place for prefix in prefixes for place in places_of(prefix + ROWS)}
     for prefix in prefixes:
         with contextlib.suppress(BackupDamaged):
             possible.update(table.place for table in text_tables(scan, prefix))
     found = []
-    for place in sorted(filter(None, evident | possible)):
+    for place in sorted(evident | possible):
         try:
             table = table_at(scan, place)
         except BackupDamaged:
@@ -169,7 +170,7 @@ def lost_sequences(
     if not _UNPREFIXED.without(taken):
         return []
     users: dict[str, list[Place]] = {}
-    for place in filter(None, map(place_of, catalogs)):
+    for place in filter(None, map(place_of_catalog, catalogs)):
         with contextlib.suppress(BackupDamaged):
             if _has(taken, place.catalog_key) and (name := _outside_sequence(scan, place, taken)):
                 users.setdefault(name, []).append(place)

@@ -13,7 +13,7 @@ from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.table_search import Scan, all_tables, essentials, label, point, spans_of, table_at
 from pytikv.backup.spans import Span, joined, meet
 from pytikv.errors import InvalidArgument
-from pytikv.model.upkeep.footprint import Footprint, Place, footprint, place_of, renamed
+from pytikv.model.upkeep.footprint import Footprint, Place, footprint, place_of_catalog, renamed
 
 _NAMES_SHOWN: Final = 20
 
@@ -55,7 +55,7 @@ def find_table(scan: Scan, catalogs: Iterable[bytes], name: str, prefix: bytes |
     """Find a table in a backup whose catalog rows have the keys `catalogs`. Raises BackupError."""
     if name.isascii() and (table := _at_prefix(scan, name, prefix or b"")) is not None:
         return table
-    listed = [place for place in map(place_of, catalogs) if place is not None]
+    listed = [place for place in map(place_of_catalog, catalogs) if place is not None]
     places = listed or [table.place for table in all_tables(scan)]
     fitting = [place for place in places if place.name == name and prefix in (None, place.prefix)]
     if len(fitting) == 1:

@@ -15,8 +15,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec.tuples import prefix_range
 from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.upkeep.footprint import Place, place_of
+from pytikv.model.upkeep.footprint import Place, Walk, is_row
 
 MAX_OTHER_KEYS: Final = 100_000
 """The search ends after this many keys that belong to no table."""
@@ -50,7 +49,7 @@ async def stored_tables(
     """
     snapshot, skipped = await db.snapshot(), sorted(skipped)
     found: list[StoredTable] = []
-    start, end, others, refuted = prefix, prefix_end(prefix) if prefix else None, 0, None
+    start, end, walk = prefix, prefix_end(prefix) if prefix else None, Walk()
     # One key is enough to recognize a table. A whole page of its rows would count as its traffic.
     limit: int | None = 1
     while True:
@@ -60,14 +59,14 @@ async def stored_tables(
                     return found, True
                 start, limit = behind, 1
                 break
-            if (place := place_of(key)) is not None and place != refuted:
-                if table := await _table(snapshot, place):
-                    found.append(table)
-                    start = key + b"\0" if place.is_text else prefix_range(place.head)[1]
-                    limit = 1
-                    break
-                refuted = place
-            if (others := others + 1) > (max_other_keys or MAX_OTHER_KEYS):
+            if (places := walk.visit(key)) and (table := await _first_table(snapshot, places)):
+                place = table.place
+                walk.found(place)
+                found.append(table)
+                start = key + b"\0" if place.is_text else prefix_range(place.head)[1]
+                limit = 1
+                break
+            if walk.other_keys > (max_other_keys or MAX_OTHER_KEYS):
                 return found, False
             if limit:
                 start, limit = key + b"\0", None
@@ -84,12 +83,20 @@ def _end_of_range(ranges: Sequence[tuple[bytes, bytes]], key: bytes) -> bytes | 
     return None
 
 
+async def _first_table(snapshot: AsyncSnapshot, places: Sequence[Place]) -> StoredTable | None:
+    for place in places:
+        if table := await _table(snapshot, place):
+            return table
+    return None
+
+
 async def _table(snapshot: AsyncSnapshot, place: Place) -> StoredTable | None:
     """Return the table that a key seems to belong to, if the store has its catalog row or one of its rows."""
     value = await snapshot.get(place.catalog_key)
     if value is not None and value.startswith(b'{"indexes"'):
         row = CatalogRow.decode(value)
         return StoredTable(place.name, place.prefix, place.keys, list(row.rows.get("fields", ())), row.index_states)
-    if place.is_text or await is_empty(snapshot, [prefix_range(place.rows_head)]):
+    if place.is_text:
         return None
-    return StoredTable(place.name, place.prefix, place.keys, [], {})
+    first = [value async for _, value in snapshot.scan(*prefix_range(place.rows_head), limit=1)]
+    return StoredTable(place.name, place.prefix, place.keys, [], {}) if any(map(is_row, first)) else None

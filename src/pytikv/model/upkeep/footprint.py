@@ -27,8 +27,14 @@ TEXT_CATALOGS: Final = b"catalog_"
 _NAME: Final = b"(%s)" % NAME.pattern.encode()
 # The name as the first part of a tuple, then 0 for a row, 2 for the catalog, or the name of an index. The entries of
 # indexes sort before the rows. The name of a counter is followed by its shard, which would look the same.
-_TUPLE_KEY: Final = re.compile(rb"\x02(?<!\x02~counter\x00\x02)" + _NAME + rb"\x00(?:\x14|\x15\x02\Z|\x02)")
+_TUPLE_KEY: Final = re.compile(rb"\x02(?<!\x02~counter\x00\x02)" + _NAME + rb"\x00(?=\x14|\x15\x02\Z|\x02)")
 _TEXT_CATALOG: Final = re.compile(rb"catalog_" + _NAME + rb"\Z")
+_VERSION: Final = rb"[\x80-\xff]{0,4}[\x00-\x7f]"
+# The codec and the version, then a JSON object, a MessagePack map, a protobuf message or a Zstandard frame.
+_ROW: Final = re.compile(
+    rb"\x01%s\{|\x02%s[\x80-\x8f\xde\xdf]|\x03%s|[\x81-\x83]%s\x28\xb5\x2f\xfd" % ((_VERSION,) * 4)
+)
+_KEYS_BEFORE_LOOKUP: Final = 16
 
 
 class Footprint(NamedTuple):
@@ -98,10 +104,49 @@ def renamed(table: Footprint, name: str) -> Footprint:
     return footprint(table.place._replace(name=name), table.catalog and row.encode())
 
 
-def place_of(key: bytes) -> Place | None:
-    """Return the table that a key seems to belong to. Of text keys, only those of catalog rows show that."""
-    match = _TUPLE_KEY.search(key) or _TEXT_CATALOG.search(key)
-    return match and Place(match[1].decode(), key[: match.start()], match.re is _TEXT_CATALOG)
+def places_of(key: bytes) -> list[Place]:
+    """Return the tables that a key may belong to, the likeliest first. Of text keys, only catalog rows show that.
+
+    There may be several, because a prefix that is a packed tuple looks like the name of a table.
+    """
+    matches = [*_TUPLE_KEY.finditer(key), *_TEXT_CATALOG.finditer(key)]
+    return [Place(match[1].decode(), key[: match.start()], match.re is _TEXT_CATALOG) for match in matches]
+
+
+def place_of_catalog(key: bytes) -> Place | None:
+    """Return the table whose catalog row would have this key."""
+    return next((place for place in places_of(key) if place.catalog_key == key), None)
+
+
+def is_row(value: bytes) -> bool:
+    """Tell whether a value begins like a row of a table without text keys."""
+    return _ROW.match(value) is not None
+
+
+class Walk:
+    """Chooses the places that a walk over sorted keys looks up, and counts the keys that belong to no table.
+
+    Plain keys may suggest a new place with each key. So only a key's likeliest place is looked up at once, and the
+    others at their catalog row or after several keys.
+    """
+
+    def __init__(self) -> None:
+        self.other_keys = 0
+        self._seen: dict[Place, int] = {}
+
+    def visit(self, key: bytes) -> list[Place]:
+        """Count a key as one of no table, and return the places to look up."""
+        self.other_keys += 1
+        places = places_of(key)
+        if not places:
+            return []
+        seen = self._seen = {place: self._seen.get(place, 0) + 1 for place in places}
+        due = places[:1] if seen[places[0]] == 1 else []
+        return due + [one for one in places[1:] if seen[one] == _KEYS_BEFORE_LOOKUP or one.catalog_key == key]
+
+    def found(self, place: Place) -> None:
+        """Note that a place of the last key has a table."""
+        self.other_keys -= self._seen.pop(place)
 
 
 def sequence_name(place: Place, description: bytes | None, schema: bytes | None = None) -> str | None:

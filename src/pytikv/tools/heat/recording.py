@@ -28,7 +28,7 @@ from pytikv.codec.api import keyspace_ranges
 from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServer
 from pytikv.model.catalog.row import CatalogRow, marked_version
 from pytikv.model.upkeep.discovery import stored_tables
-from pytikv.model.upkeep.footprint import Place, footprint, place_of
+from pytikv.model.upkeep.footprint import Place, footprint, places_of
 from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
@@ -423,7 +423,7 @@ async def _places(db: AsyncTransactionClient, hints: Sequence[bytes]) -> tuple[s
     """Return the tables, and whether these are all. If the search ends early, `hints` are keys of further tables."""
     found, is_complete = await stored_tables(db)
     if not is_complete:
-        for head in {place.head for place in map(place_of, hints) if place and not place.is_text}:
+        for head in {place.head for key in hints for place in places_of(key) if not place.is_text}:
             found += (await stored_tables(db, head))[0]
     return {table.place for table in found}, is_complete
 
