@@ -7,9 +7,10 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-_OF_TABLES: Final = frozenset(("Desc", "Index", "Migrations", "Ref", "Sequence", "Table"))
+_OF_TABLES: Final = frozenset(("Index", "Migrations", "Ref", "Sequence", "Table"))
 _OF_MIGRATIONS: Final = "use pytikv.model.Migrations, or the commands of pytikv schema"
 _SUCCESSORS: Final = {
+    **{f"pytikv.{name}": f"write from pytikv.keys import {name}" for name in ("Desc", "Subspace", "pack", "unpack")},
     **{f"pytikv.model.{name}": _OF_MIGRATIONS for name in ("Step", "accept", "apply", "plan")},
     "pytikv.model.Upgrade": "pass the bare function to CreateTable(upgrade=) in the table's first migration",
 }

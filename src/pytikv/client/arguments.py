@@ -16,7 +16,7 @@ from typing import Any, Final
 from pytikv.calls.iterators import take_all
 from pytikv.codec.api import prefix_end as prefix_end
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.types import NO_EXPIRY, Timestamp
+from pytikv.types import NO_EXPIRY, KeyRange, Timestamp
 
 MAX_SCAN_PAGE: Final = 10_240
 MAX_BARRIER_TTL_S: Final = (1 << 62) - 1
@@ -77,6 +77,8 @@ def check_barrier_ttl(name: str, ttl: object) -> int:
     """Return the TTL of a GC barrier in seconds. Raises WrongType, InvalidArgument."""
     if isinstance(ttl, timedelta):
         ttl = _whole_seconds(ttl)
+    elif isinstance(ttl, bool) or not isinstance(ttl, int):
+        raise WrongType(f"{name} must be an int of seconds or a timedelta, not {_kind(ttl)}")
     return check_count(name, ttl, high=MAX_BARRIER_TTL_S)
 
 
@@ -109,11 +111,17 @@ def check_seconds(name: str, value: object, *, high: float = math.inf) -> float:
 
 def check_range(start: object, end: object) -> tuple[bytes, bytes]:
     """Return a range, with `b""` for None (no limit). A start above the end is an empty range, not an error."""
-    if start is not None:
-        check_bytes("start", start)
+    if start is not None and type(start) is not bytes:
+        _check_start(start)
     if end is not None:
         check_bytes("end", end)
     return start or b"", end or b""  # type: ignore[return-value]  # check_bytes has checked both
+
+
+def _check_start(start: object) -> None:
+    if isinstance(start, KeyRange):
+        raise WrongType("start must be bytes, not KeyRange: pass both bounds, as in scan(*space.range())")
+    check_bytes("start", start)
 
 
 def range_to_delete(prefix: bytes) -> tuple[bytes, bytes]:

@@ -187,3 +187,18 @@ def test_a_locked_key_leaves_all_keys_of_a_pessimistic_delete(db):
                 txn.delete_prefix(b"d/")
         assert keys_in(txn) == [b"d/1", b"d/2"]
         txn.rollback()
+
+
+@pytest.mark.parametrize("way", ["delete_prefix", "batch_delete"])
+def test_a_pessimistic_write_of_many_keys_is_one_lock_call(recorder, db, way):
+    keys = [b"d/%d" % number for number in range(20)]
+    store(db, keys)
+    with db.begin(pessimistic=True) as txn:
+        getattr(txn, way)(b"d/" if way == "delete_prefix" else keys)
+    assert recorder.methods().count("txn_lock") == 1
+    assert keys_in(db.snapshot()) == []
+
+
+def test_a_range_in_place_of_its_start_gets_a_hint(db):
+    with pytest.raises(pytikv.WrongType, match=r"as in scan\(\*space.range\(\)\)"):
+        db.run(lambda txn: txn.delete_range(Subspace(("app",)).range(), None))

@@ -47,5 +47,6 @@ def _protect_tables(keys: Sequence[bytes], *, strict: bool) -> None:
 def _too_large(max_txn_bytes: int) -> TransactionTooLarge:
     return TransactionTooLarge(
         f"with the keys of this range, the transaction would hold more than the option max_txn_bytes={max_txn_bytes}. "
-        "Nothing was deleted: use several transactions, each of which scans keys with a limit and deletes them"
+        "Nothing was deleted: use several transactions, each of which deletes a limited number of keys and "
+        "continues after the last key of the one before"
     )

@@ -8,7 +8,6 @@ The caller has checked the arguments, and holds the transaction's token (`state.
 
 from __future__ import annotations
 
-import contextlib
 import sys
 import warnings
 from collections.abc import Container, Mapping, Sequence
@@ -94,7 +93,7 @@ class TransactionWrites:
         self.needs_one_request = False
         """Whether the commit must be aborted instead of being divided into several prewrites."""
 
-    # --- without a request: only if there are neither `locks` nor a `pipeline` ----------------------------------------
+    # --- without a request: only if there is no `pipeline`, and no key needs a lock -----------------------------------
 
     def put_at_once(self, key: bytes, value: bytes) -> None:
         """Write a pair."""
@@ -177,13 +176,14 @@ class TransactionWrites:
 
     async def write_all(self, writes: Mapping[bytes, bytes | None]) -> None:
         """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""
-        if self.locks is not None and len(writes) > 1:
-            await self.lock(list(writes), engine.LockWish())  # one request for all that are not locked yet
-        self._check(writes)
-        can_undo = self.pipeline is None and len(writes) > 1
-        with AllOrNone(self.buffer) if can_undo else contextlib.nullcontext():
+        if self.pipeline is not None or len(writes) < 2:
+            self._check(writes)
             for key, value in writes.items():
                 await self.write(key, value)
+            return
+        if self.locks is not None:
+            await self.lock(list(writes), engine.LockWish())  # one request for all that are not locked yet
+        self.write_at_once(writes, ())
 
     async def flush(self) -> None:
         """Send the buffer of a pipelined transaction to the stores."""

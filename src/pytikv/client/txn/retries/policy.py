@@ -81,7 +81,7 @@ def snapshot_advice(keys: int) -> str:
         f"; the transaction has read {_counted(keys, 'key')}, and cannot commit while others keep changing what it "
         "has read. If its writes need not depend on the newest state, as for a report, read from db.snapshot() and "
         "use the transaction only for the writes. If they must, read the busy rows with get_for_update and pass "
-        "pessimistic=True"
+        "pessimistic=True. To delete a range that keeps getting new keys, pass isolation='SI'"
     )
 
 
