@@ -13,6 +13,7 @@ from opentelemetry.sdk.trace.sampling import ALWAYS_ON, Decision, ParentBased, S
 
 import pytikv
 from pytikv.model import Table
+from pytikv.model.patterns import GroupCommit
 from pytikv.observe import telemetry, tracing
 from tests.observe.exporters import EMBEDDED, exporter, provider, registry
 from tests.support.rivals import as_rival
@@ -215,3 +216,76 @@ def test_runs_have_no_records_without_traces_and_metrics(recorder, db, monkeypat
     monkeypatch.delattr(telemetry.Telemetry, "run_record")
     db.run(lambda txn: txn.put(b"k", b"v"))
     assert recorder.methods() == ["txn_begin", "txn_commit"]
+
+
+@pytest.mark.parametrize("way", ["update", "delete", "put_many", "group"])
+def test_every_call_that_gives_up_on_a_conflict_has_a_failed_run(exporter, db, way):
+    stock = Table("traced_stock", Stock, key="id")
+    stock.put(db, Stock(1, 5))
+    quick = db.with_options(timeout=0.05)
+    calls = {
+        "update": lambda: stock.update(quick, 1, left=3),
+        "delete": lambda: stock.delete(quick, 1),
+        "put_many": lambda: stock.put_many(quick, [Stock(1, 3)]),
+        "group": lambda: GroupCommit(quick).run(lambda txn: stock.update(txn, 1, left=3)),
+    }
+    with db.begin(pessimistic=True) as holder:
+        stock.update(holder, 1, left=4)
+        exporter.clear()
+        with as_rival(), pytest.raises(pytikv.TikvError):
+            calls[way]()
+        assert "txn_run" in failed(exporter)
+
+
+def test_table_calls_that_succeed_have_no_failed_span(exporter, db):
+    stock = Table("traced_stock", Stock, key="id", index=["left"])
+    for left in (1, 2):
+        stock.put(db, Stock(0, left))
+        stock.put_many(db, [Stock(key, left) for key in range(50)])
+    stock.delete(db, 1)
+    assert failed(exporter) == []
+
+
+def test_an_insert_that_is_retried_after_its_lock_has_no_failed_span(exporter, db):
+    def create_if_missing(txn):
+        if txn.get(b"k") is None:
+            with as_rival():
+                db.run(lambda rival: rival.put(b"k", b"theirs"))
+            txn.insert(b"k", b"mine")
+
+    db.run(create_if_missing, pessimistic=True)
+    assert failed(exporter) == []
+    with pytest.raises(pytikv.KeyExists):
+        db.run(lambda txn: txn.insert(b"k", b"mine"), pessimistic=True)
+    assert failed(exporter) == ["txn_attempt", "txn_run"]
+
+
+def test_a_conflict_in_a_task_group_has_no_failed_span(exporter):
+    async def main():
+        async def work(txn):
+            try:
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(txn.lock_keys([b"k"], wait=0))
+                    group.create_task(txn.put(b"other", b"v"))
+                    group.create_task(txn.get_for_update(b"k"))
+            finally:
+                if holder.is_open:
+                    await holder.rollback()
+
+        async with pytikv.connect_async(EMBEDDED) as db:
+            holder = await db.begin(pessimistic=True)
+            await holder.lock_keys([b"k"])
+            await db.run(work, pessimistic=True)
+
+    asyncio.run(main())
+    assert [conflicts_of(span) for span in named(exporter, "txn_attempt")] == [["KeyLocked"], []]
+    assert failed(exporter) == []
+
+
+def test_the_histogram_reaches_beyond_the_default_timeout(registry):
+    with pytikv.connect(EMBEDDED) as db:
+        db.run(lambda txn: None)
+        timeout = db.config.timeout
+    samples = [sample for family in registry.collect() for sample in family.samples]
+    bounds = [float(one.labels["le"]) for one in samples if one.name == "tikv_txn_run_duration_seconds_bucket"]
+    assert bounds[-2] > timeout

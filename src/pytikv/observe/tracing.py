@@ -36,7 +36,7 @@ from pytikv._support.context_vars import reset_variable
 from pytikv._support.interrupts import pass_interrupt
 from pytikv._version import __version__
 from pytikv.calls import current as ambient
-from pytikv.errors import ConfigError, WrongType
+from pytikv.errors import ConfigError, KeyExists, WrongType
 from pytikv.observe import telemetry
 from pytikv.observe.log_lines import error_text
 from pytikv.observe.semconv import MAX_TEXT, call_attributes, span_name, step_attributes, step_name, target_attributes
@@ -79,6 +79,7 @@ _SPANS: Final = {
     "turn": SpanKind.INTERNAL,
 }
 _NOWHERE: Final = Context()
+_CONFLICT: Final = "conflict"
 _TRACE: Final = "trace"
 _STATE: Final = "tracing"
 
@@ -221,7 +222,8 @@ class Tracing(Sink):
             return
         open_run.leave()
         if open_run.span.is_recording():
-            _end(open_run.span, record, open_run.offset_s, is_event=record.method != RUN and is_conflict(record.error))
+            is_lost_attempt = record.method != RUN and is_conflict(record.error)
+            _end(open_run.span, record, open_run.offset_s, _CONFLICT if is_lost_attempt else None)
 
     def on_step(self, record: CallRecord, step: CallStep) -> None:
         """Add a child span or an event."""
@@ -256,30 +258,39 @@ class Tracing(Sink):
         open_span.leave()
         if open_span.children > MAX_STEPS:
             span.set_attribute("tikv.steps_dropped", open_span.children - MAX_STEPS)
-        _end(span, record, open_span.offset_s, is_event=_is_event(record))
+        _end(span, record, open_span.offset_s, _event_of(record))
 
 
-def _is_event(record: CallRecord) -> bool:
-    """Return True if a call has failed with an error that the library answers with a retry."""
+def _event_of(record: CallRecord) -> str | None:
+    """Return the event for an error that a retry may follow, or None. Without a retry, the span of `run` fails."""
     if record.error is None:
-        return False
-    return is_retried(record) or (is_conflict(record.error) and _is_in_retry_loop(record))
+        return None
+    if is_retried(record) or (is_conflict(record.error) and _is_in_retry_loop(record)):
+        return _CONFLICT
+    if _running() is None:
+        return None
+    # Only the end of the attempt shows whether an earlier read has missed the key.
+    if record.method == "txn_lock" and isinstance(record.error, KeyExists):
+        return _CONFLICT
+    # A task group cancels its other calls when one has a conflict.
+    return "cancelled" if record.status == "cancelled" else None
 
 
 def _is_in_retry_loop(record: CallRecord) -> bool:
     return "retries_conflicts" in (record.attributes or ()) or _running() is not None
 
 
-def _end(span: Span, record: CallRecord, offset_s: float, *, is_event: bool) -> None:
-    """End a span. With `is_event`, the record's error is a conflict that does not make the span fail."""
+def _end(span: Span, record: CallRecord, offset_s: float, event: str | None) -> None:
+    """End a span. With an `event`, the record's error does not make the span fail."""
     ended = int(((record.began if record.ended is None else record.ended) + offset_s) * 1e9)
     attributes = call_attributes(record)
     if record.error is not None:
         text = error_text(record.error, MAX_TEXT)
-        if is_event:
-            span.add_event("conflict", {"tikv.conflict": attributes.pop("error.type"), "tikv.detail": text}, ended)
-        else:
+        if event is None:
             span.set_status(StatusCode.ERROR, text)
+        else:
+            code = attributes.pop("error.type")
+            span.add_event(event, {"tikv.conflict": code, "tikv.detail": text} if event == _CONFLICT else None, ended)
     if attributes:
         span.set_attributes(attributes)
     span.end(ended)

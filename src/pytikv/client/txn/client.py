@@ -32,7 +32,7 @@ from pytikv.client.txn.retries.turns import Turns
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
-from pytikv.observe.telemetry import Telemetry, records_runs
+from pytikv.observe.telemetry import Telemetry
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig, DefaultIsolation, view_options
 from pytikv.types import MAX_TIMESTAMP, Timestamp
@@ -158,14 +158,11 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
             check_keywords(fn, args, options, strict, attempts=attempts, pessimistic=pessimistic or NOT_GIVEN)
         attempts = None if attempts is NOT_GIVEN else attempts
         wanted = self._txn_options(pessimistic, options)
-        factories, backend = self._factories, self._backend
-        if factories.recorded_run is None or not records_runs():
-            return await run_retried(factories.retried, backend, fn, args, self._attempts(attempts), lambda: wanted)
-        with factories.recorded_run(backend, attempts) as tries:
-            return await run_retried(factories.retried, backend, fn, args, tries, lambda: wanted)
+        tries = self._factories.attempts(self._backend, attempts)
+        return await run_retried(self._factories.retried, self._backend, fn, args, tries, lambda: wanted)
 
     def _attempts(self, limit: int | None) -> Attempts:
-        return Attempts(self._backend, limit)
+        return self._factories.attempts(self._backend, limit)
 
     def _run(
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]

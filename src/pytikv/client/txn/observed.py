@@ -14,9 +14,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
-from types import CoroutineType, TracebackType
-from typing import Any, Final, TypeVar
+from types import CoroutineType
+from typing import Any, Final, TypeVar, cast
 
+from pytikv.calls.outcome import may_retry
 from pytikv.client.arguments import check_keys
 from pytikv.client.observed import ObservedPages
 from pytikv.client.pages import Pages, ScanSpec
@@ -29,7 +30,7 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.txn.writes.lock_requests import Found, LockWish
 from pytikv.errors import KeyExists, KeyLocked
-from pytikv.observe.telemetry import ATTEMPT, RUN, RunRecord, Telemetry
+from pytikv.observe.telemetry import ATTEMPT, RUN, RunRecord, Telemetry, records_runs
 from pytikv.types import Versioned
 
 T = TypeVar("T")
@@ -170,39 +171,57 @@ class ObservedSnapshot(AsyncSnapshot):
 
 
 class ObservedRun(Attempts):
-    """The attempts of a call of `run`. As a context manager, it records the call and each attempt."""
+    """Attempts that are recorded one by one and as a whole `run`, if a sink wants that."""
 
-    _run: RunRecord
+    _run: RunRecord | None = None
     _attempt: RunRecord | None = None
 
-    def __enter__(self) -> Attempts:
-        self._run = self._backend.shared[Telemetry].run_record(RUN)
-        self._run.begin()
-        return self
+    def enter(self) -> None:
+        if records_runs():
+            self._run = self._backend.shared[Telemetry].run_record(RUN)
+            self._run.begin()
 
     def begin(self, txn: AsyncTransaction) -> None:
         super().begin(txn)
-        self._attempt = self._run.telemetry.run_record(ATTEMPT)
-        self._attempt.note(attempt=self.made)
-        self._attempt.begin()
+        if self._run is not None:
+            self._attempt = self._run.telemetry.run_record(ATTEMPT)
+            self._attempt.note(attempt=self.made)
+            self._attempt.begin()
 
     def failed(self, error: BaseException, txn: AsyncTransaction) -> bool:
-        self._end_attempt(error)
+        self._end_attempt(_first_of(error) if may_retry(error, txn.outcome) else error)
         return super().failed(error, txn)
+
+    def note_raised(self, error: BaseException) -> None:
+        self._end_run(error)
+
+    def end(self) -> None:
+        try:
+            super().end()
+        finally:
+            self._end_run(None)
 
     def _end_attempt(self, error: BaseException | None) -> None:
         attempt, self._attempt = self._attempt, None
         if attempt is not None:
             attempt.end(error)
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def _end_run(self, error: BaseException | None) -> None:
+        run, self._run = self._run, None
+        if run is None:
+            return
         try:
             self._end_attempt(error)
         finally:
-            self._run.note(attempts=self.made)
-            self._run.end(error)
+            run.note(attempts=self.made)
+            run.end(error)
+
+
+def _first_of(error: BaseException) -> BaseException:
+    """Return the first error that an `asyncio.TaskGroup` has wrapped, or else the error itself."""
+    while isinstance(error, BaseExceptionGroup):
+        error = cast("BaseExceptionGroup[BaseException]", error).exceptions[0]
+    return error
 
 
 OBSERVED: Final = Factories(ObservedTransaction, ObservedSnapshot, ObservedRetried, ObservedRun)

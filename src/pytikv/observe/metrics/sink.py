@@ -396,7 +396,8 @@ class Families:
             "tikv_txn_run_duration_seconds",
             "Duration of whole calls of run, with all attempts and waits, by result.",
             ("status",),
-            buckets,
+            # A run that gives up has retried for the whole timeout.
+            (*buckets, *(bound for bound in (25.0, 50.0) if bound > buckets[-1])),
         )
         self.phases = seconds("tikv_txn_phase_duration_seconds", "Duration of the phases of transactions.", "phase")
         self.txns = count("tikv_txn", "Ended transactions, by result and mode.", "result", "mode")

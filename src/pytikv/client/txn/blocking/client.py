@@ -25,7 +25,6 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, plain_result, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.errors import WrongType
-from pytikv.observe.telemetry import records_runs
 from pytikv.types import Timestamp
 
 if TYPE_CHECKING:
@@ -61,6 +60,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         rt, kind, backend = self._rt, client._factories.retried, client._backend
         tries.note_arguments(fn, args)
         try:
+            tries.enter()
             while True:
                 core = kind(backend, options())
                 tries.begin(core)
@@ -71,6 +71,9 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
                 except Exception as error:
                     if not tries.failed(error, core) or not rt.run(tries.wait(error)):
                         raise
+        except BaseException as error:
+            tries.note_raised(error)
+            raise
         finally:
             tries.end()
 
@@ -130,11 +133,7 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         attempts = None if attempts is NOT_GIVEN else attempts
         core = self._core
         wanted = core._txn_options(pessimistic, options)
-        recorded_run = core._factories.recorded_run
-        if recorded_run is None or not records_runs():
-            return self._run(fn, args, core._attempts(attempts), lambda: wanted)
-        with recorded_run(core._backend, attempts) as tries:
-            return self._run(fn, args, tries, lambda: wanted)
+        return self._run(fn, args, core._attempts(attempts), lambda: wanted)
 
     # By hand: a blocking snapshot has its timestamp when this method returns.
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> Snapshot:

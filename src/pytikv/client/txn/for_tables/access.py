@@ -25,7 +25,6 @@ from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.options import ReadOptions, txn_options
 from pytikv.client.txn.retries.arguments import TakesFields as TakesFields
 from pytikv.client.txn.retries.arguments import check_keywords as check_keywords
-from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
 from pytikv.client.txn.serializable.read_log import Progress as Progress
@@ -131,7 +130,8 @@ class OwnTransaction(AsyncTransaction):
 async def run_own(db: AsyncTransactionClient, work: Callable[[AsyncTransaction], Awaitable[T]], **given: object) -> T:
     """Like `db.run`, for work that the retry of a surrounding transaction may repeat without a warning."""
     options = db._txn_options(False, given)
-    return await db._run(work, (), Attempts(db._backend, None, is_own=True), lambda: options)
+    tries = db._factories.attempts(db._backend, None, is_own=True)
+    return await db._run(work, (), tries, lambda: options)
 
 
 async def run_alone(
@@ -143,7 +143,7 @@ async def run_alone(
         from pytikv.client.txn.observed import OBSERVED
 
         factories = OBSERVED
-    tries = Attempts(backend, None, is_own=True)
+    tries = factories.attempts(backend, None, is_own=True)
     options = txn_options({"isolation": "SI", "causal": causal})
     return await run_retried(factories.retried, backend, work, (), tries, lambda: options)
 

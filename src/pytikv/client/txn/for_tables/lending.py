@@ -215,7 +215,9 @@ async def run_shared(
         before_attempt()
         return _OPTIONS
 
-    await run_retried(_mixed_in(Lender, db._factories.retried), db._backend, work, (), db._attempts(attempts), options)
+    # This is not recorded as a run, because the calls of a group that gives up go on alone.
+    tries = Attempts(db._backend, attempts)
+    await run_retried(_mixed_in(Lender, db._factories.retried), db._backend, work, (), tries, options)
 
 
 def _mixed_in(mixin: type[TxnT], kind: type) -> type[TxnT]:

@@ -103,6 +103,12 @@ class Attempts:
         self._backend = backend
         self._limit = limit
 
+    def enter(self) -> None:
+        """Note that the loop of attempts starts. Only a recorded call needs this."""
+
+    def note_raised(self, error: BaseException) -> None:
+        """Note the error that ends the loop, before `end`. Only a recorded call needs this."""
+
     def start_clock(self) -> None:
         """Count the call's time from now on, because it may have to wait for its first attempt."""
         self._began = self._began or self._backend.rt.now()

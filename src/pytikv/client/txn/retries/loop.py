@@ -26,6 +26,7 @@ async def run_retried(
     """Await `fn(txn, *args)` in new transactions of a class until one commits, or `attempts` gives up."""
     attempts.note_arguments(fn, args)
     try:
+        attempts.enter()
         if not attempts.try_start(fn, args):
             await attempts.wait_for_start()
         while True:
@@ -37,6 +38,9 @@ async def run_retried(
             except Exception as error:
                 if not attempts.failed(error, txn) or not await attempts.wait(error):
                     raise
+    except BaseException as error:
+        attempts.note_raised(error)
+        raise
     finally:
         attempts.end()
 
