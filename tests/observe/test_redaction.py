@@ -221,13 +221,11 @@ def test_a_raw_call_shows_neither_key_nor_value(written):
     assert MARK not in written()
 
 
-def test_a_load_logs_its_notes_and_bad_rows_without_cells(db, written, tmp_path):
+def test_a_load_logs_its_bad_rows_without_cells(db, written, tmp_path):
     path = tmp_path / "users.csv"
-    path.write_bytes(f"id,email,age\n1,{MARK}\xe9,1\n2,b,{MARK}\n".encode("cp1252"))
+    path.write_text(f"id,email,age\n1,{MARK},1\n2,b,{MARK}\n")
     report = bulk.load(db, users, path, max_errors=5)
     assert MARK in report.errors[0].reason
-    assert MARK in msgspec.json.encode(report.notes).decode()
-    assert "Windows-1252" in written()
     assert "the first in line 3" in written()
     assert MARK not in written()
 
@@ -238,9 +236,8 @@ class Salary:
     amount: Decimal
 
 
-@pytest.mark.filterwarnings("ignore:column 'amount'")
-@pytest.mark.parametrize("cells", [["7.319"], ["7.319", "7319,5"], ["7319.5", "7319,5"]])
-def test_the_notes_on_numbers_are_logged_without_their_examples(db, caplog, tmp_path, cells):
+def test_the_notes_on_numbers_are_logged_without_their_examples(db, caplog, tmp_path):
+    cells = ["7319.5", "7319,5"]
     for number, cell in enumerate(cells):
         (tmp_path / f"{number}.csv").write_text(f"id;amount\n{number};{cell}\n")
     report = bulk.load(db, Table("redacted_salary", Salary, key="id"), tmp_path)

@@ -43,7 +43,9 @@ def breaks(released, today):
     """Return the parameters for which a released call would fail or do something else."""
     positional = released[: released.index("*")] if "*" in released else released
     moved = [text for at, text in enumerate(positional) if today[at : at + 1] != [text]]
-    changed = [text for text in released[len(positional) + 1 :] if text not in today]
+    # A required keyword may get a default.
+    kept = {*today, *(text.partition("=")[0] for text in today)}
+    changed = [text for text in released[len(positional) + 1 :] if text not in kept]
     required = [text for text in today if text != "*" and "=" not in text and text not in released]
     return moved + changed + required
 
