@@ -253,6 +253,7 @@ def test_an_idle_connection_is_closed(server_url, monkeypatch):
 
 def test_a_heartbeat_behind_an_interceptor(server_url, monkeypatch):
     monkeypatch.setattr(heartbeat, "PERIOD_S", 0.0)
+    monkeypatch.setattr(heartbeat, "QUICK_PERIOD_S", 0.01)
     beats = []
 
     async def note(rpc, proceed):
