@@ -134,7 +134,7 @@ def test_delete_the_range_with_a_transactional_command(request, data, source, fo
     done = run("delete", "--prefix", prefix, "--yes", "--url", target)
     assert done.exit_code == (2 if request.node.callspec.params["target"] == "v1" else 0)
     assert set(data.txn(target).values()) == {b"x" * 400}
-    command = re.search(r"`pytikv (txn .*?)`", done.stderr)[1].replace("START END", "key_ ''")
+    command = re.search(r"`pytikv (txn .*?)`", done.stderr)[1].replace("START END", "key_ kez")
     arguments = shlex.split(command) + ([prefix] if command.endswith("prefix") else [])
     fails([*arguments, "--url", target], "add --yes", code=2)
     assert succeeds(*arguments, "--yes", "--url", target).stdout == "deleted 3 keys\n"

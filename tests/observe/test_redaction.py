@@ -223,7 +223,7 @@ def test_a_raw_call_shows_neither_key_nor_value(written):
 
 def test_a_load_logs_its_bad_rows_without_cells(db, written, tmp_path):
     path = tmp_path / "users.csv"
-    path.write_text(f"id,email,age\n1,{MARK},1\n2,b,{MARK}\n")
+    path.write_text(f"id,email,age\n1,{MARK}2,1\n2,b,{MARK}\n")
     report = bulk.load(db, users, path, max_errors=5)
     assert MARK in report.errors[0].reason
     assert "the first in line 3" in written()

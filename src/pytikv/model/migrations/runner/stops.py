@@ -168,4 +168,6 @@ def other_prefixes(migrated: Iterable[Place], declared: Collection[Place]) -> It
 def warn_of_prefixes(migrated: Iterable[Place]) -> None:
     """A prefix may come from the environment. The files would then migrate tables that this program does not use."""
     for text in other_prefixes(migrated, [table.schema.place for table in program_tables()]):
-        logger.warning("%s, so they do not reach it: %s", text, PREFIX_ADVICE)
+        # A prefix is a setting. As an argument of the message, it would be redacted like a key.
+        message = f"{text}, so they do not reach it: {PREFIX_ADVICE}"
+        logger.warning(message)
