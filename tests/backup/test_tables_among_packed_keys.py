@@ -1,6 +1,7 @@
 """The searches of a store and of a backup tell tables from the packed keys of an application."""
 
 import dataclasses
+import random
 
 import pytest
 
@@ -10,6 +11,7 @@ from pytikv.keys import Subspace, pack
 from pytikv.model import Table
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep.discovery import stored_tables
+from pytikv.model.upkeep.footprint import ROWS, Place
 
 APP = Subspace(("drive",))
 
@@ -64,3 +66,20 @@ def test_a_restore_knows_a_table_under_a_packed_prefix(db, new_place, tmp_path):
             restore(tmp_path / "saved", target, start=APP.pack(("user", 0)))
         restore(tmp_path / "saved", target, tables=["user"])
         assert users.select(name="ada").all(target) == [User(1, "ada")]
+
+
+@pytest.mark.parametrize("start", [b"\x01\x00{", b"\x02\x00\x81", b"\x03"])
+def test_binary_values_that_begin_like_rows_are_no_tables(db, start):
+    rng = random.Random(1)
+    pairs = {APP.pack((file, "chunk", 0, "data")): start + rng.randbytes(64) for file in range(1, 30)}
+    pairs[APP.pack((30, "chunk", 0))] = b"\x03\x00"
+    db.run(lambda txn: txn.batch_put(pairs))
+    assert found_in(db) == []
+
+
+@pytest.mark.parametrize("row", [b'\x01\x00{"id":1}', b"\x02\x00\x81\xa2id\x01", b"\x03\x80\x01\x08\x01"])
+def test_a_table_without_a_catalog_row_is_found_and_reflected_beside_other_keys(db, row):
+    place = Place("old", b"", is_text=False)
+    db.run(lambda txn: txn.batch_put({place.head + ROWS + pack((1,)): row, pack(("old", 1)): b"no group"}))
+    assert found_in(db) == [("old", b"")]
+    assert Table.reflect(db, "old").name == "old"

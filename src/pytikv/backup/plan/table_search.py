@@ -61,7 +61,7 @@ def table_at(scan: Scan, place: Place) -> Footprint | None:
         return footprint(place, catalog)
     # The first release wrote no catalog row for a table without indexes.
     first = None if place.is_text else next(scan(Span("txn", place.rows_head, place.group_range[0])), None)
-    if first is not None and place in places_of(first[0]) and is_row(first[1]):
+    if first is not None and place in places_of(first[0]) and is_row(place, *first):
         return footprint(place, None)
     return None
 

@@ -12,7 +12,7 @@ import msgspec
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec.tuples import Desc, decode, prefix_range
-from pytikv.errors import WrongType
+from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.catalog.row import CatalogRow, is_catalog
 from pytikv.model.catalog.stored_description import read_stored
 from pytikv.model.catalog.stored_schema import read_schema
@@ -114,9 +114,13 @@ def _is_current(description: Description, catalog: CatalogRow) -> bool:
 async def _groups(snapshot: AsyncSnapshot, place: Place) -> dict[str, bytes]:
     """Return the groups of the first rows, each with one of its values."""
     low, high = prefix_range(place.head + GROUPS)
-    keys = {
-        decode(key[len(low) :])[-1]: key async for key, _ in snapshot.scan(low, high, limit=_SAMPLE, keys_only=True)
-    }
+    keys: dict[str, bytes] = {}
+    async for key, _ in snapshot.scan(low, high, limit=_SAMPLE, keys_only=True):
+        # The plain keys of a program may be in this range too.
+        with contextlib.suppress(InvalidArgument):
+            parts = decode(key[len(low) :])
+            if parts and isinstance(parts[-1], str):
+                keys[parts[-1]] = key
     values = await snapshot.batch_get(keys.values())
     return {group: values[key] for group, key in keys.items()}
 

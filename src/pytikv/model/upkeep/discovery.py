@@ -98,5 +98,7 @@ async def _table(snapshot: AsyncSnapshot, place: Place) -> StoredTable | None:
         return StoredTable(place.name, place.prefix, place.keys, list(row.rows.get("fields", ())), row.index_states)
     if place.is_text:
         return None
-    first = [value async for _, value in snapshot.scan(*prefix_range(place.rows_head), limit=1)]
-    return StoredTable(place.name, place.prefix, place.keys, [], {}) if any(map(is_row, first)) else None
+    first = [pair async for pair in snapshot.scan(*prefix_range(place.rows_head), limit=1)]
+    if first and is_row(place, *first[0]):
+        return StoredTable(place.name, place.prefix, place.keys, [], {})
+    return None

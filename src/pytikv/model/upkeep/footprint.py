@@ -8,6 +8,10 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
+import msgspec
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.message import DecodeError
+
 from pytikv.codec.tuples import decode, encode, prefix_range
 from pytikv.errors import InvalidArgument
 from pytikv.model.catalog.row import CatalogRow
@@ -29,11 +33,9 @@ _NAME: Final = b"(%s)" % NAME.pattern.encode()
 # indexes sort before the rows. The name of a counter is followed by its shard, which would look the same.
 _TUPLE_KEY: Final = re.compile(rb"\x02(?<!\x02~counter\x00\x02)" + _NAME + rb"\x00(?=\x14|\x15\x02\Z|\x02)")
 _TEXT_CATALOG: Final = re.compile(rb"catalog_" + _NAME + rb"\Z")
-_VERSION: Final = rb"[\x80-\xff]{0,4}[\x00-\x7f]"
-# The codec and the version, then a JSON object, a MessagePack map, a protobuf message or a Zstandard frame.
-_ROW: Final = re.compile(
-    rb"\x01%s\{|\x02%s[\x80-\x8f\xde\xdf]|\x03%s|[\x81-\x83]%s\x28\xb5\x2f\xfd" % ((_VERSION,) * 4)
-)
+# The codec, the version and the body.
+_FRAME: Final = re.compile(rb"([\x01-\x03\x81-\x83])[\x80-\xff]{0,4}[\x00-\x7f](.*)", re.DOTALL)
+_ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 _KEYS_BEFORE_LOOKUP: Final = 16
 
 
@@ -118,9 +120,24 @@ def place_of_catalog(key: bytes) -> Place | None:
     return next((place for place in places_of(key) if place.catalog_key == key), None)
 
 
-def is_row(value: bytes) -> bool:
-    """Tell whether a value begins like a row of a table without text keys."""
-    return _ROW.match(value) is not None
+def is_row(place: Place, key: bytes, value: bytes) -> bool:
+    """Tell whether a pair that begins with `place.rows_head` is a row, and not a plain key that only looks like one."""
+    frame = _FRAME.match(value)
+    if frame is None or key == place.rows_head:
+        return False
+    codec, body = frame.groups()
+    try:
+        if codec == b"\x01":
+            msgspec.json.decode(body, type=dict)
+        elif codec == b"\x02":
+            msgspec.msgpack.decode(body, type=dict)
+        elif codec == b"\x03":
+            Empty.FromString(body)
+        else:
+            return body.startswith(_ZSTD_MAGIC)
+    except (ValueError, TypeError, RecursionError, DecodeError):
+        return False
+    return True
 
 
 class Walk:
