@@ -289,3 +289,12 @@ def test_the_histogram_reaches_beyond_the_default_timeout(registry):
     samples = [sample for family in registry.collect() for sample in family.samples]
     bounds = [float(one.labels["le"]) for one in samples if one.name == "tikv_txn_run_duration_seconds_bucket"]
     assert bounds[-2] > timeout
+
+
+def test_a_batch_that_overwrites_rows_has_no_failed_span(exporter, db):
+    stock = Table("traced_stock", Stock, key="id", index=["left"])
+    stock.put_many(db, [Stock(key, 1) for key in range(30)])
+    with db.batch() as batch:
+        for key in range(30):
+            batch.put(stock, Stock(key, 2))
+    assert failed(exporter) == []

@@ -269,8 +269,8 @@ def _event_of(record: CallRecord) -> str | None:
         return _CONFLICT
     if _running() is None:
         return None
-    # Only the end of the attempt shows whether an earlier read has missed the key.
-    if record.method == "txn_lock" and isinstance(record.error, KeyExists):
+    # A retry follows if an earlier read has missed the key, or if a batch has guessed that the key is new.
+    if isinstance(record.error, KeyExists):
         return _CONFLICT
     # A task group cancels its other calls when one has a conflict.
     return "cancelled" if record.status == "cancelled" else None

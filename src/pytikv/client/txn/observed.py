@@ -189,6 +189,8 @@ class ObservedRun(Attempts):
             self._attempt.begin()
 
     def failed(self, error: BaseException, txn: AsyncTransaction) -> bool:
+        if self.guesses_new_keys and isinstance(error, KeyExists):
+            self._end_run(None)
         self._end_attempt(_first_of(error) if may_retry(error, txn.outcome) else error)
         return super().failed(error, txn)
 

@@ -537,6 +537,8 @@ async def _bounded(
 async def _insert(txn: AsyncTransaction, tables: _Tables) -> bool:
     """Insert rows without reading. Raises KeyExists if a key exists, at the latest on commit. Return whether some
     were deleted."""
+    if txn._writes.retry is not None:
+        txn._writes.retry.guesses_new_keys = True
     writes: dict[bytes, bytes] = {}
     new: set[bytes] = set()
     count = 0

@@ -38,6 +38,7 @@ class Retry(Protocol):
     likely_keys: Sequence[bytes]
     replaceable_keys: Container[bytes]
     has_free_moves: bool
+    guesses_new_keys: bool
     locks_first: bool
 
     async def lock_first(self, writes: TransactionWrites, now_ts: Timestamp) -> Timestamp:

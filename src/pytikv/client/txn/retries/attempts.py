@@ -74,6 +74,8 @@ class Attempts:
     """The keys of the running attempt for which a retry would lock others."""
     has_free_moves = False
     """Whether a retry with other keys does not count toward the limit of attempts."""
+    guesses_new_keys = False
+    """Whether the caller answers KeyExists with another transaction, so that this call has not failed."""
     locks_first = False
     """Whether the running attempt locks keys before its reads."""
     _options: TxnOptions
