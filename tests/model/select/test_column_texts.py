@@ -3,6 +3,7 @@
 import dataclasses
 import enum
 import logging
+import typing
 
 import msgspec
 import pytest
@@ -69,6 +70,19 @@ def test_every_attribute_of_a_column_gives_way_at_any_depth(name):
 def test_the_name_of_an_enum_column_is_ambiguous(posts):
     with pytest.raises(RowError, match=r"give Post a property.*write 'state'"):
         posts.c.state.name  # noqa: B018 (the access raises)
+
+
+@pytest.mark.parametrize("hint", [dict[str, str], typing.Any])
+def test_the_name_of_a_column_with_items_is_ambiguous(hint):
+    c = columns(dataclasses.make_dataclass("Doc", [("meta", hint)]))
+    with pytest.raises(RowError, match=r"write c\.meta\['name'\]"):
+        c.meta.name  # noqa: B018 (the access raises)
+    assert [column.name for column in c] == ["meta"]
+
+
+def test_a_method_that_was_not_called_cannot_be_formatted(posts):
+    with pytest.raises(WrongType):
+        format(posts.c.text.lower)
 
 
 def test_a_method_of_a_column_is_no_value(db, posts):

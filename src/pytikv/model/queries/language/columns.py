@@ -133,14 +133,19 @@ class Column(Operand, Generic[V_co, A_contra]):
         def name(self) -> Any:
             """The name of the field, or the nested field `name` if its records have one.
 
-            Raises RowError if its values have a `name` that is no field, as the members of an enum do. A column from a
-            loop over `Table.c` always has the name of the field.
+            Raises RowError if its values have a `name` that is no field, as enums and dicts may. A column
+            from a loop over `Table.c` always has the name of the field.
             """
             subject = self._type.subject
             if not self._is_listed and any(map(_has_name, self._type.classes or ())):
                 raise subject.error(
                     f"has values with a name, so {self!r}.name is ambiguous. For the name of the value, give "
                     f"{subject.cls.__name__} a property and use that. For the field's name, write {subject.field!r}"
+                )
+            if not self._is_listed and self._path.item("name") is not None:
+                raise subject.error(
+                    f"may have an item 'name', so {self!r}.name is ambiguous. For the item, write {self!r}['name']. "
+                    f"For the field's name, write {subject.field!r}"
                 )
             return subject.field
 

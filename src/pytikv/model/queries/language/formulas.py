@@ -170,7 +170,7 @@ class UncalledMethod:
     def _compared(self, other: object) -> NoReturn:
         raise WrongType(_not_called(self.__self__, self.__name__))
 
-    __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = _compared
+    __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = __format__ = _compared
     __hash__ = object.__hash__
 
 

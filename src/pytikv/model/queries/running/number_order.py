@@ -17,7 +17,7 @@ from pytikv.model.storage.table_schema import Part
 from pytikv.settings.strictness import Hazard, report
 
 _NUMBERS: Final = (bool, int, float, decimal.Decimal)
-_ADVICE: Final = "give all its numbers one class, or sort by a property that converts them"
+_ADVICE: Final = "give all its numbers one class, or sort by a property that is declared as `-> float`"
 
 
 def check_order(txn: Reader, rows: Rows[Any], order: Sequence[Part]) -> None:

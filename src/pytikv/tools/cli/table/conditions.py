@@ -206,11 +206,9 @@ def _check_habits(found: re.Match[str], *, is_json: bool) -> None:
         raise Failure(f"invalid condition {found.string!r}", advice=advice, code=USAGE)
     if sign != "==" and _IN_QUOTES.fullmatch(text) and not (is_json and text.startswith('"')):
         problem = f"the quotes of {text} are a part of the value; without them, write {field}{sign}{text[1:-1]}"
-        if sign in ("=", "!="):
-            exact = f"{'not ' if sign == '!=' else ''}{field}=={text}"
-            raise Failure(problem, advice=f"for a text with quotes, write {exact}", code=USAGE)
-        # The other signs have no second spelling for a text with quotes.
-        output.warn(problem)
+        exact = f"{'not ' if sign == '!=' else ''}{field}=={text}"
+        other = f"write {exact}" if sign in ("=", "!=") else "leave out the last quote, or query in Python"
+        raise Failure(problem, advice=f"for a text with quotes, {other}", code=USAGE)
 
 
 def _is_day(text: str, value: datetime.datetime) -> bool:
