@@ -68,6 +68,7 @@ class Head(NamedTuple):
         is_padded: Whether cells have extra spaces around them.
         above: The records above the header, each with its line.
         quotes: Number of quotes in the header.
+        is_bare: Whether the file begins with only the names, their separators and a line feed, as an export does.
     """
 
     delimiter: str
@@ -77,6 +78,7 @@ class Head(NamedTuple):
     is_padded: bool = False
     above: tuple[tuple[int, Sequence[str]], ...] = ()
     quotes: int = 0
+    is_bare: bool = False
 
 
 def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] = DELIMITERS) -> Head:
@@ -129,23 +131,48 @@ def head_of_rows(rows: Sequence[tuple[int, Sequence[str]]], wanted: Wanted) -> H
     return head._replace(above=tuple(rows[:at]))
 
 
-def check_above(head: Head, note: Note, is_row: Callable[[Sequence[str]], bool]) -> None:
-    """Report the titles above a header. Raises InvalidArgument for a record that `is_row` takes for data."""
+def is_numbered(cells: Sequence[str], *, is_filled: bool) -> bool:
+    """Return True if a record of unknown types looks like a row: it is filled, or has a whole number and more."""
+    values = _values(cells)
+    return is_filled or (len(values) > 1 and values[0].isdigit())
+
+
+def rows_above(head: Head, note: Note, is_row: Callable[..., bool] = is_numbered) -> list[BadRow]:
+    """Report the titles above a header, and return an error for each record that `is_row` takes for data.
+
+    `is_row` gets the cells, which may be fewer than the columns, and `is_filled`: whether the layout suggests a row.
+    """
     width = len(head.names)
-    for line, cells in head.above:
-        if len(cells) >= width and not any(cells[width:]) and is_row(cells[:width]):
-            raise InvalidArgument(
-                f"line {line} looks like a row, but is above the header in line {head.lines}: move the header to the "
-                "top, or delete the line if it is a title"
-            )
-    for line, _ in head.above:
-        note(f"line {line} is above the header and is ignored")
+    reason = (
+        f"it looks like a row, but is above the header in line {head.lines}: move the header to the top, or delete "
+        "the line if it is a title"
+    )
+    bad = []
+    for at, (line, cells) in enumerate(head.above):
+        may_be_row = min(2, width) <= len(cells) and not any(cells[width:]) and not cells[0].startswith("# ")
+        is_filled = len(cells) >= width and _is_filled(cells[:width]) and not _has_gap_below(head, at)
+        if may_be_row and is_row(cells[:width], is_filled=is_filled):
+            bad.append(BadRow(line, reason))
+        else:
+            note(f"line {line} is above the header and is ignored")
+    return bad
 
 
-def is_filled(cells: Sequence[str]) -> bool:
+def _values(cells: Sequence[str]) -> list[str]:
+    return [cell.strip() for cell in cells if cell.strip()]
+
+
+def _is_filled(cells: Sequence[str]) -> bool:
     """Return True if most cells have a value, or the first value is a whole number. Titles seldom look like this."""
-    values = [cell.strip() for cell in cells if cell.strip()]
+    values = _values(cells)
     return 2 * len(values) > len(cells) or (bool(values) and values[0].isdigit())
+
+
+def _has_gap_below(head: Head, at: int) -> bool:
+    """Return True if a blank line is between the header and the record number `at` above it."""
+    records = [*(cells for _, cells in head.above[at:]), head.names]
+    used = sum(1 + "".join(cells).count("\n") for cells in records)
+    return head.above[at][0] + used <= head.lines
 
 
 def _score(sample: Sequence[str], delimiter: str, width: int) -> tuple[float, float]:
@@ -168,7 +195,9 @@ def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> 
         if any(head.names) and wanted.is_met_by(head.columns):
             bare = _QUOTED.sub('""', "".join(sample[start:end]))
             is_padded = head.is_padded or f"{delimiter} " in bare
-            return head._replace(is_padded=is_padded, above=tuple(passed), quotes=sample[start].count('"'))
+            quotes = sample[start].count('"')
+            is_bare = sample[0] == delimiter.join(head.names) + "\n"
+            return head._replace(is_padded=is_padded, above=tuple(passed), quotes=quotes, is_bare=is_bare)
         if any(head.names):
             passed.append((start + 1, cells))
         start = end

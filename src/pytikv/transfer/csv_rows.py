@@ -6,8 +6,8 @@ Quotes inside quoted cells are doubled, or escaped by a backslash if the whole f
 Null is written as a bare word or an empty cell. If the cell is quoted (``""``, ``"NULL"``), it is text and is returned
 as `QuotedText`.
 
-A record with the names of the header is bad, because it comes from joined files. An export that has such a row quotes
-it differently from its header, and then it is data.
+A record with the names of the header is bad, because it comes from joined files. The records below it
+follow its order. An export that has such a row quotes only its first cell, and then it is data.
 """
 
 from __future__ import annotations
@@ -91,7 +91,14 @@ def refusing(
             start = at + 1
 
 
-REPEATED_HEADER: Final = "the row has the names of the columns: remove the line, or load joined files one by one"
+REPEATED_HEADER: Final = (
+    "the row has the names of the columns: remove the line, or load joined files one by one. If it is data in CSV, "
+    "quote only its first cell"
+)
+REORDERED_HEADER: Final = (
+    "the row has the names of the columns in another order: load joined files one by one. If this row is skipped, "
+    "the rows below it are read in its order. If it is data in CSV, quote only its first cell"
+)
 
 
 class Header:
@@ -101,11 +108,17 @@ class Header:
         self.quotes = quotes
         # In a single column, the name in another case is a likely value.
         self._fold: Callable[[str], str] = str.casefold if len(names) > 1 else str
+        self._in_order = self._folded(names)
         self._names = self._sorted(names)
-        self._starts = {self._fold(name.strip(_AROUND_NAME)) for name in names}
+        self._starts = set(self._in_order)
+        self.width = max((at for at, name in enumerate(names, 1) if name), default=0)
+        """The number of columns up to the last one with a name."""
+
+    def _folded(self, cells: Sequence[str]) -> list[str]:
+        return [self._fold(cell.strip(_AROUND_NAME)) for cell in cells]
 
     def _sorted(self, cells: Sequence[str]) -> list[str]:
-        return sorted(filter(None, (self._fold(cell.strip(_AROUND_NAME)) for cell in cells)))
+        return sorted(filter(None, self._folded(cells)))
 
     def is_among(self, records: Sequence[Sequence[str]]) -> bool:
         """Return True if one of some records has the names. Each must have a cell."""
@@ -121,8 +134,35 @@ class Header:
         return self._sorted(cells) == self._names
 
     def is_repeated_by(self, cells: Sequence[str], line: str) -> bool:
-        """Like `is_spelled_by`, unless the quotes in the record's line mark it as data."""
-        return self.is_spelled_by(cells) and (line.count('"') in (0, self.quotes) or line.startswith("\ufeff"))
+        """Like `is_spelled_by`, unless the quotes in the line mark it as data. A short record may lack some names."""
+        if not self.is_spelled_by(cells) and not self._is_begun_by(cells):
+            return False
+        quotes = line.count('"')
+        if quotes in (0, self.quotes) or line.startswith("\ufeff"):
+            return True
+        # Many programs quote every name. In a single column, that is also the mark of an export.
+        is_bare = all(cell == cell.strip(_AROUND_NAME) for cell in cells)
+        return len(cells) > 1 and quotes == 2 * len(cells) and is_bare
+
+    def _is_begun_by(self, cells: Sequence[str]) -> bool:
+        if not 1 < len(cells) < self.width:
+            return False
+        names = set(self._folded(cells)) - {""}
+        return len(names) == len(cells) and names <= self._starts
+
+    def order_of(self, cells: Sequence[str], line: int) -> list[int] | None:
+        """Return where a second header has each of the columns, or None if it has them in the same places.
+
+        Raises InvalidArgument if its columns are others, because the rows below it would be misread.
+        """
+        names = self._folded(cells)
+        if all(one == other for one, other in zip(names, self._in_order, strict=False)):
+            return None
+        names += [""] * (len(self._in_order) - len(names))
+        if sorted(names) != sorted(self._in_order):
+            raise InvalidArgument(f"line {line} is a header with other columns: load joined files one by one")
+        places = {name: iter([at for at, one in enumerate(names) if one == name]) for name in names}
+        return [next(places[name]) for name in self._in_order]
 
 
 class _Reader:
@@ -190,7 +230,7 @@ class CsvRecords:
     `line`: number of lines before the next record. `width`: number of columns. Each record has that many cells: missing
     ones are empty, but a record with fewer than `min_width` is bad. Blank records are skipped, unless a cell is quoted.
     `is_pipe`: return each record before the next line is read. An empty cell in quotes is a `QuotedText`, whatever the
-    `nulls` are. Reading raises InvalidArgument if the text ends within a record.
+    `nulls` are. Reading raises InvalidArgument if the text ends within a record, or has a header with other columns.
     """
 
     lines: Iterator[str]
@@ -208,6 +248,8 @@ class CsvRecords:
         self._reader = _Reader(self.lines, self.delimiter, by_backslash=self.by_backslash, skips_spaces=self.is_padded)
         self._is_usual = not self.by_backslash and not self.is_padded
         self._told_apart = self.nulls | {""}
+        self._order: list[int] | None = None
+        """Where the latest header has the columns, if that differs from the first one."""
 
     def pieces(self) -> Iterator[Piece | BadRow]:
         """Yield records by the hundreds, as long as each is one complete line, and all others one by one."""
@@ -215,7 +257,7 @@ class CsvRecords:
             yield from self._one_by_one(math.inf)
             return
         while lines := self._reader.take(_PIECE_LINES):
-            records = self._reader.one_a_line(lines, self.width) if self._is_usual else None
+            records = self._reader.one_a_line(lines, self.width) if self._is_usual and not self._order else None
             if records is None or self.header.is_among(records):
                 self._reader.push_back(lines)
                 yield from self._one_by_one(self.line + len(lines))
@@ -244,6 +286,8 @@ class CsvRecords:
                     return
                 reason, spoiled = _OPEN_QUOTE, _opening_line(kept)
             except csv.Error as error:
+                if str(error) == _END_OF_DATA and len(kept) == 1 and not kept[0].endswith(("\n", "\r")):
+                    raise _cut_off(self.line + 1, "an open quote") from None
                 is_open = len(kept) > 1 or str(error) == _END_OF_DATA
                 reason = _OPEN_QUOTE if is_open else str(error)
                 spoiled = _opening_line(kept, to_the_end=str(error) == _END_OF_DATA)
@@ -264,14 +308,12 @@ class CsvRecords:
         has_quoted_text = '"' in lines[0] and (self.nulls or any(cells))
         if not ("".join(cells).strip() or (cells and width == 1) or has_quoted_text):
             return
-        if len(cells) < width and not lines[-1].endswith(("\n", "\r")):
-            raise InvalidArgument(
-                f"the file seems to be cut off: its last line, {self.line}, has {len(cells)} of {width} fields and no "
-                "line end. If the file is complete, add the line end"
-            )
+        if len(cells) < (self.header.width or width) and not lines[-1].endswith(("\n", "\r")):
+            raise _cut_off(self.line, f"{len(cells)} of {width} fields")
         if self.header.is_repeated_by(cells, lines[0]):
-            yield BadRow(self.line, REPEATED_HEADER)
-        elif not self.min_width <= len(cells) <= width:
+            self._order = self.header.order_of(cells, self.line)
+            yield BadRow(self.line, REORDERED_HEADER if self._order else REPEATED_HEADER)
+        elif not (self.header.width if self._order else self.min_width) <= len(cells) <= width:
             yield BadRow(self.line, f"{len(cells)} fields, but the header has {width}")
         else:
             cells = self._with_nulls(cells, lines)
@@ -280,6 +322,8 @@ class CsvRecords:
             if len(cells) < width:
                 short = ShortRow(cells + [""] * (width - len(cells)))
                 cells, short.width = short, len(cells)
+            if self._order:
+                cells = [cells[at] for at in self._order]
             yield (self.line,), (cells,)
 
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
@@ -295,6 +339,13 @@ class CsvRecords:
 
 _END_OF_DATA: Final = "unexpected end of data"  # message of the csv module
 _OPEN_QUOTE: Final = "a quote is opened here and not closed at the end of the cell"
+
+
+def _cut_off(line: int, sign: str) -> InvalidArgument:
+    return InvalidArgument(
+        f"the file seems to be cut off: its last line, {line}, has {sign} and no line end. If the file is complete, "
+        "add the line end"
+    )
 
 
 def _opening_line(kept: list[str], *, to_the_end: bool = False) -> int:

@@ -2,7 +2,7 @@
 
 A cell is quoted if it is blank or contains the separator, a quote or a line end. If a file has nulls, texts that look
 like null are quoted too, so that pytikv and PostgreSQL can distinguish them. With `\\N` as null, so are texts with a
-backslash. A row with the names of the columns is quoted, because a reader would take it for a second header.
+backslash. A row with the names of the columns has its first cell quoted, which tells it from a second header.
 """
 
 from __future__ import annotations
@@ -81,10 +81,10 @@ class CsvWriter:
         return self._delimiter.join(written) + "\n"
 
     def _unlike_header(self, written: list[str]) -> list[str]:
-        quoted = [cell if cell == self._null or cell.startswith('"') else _quoted(cell) for cell in written]
-        if "".join(quoted).count('"') != self._header.quotes:
-            return quoted
-        return [quoted[0], *written[1:]]
+        if '"' in "".join(written):
+            return written
+        at = next((at for at, cell in enumerate(written) if cell != self._null), 0)
+        return [*written[:at], _quoted(written[at]), *written[at + 1 :]]
 
     def _cell(self, text: str | None, is_alone: bool) -> str:
         if text is None:

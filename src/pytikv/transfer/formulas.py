@@ -12,10 +12,11 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from pytikv.transfer.csv_rows import BadRow, Piece, QuotedText
+from pytikv.transfer.csv_rows import BadRow, Note, Piece, QuotedText
 
 _FORMULA: Final = re.compile(r"\s*[=+\-@]")
 _NUMBER: Final = re.compile(r"[+-](?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
+_TO_KEEP: Final = "to keep it, pass spreadsheet=False"
 
 
 def is_formula(text: str) -> bool:
@@ -41,12 +42,17 @@ def escaped(text: str) -> str:
     return f"\\x{ord(text[0]):02x}{text[1:]}" if is_formula(text) else text
 
 
-def without_marks(pieces: Iterable[Piece | BadRow], nulls: frozenset[str]) -> Iterator[Piece | BadRow]:
-    """Undo `marked` in the records of a file. A marked text is never one of the `nulls`."""
+def without_marks(pieces: Iterable[Piece | BadRow], nulls: frozenset[str], note: Note) -> Iterator[Piece | BadRow]:
+    """Undo `marked` in the records of a file, and report the first such line. A marked text is none of the `nulls`."""
+    is_reported = False
     for piece in pieces:
         if not isinstance(piece, BadRow) and "'" in "".join(map("".join, piece[1])):
-            for cells in piece[1]:
-                cells[:] = [_unmarked(cell, nulls) if cell[:1] == "'" else cell for cell in cells]
+            for line, cells in zip(*piece, strict=True):
+                plain = [_unmarked(cell, nulls) if cell[:1] == "'" else cell for cell in cells]
+                if not is_reported and plain != cells:
+                    note(f"from line {line} on, an apostrophe before a formula is removed: {_TO_KEEP}")
+                    is_reported = True
+                cells[:] = plain
         yield piece
 
 

@@ -26,12 +26,11 @@ from pytikv.transfer.csv_head import (
     DELIMITERS,
     Head,
     Wanted,
-    check_above,
     find_head,
     head_of_columns,
-    is_filled,
     match_names,
     noting_stray_quotes,
+    rows_above,
     some_of,
     without_unexpected_header,
 )
@@ -115,7 +114,7 @@ def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None)
     nulls = frozenset[str]() if null is None else frozenset((null,))
     head, pieces = read_csv(opened, source.wanted(), note, source.delimiter, source.columns, nulls)
     if source.spreadsheet and source.text_encoding != "escaped" and opened.delimiter is None:
-        pieces = without_marks(pieces, nulls)
+        pieces = without_marks(pieces, nulls, note)
     return _csv_rows(head, pieces, source, null, note)
 
 
@@ -221,7 +220,7 @@ def read_csv(
     `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
     `QuotedText` if they are quoted. A row that ends before a required column may have been cut off, so it is bad,
     unless that column is `optional`. The records begin after `after_line`, on which one must end. Raises
-    InvalidArgument if there are no column names. The caller must pass the header to `check_above`.
+    InvalidArgument if there are no column names. The caller must pass the header to `rows_above`.
     """
     lines = opened.lines()
     # The sample is small, so that the first rows of a pipe are processed soon.
@@ -301,7 +300,7 @@ def _csv_rows(
     special = {name: at for at, name in enumerate(head.columns)} if _is_export(head.columns) else {}
     expires_at = special.get(EXPIRES) if source.with_expiry else None
     encoding_at = special.get(ENCODED_AS)
-    check_above(head, note, is_filled)
+    pieces = itertools.chain(rows_above(head, note), pieces)
     in_key = [head.columns.index(name) for name in spec_columns(source.key)]
 
     def empty_keys(piece: Piece) -> list[int]:

@@ -17,7 +17,7 @@ from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.observe.redaction import quoting
 from pytikv.transfer.cells import LongNumber, cell_text, is_exact_integer, significant
 from pytikv.transfer.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names, without_unexpected_header
-from pytikv.transfer.csv_rows import REPEATED_HEADER, BadRow, Header, Note, Piece, refusing
+from pytikv.transfer.csv_rows import REORDERED_HEADER, REPEATED_HEADER, BadRow, Header, Note, Piece
 
 if TYPE_CHECKING:
     from pytikv.transfer.misread.values import Corrections
@@ -27,6 +27,25 @@ _PIECE_ROWS: Final = 256
 _SIXTEEN_DIGITS: Final = 10**15
 _WITHOUT_CENTS: Final = 10**13
 """From here on, 15 digits do not reach to the second decimal."""
+
+
+def _refusing_headers(pieces: Iterator[Piece | BadRow], header: Header) -> Iterator[Piece | BadRow]:
+    """Yield a `BadRow` for each further header, and the rows below it with the columns in the order of the first."""
+
+    def is_header(cells: Sequence[Any]) -> bool:
+        return all(type(cell) is str for cell in cells) and header.is_spelled_by(cells)
+
+    order = None
+    for piece in pieces:
+        if isinstance(piece, BadRow) or not (order or any(map(is_header, piece[1]))):
+            yield piece
+            continue
+        for line, cells in zip(*piece, strict=True):
+            if is_header(cells):
+                order = header.order_of(cells, line)
+                yield BadRow(line, REORDERED_HEADER if order else REPEATED_HEADER)
+            else:
+                yield (line,), ([cells[at] for at in order] if order else cells,)
 
 
 class Sheet:
@@ -47,14 +66,8 @@ class Sheet:
 
     def pieces(self) -> Iterator[Piece | BadRow]:
         """Yield the records by the hundreds: their lines and their typed cells. Empty rows are left out."""
-        header = Header(self.head.names)
-
-        def headers(piece: Piece) -> list[int]:
-            texts = [(at, cells) for at, cells in enumerate(piece[1]) if all(type(cell) is str for cell in cells)]
-            return [at for at, cells in texts if header.is_spelled_by(cells)]
-
         pieces = self._pieces() if self.head.lines else without_unexpected_header(self._pieces(), self.head.names)
-        return refusing(pieces, headers, REPEATED_HEADER)
+        return _refusing_headers(pieces, Header(self.head.names))
 
     def _pieces(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
         rows = (row for row in _rows(self._cells, self._corrections) if row[0] > self.head.lines)

@@ -7,6 +7,7 @@ import json
 import sys
 import tempfile
 from datetime import UTC, datetime, timedelta, timezone
+from decimal import Decimal
 from pathlib import Path
 from typing import Annotated
 
@@ -14,6 +15,7 @@ import msgspec
 import pyarrow as pa
 import pydantic
 import pytest
+from google.protobuf.type_pb2 import EnumValue
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -138,11 +140,13 @@ def test_an_empty_text_is_a_key_only_in_quotes(db, saved, null):
 @pytest.mark.parametrize(
     ("name", "first", "second"),
     [
-        ("rows.csv", "code,country", "Country,CODE"),
+        ("rows.csv", "code,country", "CODE,Country"),
+        ("rows.csv", "code,country", '"code","country"'),
+        ("rows.csv", "code,country,area", "code,country"),
         ("rows.csv", '"code","country"', '"code","country"'),
         ("rows.csv", '"code","country"', "code,country"),
         ("rows.csv", "code,country", '\ufeff"code","country"'),
-        ("rows.xlsx", "code,country", "country,code"),
+        ("rows.xlsx", "code,country", "code,country"),
     ],
 )
 def test_a_second_header_is_a_bad_row(db, saved, name, first, second):
@@ -160,11 +164,164 @@ def test_a_file_that_ends_within_a_row_stops_the_load(db, saved, options):
 @pytest.mark.parametrize("name", ["rows.csv", "rows.xlsx"])
 def test_rows_above_the_header_stop_the_load_but_titles_do_not(db, saved, name):
     rest = "code,area,price,country\nz,1,2,NO\n"
-    for above in ("a,1,2,NO", "a,1,,"):
-        with pytest.raises(InvalidArgument, match="line 1 looks like a row"):
-            load(db, plots, saved(f"{above}\n{rest}", name))
+    for above in ("a,1,2,NO", "a,1,,", "a,1"):
+        path = saved(f"{above}\n{rest}", name)
+        assert [line for line, _ in stopped_load(db, plots, path).errors] == [1]
+        report = load(db, plots, path, max_errors=1)
+        assert (report.rows, "looks like a row" in report.errors[0][1]) == (1, True)
     for title in ("Plots", "Plots,,,", "Exported,2026-01-05,,", "Plot,Size,Money,Place"):
         assert load(db, plots, saved(f"{title}\n{rest}", name)).rows == 1
+
+
+@pytest.mark.parametrize("title", ["# generated, do not edit", "Exported by,Ann\nDate,today\n"])
+def test_a_comment_or_texts_above_a_blank_line_are_titles(db, saved, title):
+    assert load(db, plots, saved(f"{title}\ncode,country\na,NO\n")).rows == 1
+
+
+def test_a_load_continues_after_a_skipped_row_above_the_header(db, saved, tmp_path):
+    options = {"checkpoint": tmp_path / "state", "max_errors": 1}
+    text = "a,1\ncode,area\n" + "".join(f"c{number},1\n" for number in range(300))
+    stopped_load(db, plots, saved(text + "z,bad\n"), **options)
+    assert load(db, plots, saved(text + "z,2\n"), **options).rows == 1
+    assert plots.select().count(db) == 301
+
+
+@pytest.mark.parametrize("name", ["rows.csv", "rows.xlsx"])
+def test_rows_below_a_skipped_header_follow_its_order(db, saved, tmp_path, name):
+    options = {"checkpoint": tmp_path / "state", "max_errors": 2}
+    swapped = "".join(f"SE,1,c{number}\n" for number in range(900))
+    text = f"code,area,country\na,1,NO\ncountry,area,code\n{swapped}code,area,country\nb,1,DK\narea,code,country\n"
+    path = saved(text + "1,z,FI\n", name)
+    assert [line for line, _ in stopped_load(db, plots, path, **options).errors] == [3, 904, 906]
+    load(db, plots, path, **options | {"max_errors": 3})
+    expected = {"a": "NO", "b": "DK", "z": "FI"} | {f"c{number}": "SE" for number in range(900)}
+    assert {row.code: row.country for row in rows_of(db, plots)} == expected
+
+
+def test_a_load_that_continues_below_a_skipped_header_knows_its_order(db, saved, tmp_path):
+    rows = "".join(f"1,c{number}\n" for number in range(900))
+    path, state = saved(f"code,area\narea,code\n{rows}bad,y\n2,z\n"), tmp_path / "state"
+    stopped_load(db, plots, path, checkpoint=state, max_errors=1)
+    load(db, plots, path, checkpoint=state, max_errors=2)
+    assert plots.get(db, "z").area == 2
+
+
+def test_a_header_with_other_columns_cannot_be_skipped(db, saved):
+    with pytest.raises((InvalidArgument, IncompleteWrite), match="line 3 is a header with other columns"):
+        load(db, plots, saved("code,area,price\na,1,2\ncode,price\nb,3\n"), max_errors=5)
+
+
+def test_the_value_of_a_folder_gives_no_key_to_a_line_of_totals(db, saved):
+    table = Table("plot_by_country", Plot, key=("country", "code"))
+    report = load(db, table, saved("code,area\na,1\n,1\n", "country=NO/a.csv"), max_errors=1)
+    assert (report.rows, [line for line, _ in report.errors]) == (1, [3])
+
+
+def test_a_file_is_cut_off_within_quotes_but_not_before_a_column_without_a_name(db, saved):
+    with pytest.raises((InvalidArgument, IncompleteWrite), match=r"cut off.* an open quote"):
+        load(db, plots, saved('code,country\na,NO\nb,"S'), max_errors=5)
+    assert load(db, plots, saved("code,country,\na,NO\nb,SE")).rows == 2
+
+
+@dataclasses.dataclass
+class Parcel:
+    id: int
+    kg: Decimal
+
+
+def test_an_export_with_semicolons_has_decimal_points(db, saved, tmp_path):
+    parcels, copies = Table("parcel", Parcel, key="id"), Table("copy", Parcel, key="id")
+    parcels.put(db, Parcel(1, Decimal("1.250")))
+    export(db, parcels, tmp_path / "out.csv", delimiter=";")
+    load(db, copies, tmp_path / "out.csv")
+    assert rows_of(db, copies) == rows_of(db, parcels)
+    for foreign in ("id;kg\r\n1;1.250\r\n", "id;kg\n141.000;2\n"):
+        with pytest.raises(InvalidArgument, match="semicolons"):
+            load(db, copies, saved(foreign))
+
+
+def test_other_columns_of_other_files_show_the_decimal_mark(db, saved, tmp_path):
+    saved("code;area;price\na;141.264;2\n", "in/a.csv")
+    saved("code;area;price\nb;5;2.5\n", "in/b.csv")
+    load(db, plots, tmp_path / "in")
+    assert plots.get(db, "a").area == 141.264
+    saved("code\tarea\tprice\na\t141.264\t2\n", "tabs/a.tsv")
+    saved("code\tarea\tprice\nb\t5\t2,5\n", "tabs/b.tsv")
+    with pytest.raises(InvalidArgument, match="decimal='comma'"):
+        load(db, plots, tmp_path / "tabs")
+
+
+@pytest.mark.parametrize("key", ["number", "name"])
+def test_a_message_whose_key_is_its_default_loads_back(db, saved, tmp_path, key):
+    values, copies = Table("value", EnumValue, key=key), Table("copy", EnumValue, key=key)
+    values.put_many(db, [EnumValue(name="zero"), EnumValue(number=1)])
+    export(db, values, tmp_path / "out.csv")
+    assert (tmp_path / "out.csv").read_text().splitlines()[1] == {"number": "zero,0,", "name": '"",1,'}[key]
+    for path in (tmp_path / "out.csv", saved("name,number,options\nzero,,\n,1,\n")):
+        assert load(db, copies, path).rows == 2
+        assert rows_of(db, copies) == rows_of(db, values)
+
+
+def test_empty_bytes_are_a_key_in_json(db, saved):
+    table = Table("blob", dataclasses.make_dataclass("Blob", [("id", bytes, b"")]), key="id")
+    assert load(db, table, saved('{"id": ""}\n', "rows.jsonl")).rows == 1
+
+
+def test_a_dropped_column_in_another_case_replaces_nothing(db, saved):
+    plots.put(db, Plot("a", 1))
+    for source in (
+        saved("Code,Area\na,2\n"),
+        saved("Code,Area\na,2\n", "rows.xlsx"),
+        saved('{"code": "a", "Area": 2}\n', "rows.jsonl"),
+        pa.table({"code": ["a"], "Area": [2.0]}),
+    ):
+        with pytest.raises((InvalidArgument, IncompleteWrite), match="'Area' is a field"):
+            load(db, plots, source, drop_columns=["Area"])
+    assert plots.get(db, "a").area == 1
+    load(db, plots, saved("code,area,Area\na,3,2\n"), drop_columns=["Area"])
+    assert plots.get(db, "a").area == 3
+
+
+def test_a_load_reports_that_it_removes_apostrophes(db, saved):
+    report = load(db, plots, saved("code,area,price,country\n'+47 22,0,0,\n'=1,0,0,\n"))
+    assert ["spreadsheet=False" in note for note in report.notes] == [True]
+
+
+class Visit(pydantic.BaseModel):
+    at: pydantic.AwareDatetime
+    label: str
+
+
+class Tour(pydantic.BaseModel):
+    id: int
+    local: pydantic.NaiveDatetime
+    times: list[pydantic.AwareDatetime]
+    visits: dict[str, Visit | None]
+
+
+class VisitStruct(msgspec.Struct):
+    at: Annotated[datetime, msgspec.Meta(tz=True)]
+    label: str
+
+
+class TourStruct(msgspec.Struct):
+    id: int
+    local: Annotated[datetime, msgspec.Meta(tz=False)]
+    times: list[Annotated[datetime, msgspec.Meta(tz=True)]]
+    visits: dict[str, VisitStruct | None]
+
+
+@pytest.mark.parametrize("cls", [Tour, TourStruct])
+@pytest.mark.parametrize("source", ["jsonl", "csv", "mappings"])
+def test_the_time_zone_reaches_times_that_must_have_one(db, saved, cls, source):
+    table, ten = Table("tour", cls, key="id"), "2026-01-05T10:00:00"
+    row = {"id": 1, "local": ten, "times": [ten], "visits": {"a": {"at": ten, "label": ten}}}
+    csv.writer(text := io.StringIO()).writerows([row, [1, ten, json.dumps([ten]), json.dumps(row["visits"])]])
+    rows = {"jsonl": saved(json.dumps(row), "a.jsonl"), "csv": saved(text.getvalue()), "mappings": [row]}[source]
+    load(db, table, rows, time_zone="+01:00")
+    tour, zoned = table.get(db, 1), datetime(2026, 1, 5, 9, tzinfo=UTC)
+    assert (tour.local, tour.times) == (datetime(2026, 1, 5, 10), [zoned])
+    assert (tour.visits["a"].at, tour.visits["a"].label) == (zoned, ten)
 
 
 def test_text_files_get_the_columns_of_their_folders(db, saved, tmp_path):

@@ -10,7 +10,7 @@ import collections
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv.transfer.csv_rows import BadRow, Piece
+from pytikv.transfer.csv_rows import REORDERED_HEADER, BadRow, Piece
 
 _ROWS_BETWEEN_MARKS: Final = 256
 _MAX_MARKS: Final = 4096
@@ -50,13 +50,16 @@ class Bookmark:
     def following(self, pieces: Iterable[Piece | BadRow], start: Mark) -> Iterator[Piece | BadRow]:
         """Yield the pieces after `start`, and note where some of them end."""
         rows = marked = start.rows
+        # A reader that began below a header in another order would not know that order.
+        may_mark = True
         for piece in pieces:
             if isinstance(piece, BadRow):
                 rows += 1
+                may_mark = may_mark and piece.reason != REORDERED_HEADER
             else:
                 lines = piece[0]
                 rows += len(lines)
-                if rows - marked >= _ROWS_BETWEEN_MARKS:
+                if may_mark and rows - marked >= _ROWS_BETWEEN_MARKS:
                     self._later.append(Mark(rows, lines[-1]))
                     marked = rows
             yield piece

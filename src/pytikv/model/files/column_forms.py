@@ -104,12 +104,15 @@ def pointed_note(column: ColumnForm) -> str:
 
 
 class ColumnForms:
-    """Detects date orders and decimal marks that are not `given`. Raises UnclearColumn for an ambiguous column."""
+    """Detects date orders and decimal marks that are not `given`. Raises UnclearColumn for an ambiguous column.
+
+    `in_doubt`: the columns in which `1.250` is ambiguous because the file has semicolons.
+    """
 
     def __init__(
-        self, records: Records[Any], columns: Sequence[str], given: Form, *, has_semicolons: bool = False
+        self, records: Records[Any], columns: Sequence[str], given: Form, *, in_doubt: Sequence[str] = ()
     ) -> None:
-        self._has_semicolons = has_semicolons
+        self._in_doubt = frozenset(in_doubt)
         self.given = dict.fromkeys(columns, given)
         self._zone = given.zone
         self._looks: list[tuple[int, ColumnForm]] = []
@@ -150,14 +153,18 @@ class ColumnForms:
         self._refuse_points_with_semicolons()
         return self.given | {one.name: one.form()._replace(zone=self._zone) for one in self.columns}
 
-    def _pointed(self) -> ColumnForm | None:
-        """Return a column with a value such as `1.250`, and none that shows its decimal mark."""
-        return next((one for _, one in self._looks if one.pointed and not one.shown and not one.is_ambiguous), None)
+    def pointed(self) -> list[ColumnForm]:
+        """Return the columns with a value such as `1.250`, and none that shows their decimal mark."""
+        return [one for _, one in self._looks if one.pointed and not one.shown and not one.is_ambiguous]
+
+    def showing(self, mark: str) -> ColumnForm | None:
+        """Return a column with a value that shows this decimal mark."""
+        return next((one for _, one in self._looks if mark in one.shown), None)
 
     def refuse_points(self) -> None:
         """Raise UnclearColumn if the point of `1.250` may separate thousands, because another column has `2,5`."""
-        column = self._pointed()
-        other = next((one for one in self.columns if "," in one.shown), None) if column else None
+        column = next(iter(self.pointed()), None)
+        other = self.showing(",") if column else None
         if column and other:
             raise UnclearColumn(
                 f"column {column.name!r} contains {column.pointed!r}, but column {other.name!r} has a decimal comma, "
@@ -165,9 +172,8 @@ class ColumnForms:
             )
 
     def _refuse_points_with_semicolons(self) -> None:
-        # Spreadsheets write semicolons where the comma is the decimal mark.
-        column = self._pointed() if self._has_semicolons else None
-        if column and not any("." in one.shown for one in self.columns):
+        column = next((one for one in self.pointed() if one.name in self._in_doubt), None)
+        if column and not self.showing("."):
             raise UnclearColumn(
                 f"column {column.name!r} contains {column.pointed!r} in a file with semicolons: {WHICH_MARK}"
             )
@@ -222,7 +228,21 @@ def forms_of_files(files: Mapping[str, ColumnForms], note: Note) -> dict[str, An
             undecided[_kind(column)][name] = column
     for kind in clear | undecided:
         _decide_column(clear[kind], undecided[kind], note)
+    _decide_by_other_columns(files)
     return {name: _decided(name, file) for name, file in files.items()}
+
+
+def _decide_by_other_columns(files: Mapping[str, ColumnForms]) -> None:
+    """Judge a `1.250` that its column has not explained in any file by the other columns of all files."""
+    comma = next((name for name, file in files.items() if file.showing(",")), None)
+    point = next(filter(None, (file.showing(".") for file in files.values())), None)
+    for name, file in files.items():
+        for column in () if file.showing(".") else file.pointed():
+            if comma is not None:
+                cause = f"its points may separate thousands, because {comma} has a decimal comma"
+                raise changed_by_neighbours(column.name, [name], cause, "pass decimal='comma'")
+            if point is not None:
+                column.follow(point)
 
 
 def changed_by_neighbours(column: str, files: Sequence[str], cause: str, advice: str) -> UnclearColumn:

@@ -149,7 +149,7 @@ class ObjectReader(Generic[R]):
             return False
         members = dict(zip(self.fields_of(tuple(self._latest)), map(bytes, self._latest.values()), strict=True))
         return not any(
-            name in members and (members[name] != b'""' or self._records.get(record, name) == "")
+            name in members and (members[name] != b'""' or self._records.get(record, name) in ("", b""))
             for name in self._release.identifying
         )
 
@@ -263,6 +263,8 @@ class ObjectReader(Generic[R]):
         """Tell whether the names match the class exactly, except for unknown ones."""
         records = self._records
         columns = match_names(names, tuple(records.fields))
+        if self._release:
+            self._release.refuse_loading_dropped(names, columns)
         self._given.update(self.fields_of(names))
         if not self._texts.takes_any_member:
             unknown = [name for name, column in zip(names, columns, strict=True) if column not in self._known]

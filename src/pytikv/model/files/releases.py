@@ -29,6 +29,13 @@ def _as_set(allowed: Allowed) -> Allowed:
     return allowed if isinstance(allowed, bool) else dict.fromkeys(allowed)
 
 
+def _cannot_drop(name: str) -> InvalidArgument:
+    return InvalidArgument(
+        f"{name!r} is a field, and a load replaces whole rows, so it cannot be dropped: to keep the stored values, "
+        "load with a class that omits the field. To load a reference after its parents, pass defer_fields=[...]"
+    )
+
+
 def other_names(cls: type) -> Mapping[str, str]:
     """Return the fields of a class by their aliases."""
     return input_names(cls) if is_model(cls) or is_pydantic_dataclass(cls) else aliases_of(cls)
@@ -156,11 +163,13 @@ class Release:
     def refuse_dropped_fields(self) -> None:
         """Raise InvalidArgument if `drop_columns` names a field. A load writes whole rows."""
         for name in () if isinstance(self.drop_columns, bool) else filter(self._is_field, self.drop_columns):
-            raise InvalidArgument(
-                f"{name!r} is a field, and a load replaces whole rows, so it cannot be dropped: to keep the stored "
-                "values, load with a class that omits the field. To load a reference after its parents, pass "
-                "defer_fields=[...]"
-            )
+            raise _cannot_drop(name)
+
+    def refuse_loading_dropped(self, names: Sequence[str], columns: Sequence[str]) -> None:
+        """Raise InvalidArgument if a name in `drop_columns` was matched to a field, as `Price` is to `price`."""
+        for name, column in zip(names, columns, strict=True):
+            if name != column and self.lists_to_drop(name):
+                raise _cannot_drop(name)
 
     def _is_field(self, path: str) -> bool:
         first, *inner = path.split(".")

@@ -8,6 +8,7 @@ import itertools
 import os
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
@@ -22,13 +23,13 @@ from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.notations import Form, date_order, decimal_mark, time_zone
 from pytikv.model.files.parquet_folders import Partitions, partitions_above, source_file
 from pytikv.model.files.releases import Release
-from pytikv.model.files.spellings import dataclass_aliases, without_aliases
+from pytikv.model.files.spellings import AS_JSON, dataclass_aliases, without_aliases
 from pytikv.model.files.text_rows import TextRows
 from pytikv.model.files.typed_cells import allows_none, typed_reader
 from pytikv.model.files.zones import zoned_rows
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import aliases_of, input_names
-from pytikv.transfer.csv_head import Head, check_above, is_filled
+from pytikv.transfer.csv_head import Head, rows_above
 from pytikv.transfer.csv_rows import BadRow, Note, Piece
 from pytikv.transfer.dialects import Dialect, Given
 from pytikv.transfer.dump_text import as_plain_csv, converted, dialect_of
@@ -235,9 +236,23 @@ def csv_pieces(
     return read_csv(source, wanted, note, reading.delimiter, reading.columns, texts.nulls, optional, after_line)
 
 
-def has_semicolons(source: Source, head: Head) -> bool:
-    """Return True for CSV with semicolons. The dump of a database has decimal points whatever its separator is."""
-    return head.delimiter == ";" and source.delimiter is None
+def points_in_doubt(texts: TextRows[Any], source: Source, head: Head) -> Sequence[str]:
+    """Return the columns in which the separator of a file suggests that `1.250` is 1250.
+
+    Spreadsheets write semicolons where the comma is the decimal mark. Dumps of databases and our exports have decimal
+    points whatever their separator is, but an export writes no point in an int.
+    """
+    if head.delimiter != ";" or source.delimiter is not None:
+        return ()
+    if not is_like_export(texts, head):
+        return head.columns
+    fields = texts.records.fields.values()
+    return [field.name for field in fields if {float, Decimal}.isdisjoint(field.classes or ())]
+
+
+def is_like_export(texts: TextRows[Any], head: Head) -> bool:
+    """Return True if a file begins exactly as an export of the table does. Spreadsheets write other line ends."""
+    return head.is_bare and head.names == texts.header
 
 
 def _plain_csv(source: Source, given: Given, bookmark: Bookmark, note: Note) -> Source:
@@ -262,40 +277,53 @@ def _csv_rows(
     mark = bookmark.before(start.skip if start.digest is None else min(start.skip, start.digest.expected_rows))
     head, pieces = csv_pieces(texts, source, reading, texts.note, in_path, mark.line)
     bookmark.facts.update(escapes=source.may_escape_quotes)
-    pieces = bookmark.following(pieces, mark)
+    above = [row for row in _rows_above(texts, head) if row.line > mark.line]
+    pieces = bookmark.following(itertools.chain(above, pieces), mark)
     if start.digest is not None:
         start.digest.begin(head.names, mark.rows)
         pieces = start.digest.of_pieces(pieces, "\x1f".join)
     if reading.spreadsheet is not False and source.delimiter is None:
-        pieces = without_marks(pieces, texts.nulls)
+        pieces = without_marks(pieces, texts.nulls, texts.note)
     folders = FolderColumns(texts, in_path, start.partitions or {}, head.columns)
     records = _without_first(_watched(texts, head, pieces, folders), start.skip - mark.rows)
-    detector = ColumnForms(texts.records, head.columns, texts.given, has_semicolons=has_semicolons(source, head))
+    detector = ColumnForms(texts.records, head.columns, texts.given, in_doubt=points_in_doubt(texts, source, head))
     if source.again is None:
         records, forms = detector.checked(records), detector.given
     else:
         forms = _forms_of(source, detector, bookmark, pieces_of, texts.note)
-    reader = texts.columns([*folders.values, *head.columns], forms | folders.forms())
+    # pytikv 0.6 has exported an empty cell for the key of a message that is 0 or empty.
+    key = () if texts.records.kind == "protobuf" and is_like_export(texts, head) else _own_key(texts, head)
+    reader = texts.columns([*folders.values, *head.columns], forms | folders.forms(), key=key)
     return read_by_pieces(folders.added_to(records), reader)
 
 
 def _watched(texts: TextRows[Any], head: Head, pieces: Iterator[Piece | BadRow], folders: FolderColumns) -> Pieces:
     """Return the records of a file or sheet, and report what the load should know. Raises InvalidArgument."""
-    check_above(head, texts.note, functools.partial(_is_row, texts, head.columns))
     texts.note_respelled(head.names, head.columns)
     pieces = texts.noting_ignored(head.columns, pieces)
     texts.note_missing([*folders.values, *head.columns])
     return EmptyCells(texts.release.text_keys if texts.release else (), texts.note).watched(head, pieces)
 
 
-def _is_row(texts: TextRows[Any], columns: Sequence[str], cells: Sequence[str]) -> bool:
+def _own_key(texts: TextRows[Any], head: Head) -> Sequence[str] | None:
+    """Return the fields of the key that a file has, if any. The value of a folder is also that of a line of totals."""
+    key = texts.release.identifying if texts.release else ()
+    return [name for name in key if name in head.columns or name + AS_JSON in head.columns] or None
+
+
+def _rows_above(texts: TextRows[Any], head: Head) -> list[BadRow]:
+    return rows_above(head, texts.note, functools.partial(_is_row, texts, head.columns))
+
+
+def _is_row(texts: TextRows[Any], columns: Sequence[str], cells: Sequence[str], *, is_filled: bool) -> bool:
     """Return True if a record above the header fits the fields, and has more or other values than a title."""
     fields = texts.records.fields
-    given = {name: cell.strip() for name, cell in zip(columns, cells, strict=True) if name in fields}
+    pairs = itertools.zip_longest(columns, cells, fillvalue="")
+    given = {name: cell.strip() for name, cell in pairs if name in fields}
     has_typed_value = any(cell and str not in (fields[name].classes or (str,)) for name, cell in given.items())
     # Without the release, the conversions add no notes to the load's report.
     silent = TextRows(texts.records, null=texts.null or None)
-    return (has_typed_value or is_filled(cells)) and all(_fits(silent, name, cell) for name, cell in given.items())
+    return (has_typed_value or is_filled) and all(_fits(silent, name, cell) for name, cell in given.items())
 
 
 def _fits(texts: TextRows[Any], name: str, cell: str) -> bool:
@@ -324,7 +352,8 @@ def _sheet_rows(
 ) -> OpenedRows:
     wanted = wanted_beside(texts.wanted, in_path)
     sheet = read_sheet(name, format, wanted, texts.note, sheet=reading.sheet, columns=reading.columns)
-    head, pieces = sheet.head, sheet.pieces()
+    head = sheet.head
+    pieces: Iterator[Piece | BadRow] = itertools.chain(_rows_above(texts, head), sheet.pieces())
     if start.digest is not None:
         start.digest.begin(head.names)
         pieces = start.digest.of_pieces(pieces, repr)
@@ -375,7 +404,7 @@ def _opened_iterable(rows: Iterable[Any], release: Release, form: Form, skip: in
             return row
         # Only mappings need the extra that `TextRows` asks for.
         if reader is None:
-            reader = MappingReader(TextRows(release.records, release=release))
+            reader = MappingReader(TextRows(release.records, form=form, release=release))
         return reader(row)
 
     def lacks_key(row: Any, record: Any) -> bool:

@@ -19,6 +19,7 @@ import contextlib
 import datetime
 import decimal
 import functools
+import itertools
 import json
 import re
 import typing
@@ -47,6 +48,7 @@ from pytikv.model.files.text_values import (
     plain_reader,
     translator,
 )
+from pytikv.model.files.zones import has_aware_times, is_naive, read_in_zone, with_needed_zones
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
@@ -105,6 +107,7 @@ class TextRows(Generic[R]):
         """Reports the names within fields that a load drops. None if there can be none."""
         if release and (nested := NestedNames(release, self.renamers, self.json_of)).known:
             self.nested = nested
+        self._aware = {name for name, one in records.fields.items() if form.zone and has_aware_times(one.hint)}
         self._any_form = {name: self.cells(name, self.form) for name in self.fields}
         self._from_json = self._object_reader()
 
@@ -168,6 +171,8 @@ class TextRows(Generic[R]):
         if self._derived and not self._derived.issubset(row):
             return self._make({name: self._converted(name, row[name]) for name in self.fields if name in row})
         try:
+            if self._aware and self.form.zone is not None:
+                row = self._with_zones(row, self.form.zone)
             if self._model is not None:
                 return self.records.create(dict(row))
             if self.records.kind == "protobuf":
@@ -186,11 +191,14 @@ class TextRows(Generic[R]):
         except (ValueError, TypeError) as error:
             raise self.records.error(f"cannot be {shown(value)}: {error}", name) from None
 
-    def columns(self, names: Sequence[str], forms: Mapping[str, Form] | None = None) -> RowReader[R]:
+    def columns(
+        self, names: Sequence[str], forms: Mapping[str, Form] | None = None, *, key: Sequence[str] | None = None
+    ) -> RowReader[R]:
         """Return a reader for rows with these columns.
 
-        `forms`: the number and date formats of columns. Raises InvalidArgument if a required column is missing or no
-        column matches a field.
+        `forms`: the number and date formats of columns. `key`: a row in which these are all empty is `Keyless`; by
+        default they are the whole key. Raises InvalidArgument if a required column is missing or no column matches a
+        field.
         """
         taken = []
         for at, name in enumerate(names):
@@ -210,8 +218,10 @@ class TextRows(Generic[R]):
             shown_names = some_of(list(filter(None, names)))
             table = self.records.table
             raise InvalidArgument(f"table {table!r} needs {need}, but the columns are {shown_names}: {advice}")
-        key = KeyCells(self.release.identifying if self.release else (), self.nulls)
-        return RowReader(self.records, taken, self._make, self.nested, self._follower(taken), key)
+        if key is None:
+            key = self.release.identifying if self.release else ()
+        key_cells = KeyCells(key, self.nulls)
+        return RowReader(self.records, taken, self._make, self.nested, self._follower(taken), key_cells)
 
     def _follower(self, columns: Sequence[Column]) -> GivenCells | None:
         if self.release is None or not self.release.follows_rows:
@@ -219,7 +229,12 @@ class TextRows(Generic[R]):
         return GivenCells(self.release, columns, self.nulls)
 
     def note_respelled(self, names: Sequence[str], columns: Sequence[str]) -> None:
-        """Tell `note` of each name that only `spellings` has matched to its column, because that is a guess."""
+        """Tell `note` of each name that only `spellings` has matched to its column, because that is a guess.
+
+        Raises InvalidArgument if a name in `drop_columns` fills a field.
+        """
+        if self.release:
+            self.release.refuse_loading_dropped(names, columns)
         for name, plain, column in zip(names, self.wanted.columns_of(names), columns, strict=True):
             if column not in (name, plain):
                 self.note(f"{name!r} is read as the field {column.removesuffix(AS_JSON)!r}")
@@ -339,14 +354,29 @@ class TextRows(Generic[R]):
         """Return the reader of a field's texts."""
         field = self.records.part(name)
         assert field is not None
-        read = self._reader(field, form)
+        if form.zone is not None and is_naive(field.hint):
+            form = form._replace(zone=None)
+        read = self._in_zone(field, self._reader(field, form))
         if translate := translator(field, self.json_of):
             read = functools.partial(_translated, read, translate)
         is_checked = typing.get_origin(field.hint) is typing.Annotated  # cell by cell
         read_many = None if is_checked else column_reader(field, form)
-        if self.records.kind in ("dataclass", "struct") and is_nested(field) and name not in self.renamers:
+        needs_changes = name in self.renamers or name in self._aware
+        if self.records.kind in ("dataclass", "struct") and is_nested(field) and not needs_changes:
             read_many = functools.partial(_each, self._plain.decoder(field.hint))
         return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), note=self.note)
+
+    def _in_zone(self, field: Field, read: Reader) -> Reader:
+        if self.form.zone is None or field.name not in self._aware:
+            return read
+        return functools.partial(read_in_zone, read, field.hint, self.form.zone)
+
+    def _with_zones(self, row: Mapping[str, Any], zone: datetime.tzinfo) -> Mapping[str, Any]:
+        aliases, changed = aliases_of(self.records.cls), dict(row)
+        for name, value in row.items():
+            if (field := name if name in self.records.fields else aliases.get(name, "")) in self._aware:
+                changed[name] = with_needed_zones(value, self.records.fields[field].hint, zone)
+        return changed
 
     def _reader(self, field: Field, form: Form) -> Reader:
         if self.records.kind == "protobuf":
@@ -396,7 +426,9 @@ class TextRows(Generic[R]):
 
     @cached_property
     def _json_columns(self) -> dict[str, Cells]:
-        readers = [(field, self._json_readers[name]) for name, field in self.records.fields.items()]
+        readers = [
+            (field, self._in_zone(field, self._json_readers[name])) for name, field in self.records.fields.items()
+        ]
         readers.append((_EXTRAS_FIELD, lambda text: self.raw_members(str(text))))
         # JSON has its own null, so a cell without a value stands for the default.
         return {
@@ -429,10 +461,12 @@ class TextRows(Generic[R]):
 
     def _first_default(self, message: R) -> dict[str, Any]:
         """Return one field of a message that has only defaults, since a row without any value would not be loaded."""
-        for name, field in self.records.fields.items():
-            if field.classes and (value := self.records.get(message, name)) is not None:
-                return {name: "" if value == b"" else value}
-        return {}
+        return dict(itertools.islice(self._scalars(message, self.fields).items(), 1))
+
+    def _scalars(self, message: R, names: Iterable[str]) -> dict[str, Any]:
+        """Return some fields of a message, in a form that is JSON for those that have their defaults."""
+        values = {name: self.records.get(message, name) for name in names if self.records.fields[name].classes}
+        return {name: "" if value == b"" else value for name, value in values.items() if value is not None}
 
     def json_of(self, value: Any) -> str:
         """Return any value as JSON. Raises ValueError or TypeError."""
@@ -463,11 +497,16 @@ class TextRows(Generic[R]):
                 "newest classes in --tables, or use the format jsonl"
             )
 
-    def to_cells(self, record: R, *, is_whole: bool = True) -> list[str | None]:
-        """Return the CSV cells of a record, in the order of `header`. `is_whole`: none of its members may be lost."""
+    def to_cells(self, record: R, *, is_whole: bool = True, key: Sequence[str] = ()) -> list[str | None]:
+        """Return the CSV cells of a record, in the order of `header`. `is_whole`: none of its members may be lost.
+
+        The fields of the `key` get a value even where protobuf leaves out a default, because a load needs it.
+        """
         if is_whole:
             self.refuse_extras(record)
         held = self.to_builtins(record)
+        if self.records.kind == "protobuf":
+            held = self._scalars(record, [name for name in key if name not in held]) | held
         cells = [
             _json(held[name]) if name in self.ambiguous and name in held else _cell(held.get(name))
             for name in self.fields

@@ -191,7 +191,7 @@ class TextFiles:
             objects = list(map(self._texts.to_json, rows))
             self._read_back.check(sample, objects, lambda line: self._read_object(line.decode()))
             return b"".join([line + b"\n" for line in objects])
-        cells = list(map(self._texts.to_cells, rows))
+        cells = [self._texts.to_cells(row, key=self._rows.schema.key_fields) for row in rows]
         self._read_back.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
         return "".join(map(csv.line, cells)).encode("utf-8", "surrogateescape")
 
