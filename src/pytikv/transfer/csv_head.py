@@ -140,7 +140,7 @@ def is_numbered(cells: Sequence[str], *, is_filled: bool) -> bool:
 def rows_above(head: Head, note: Note, is_row: Callable[..., bool] = is_numbered) -> list[BadRow]:
     """Report the titles above a header, and return an error for each record that `is_row` takes for data.
 
-    `is_row` gets the cells, which may be fewer than the columns, and `is_filled`: whether the layout suggests a row.
+    `is_row` gets a cell for each column, and `is_filled`: whether the layout suggests a row.
     """
     width = len(head.names)
     reason = (
@@ -150,8 +150,9 @@ def rows_above(head: Head, note: Note, is_row: Callable[..., bool] = is_numbered
     bad = []
     for at, (line, cells) in enumerate(head.above):
         may_be_row = min(2, width) <= len(cells) and not any(cells[width:]) and not cells[0].startswith("# ")
-        is_filled = len(cells) >= width and _is_filled(cells[:width]) and not _has_gap_below(head, at)
-        if may_be_row and is_row(cells[:width], is_filled=is_filled):
+        whole = [*cells[:width], *[""] * (width - len(cells))]
+        is_filled = _is_filled(whole) and not _has_gap_below(head, at)
+        if may_be_row and is_row(whole, is_filled=is_filled):
             bad.append(BadRow(line, reason))
         else:
             note(f"line {line} is above the header and is ignored")
@@ -238,6 +239,17 @@ def without_unexpected_header(pieces: Iterator[Piece | BadRow], columns: Sequenc
     reason = "the row looks like a header: name the columns only if there is none"
     yield from refusing(itertools.islice(pieces, 1), find, reason)
     yield from pieces
+
+
+def without_separator_lines(pieces: Iterator[Piece | BadRow], first_line: str) -> Iterator[Piece | BadRow]:
+    """Return the records of a file. If it begins with `sep=`, a further such line is from a joined file, and bad."""
+
+    def find(piece: Piece) -> list[int]:
+        starts = [at for at, cells in enumerate(piece[1]) if cells[0].lstrip("\ufeff").lower() == "sep="]
+        return [at for at in starts if not any(piece[1][at][1:])]
+
+    reason = "the line names a separator: remove it, or load joined files one by one"
+    return refusing(pieces, find, reason) if _SEPARATOR_LINE.fullmatch(first_line) else pieces
 
 
 def _refuse_twice(head: Head) -> None:

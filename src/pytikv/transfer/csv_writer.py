@@ -72,10 +72,12 @@ class CsvWriter:
         self._header = Header(names, line.count('"'))
         return line
 
-    def line(self, cells: Sequence[str | None]) -> str:
-        """Return the line of a record."""
+    def line(self, cells: Sequence[str | None], key: Sequence[int] = ()) -> str:
+        """Return the line of a record. `key`: the positions of its key, which a load refuses if all are empty."""
         is_alone = len(cells) == 1
         written = [self._cell(text, is_alone) for text in cells]
+        if key and not written[key[0]] and not any(written[at] for at in key):
+            written[key[0]] = "NULL"
         if self._header.is_spelled_by(written):
             written = self._unlike_header(written)
         return self._delimiter.join(written) + "\n"

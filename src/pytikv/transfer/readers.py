@@ -32,6 +32,7 @@ from pytikv.transfer.csv_head import (
     noting_stray_quotes,
     rows_above,
     some_of,
+    without_separator_lines,
     without_unexpected_header,
 )
 from pytikv.transfer.csv_rows import (
@@ -241,7 +242,7 @@ def read_csv(
         is_pipe=opened.again is None,
         header=Header(head.names, head.quotes),
     )
-    pieces = records.pieces()
+    pieces = without_separator_lines(records.pieces(), "".join(sample[:1]))
     if columns and not after_line:
         pieces = without_unexpected_header(pieces, columns)
     # The quotes in a converted dump are our own.

@@ -262,6 +262,27 @@ def test_a_message_whose_key_is_its_default_loads_back(db, saved, tmp_path, key)
         assert rows_of(db, copies) == rows_of(db, values)
 
 
+@pytest.mark.parametrize("hint", [int, str])
+@pytest.mark.parametrize("size", [None, 1])
+def test_a_row_whose_key_is_none_loads_back(db, tmp_path, hint, size):
+    cls = dataclasses.make_dataclass("Box", [("id", hint | None), ("size", int | None)])
+    boxes, copies = Table("box", cls, key="id"), Table("copy", cls, key="id")
+    boxes.put(db, cls(None, size))
+    export(db, boxes, tmp_path / "out.csv")
+    load(db, copies, tmp_path / "out.csv")
+    assert rows_of(db, copies) == [cls(None, size)]
+
+
+def test_a_second_line_with_the_separator_is_a_bad_row(db, saved):
+    report = load(db, plots, saved("sep=;\ncode;country\na;NO\n" + "sep=;\ncode;country\nb;SE\n"), max_errors=2)
+    assert ([line for line, _ in report.errors], report.rows) == ([4, 5], 2)
+
+
+def test_a_short_row_of_strings_above_the_header_is_a_bad_row(db, saved):
+    report = stopped_load(db, plots, saved("a,NO\ncode,country,area\nb,SE,1\n"))
+    assert [line for line, _ in report.errors] == [1]
+
+
 def test_empty_bytes_are_a_key_in_json(db, saved):
     table = Table("blob", dataclasses.make_dataclass("Blob", [("id", bytes, b"")]), key="id")
     assert load(db, table, saved('{"id": ""}\n', "rows.jsonl")).rows == 1

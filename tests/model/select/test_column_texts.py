@@ -6,6 +6,7 @@ import logging
 import typing
 
 import msgspec
+import pydantic
 import pytest
 
 from pytikv.errors import WrongType
@@ -78,6 +79,14 @@ def test_the_name_of_a_column_with_items_is_ambiguous(hint):
     with pytest.raises(RowError, match=r"write c\.meta\['name'\]"):
         c.meta.name  # noqa: B018 (the access raises)
     assert [column.name for column in c] == ["meta"]
+
+
+def test_the_name_of_a_model_with_extra_fields_is_ambiguous():
+    class Meta(pydantic.BaseModel, extra="allow"):
+        pass
+
+    with pytest.raises(RowError, match="is ambiguous"):
+        columns(dataclasses.make_dataclass("Doc", [("meta", Meta)])).meta.name  # noqa: B018 (the access raises)
 
 
 def test_a_method_that_was_not_called_cannot_be_formatted(posts):

@@ -291,9 +291,7 @@ def _csv_rows(
         records, forms = detector.checked(records), detector.given
     else:
         forms = _forms_of(source, detector, bookmark, pieces_of, texts.note)
-    # pytikv 0.6 has exported an empty cell for the key of a message that is 0 or empty.
-    key = () if texts.records.kind == "protobuf" and is_like_export(texts, head) else _own_key(texts, head)
-    reader = texts.columns([*folders.values, *head.columns], forms | folders.forms(), key=key)
+    reader = texts.columns([*folders.values, *head.columns], forms | folders.forms(), key=_needed_key(texts, head))
     return read_by_pieces(folders.added_to(records), reader)
 
 
@@ -305,9 +303,15 @@ def _watched(texts: TextRows[Any], head: Head, pieces: Iterator[Piece | BadRow],
     return EmptyCells(texts.release.text_keys if texts.release else (), texts.note).watched(head, pieces)
 
 
-def _own_key(texts: TextRows[Any], head: Head) -> Sequence[str] | None:
-    """Return the fields of the key that a file has, if any. The value of a folder is also that of a line of totals."""
-    key = texts.release.identifying if texts.release else ()
+def _needed_key(texts: TextRows[Any], head: Head) -> Sequence[str] | None:
+    """Return the fields of which a row of CSV must give one, or None for those of the whole key."""
+    if texts.release is None:
+        return None
+    # pytikv 0.6 has exported an empty cell for the key of a message that is 0 or empty.
+    if texts.records.kind == "protobuf" and is_like_export(texts, head):
+        return ()
+    # The value of a folder does not count, because a line of totals has it too.
+    key = texts.release.identifying
     return [name for name in key if name in head.columns or name + AS_JSON in head.columns] or None
 
 
@@ -318,8 +322,7 @@ def _rows_above(texts: TextRows[Any], head: Head) -> list[BadRow]:
 def _is_row(texts: TextRows[Any], columns: Sequence[str], cells: Sequence[str], *, is_filled: bool) -> bool:
     """Return True if a record above the header fits the fields, and has more or other values than a title."""
     fields = texts.records.fields
-    pairs = itertools.zip_longest(columns, cells, fillvalue="")
-    given = {name: cell.strip() for name, cell in pairs if name in fields}
+    given = {name: cell.strip() for name, cell in zip(columns, cells, strict=True) if name in fields}
     has_typed_value = any(cell and str not in (fields[name].classes or (str,)) for name, cell in given.items())
     # Without the release, the conversions add no notes to the load's report.
     silent = TextRows(texts.records, null=texts.null or None)

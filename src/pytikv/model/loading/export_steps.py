@@ -168,6 +168,7 @@ class TextFiles:
         self._is_packed = is_packed
         self._texts = texts = TextRows(rows.records, null=null)
         self._head = b"" if self._is_json else csv.header(texts.header).encode()
+        self._key_at = [at for at, name in enumerate(texts.fields) if name in rows.schema.key_fields]
         self._read_object = ObjectReader(texts, texts.note)
         self._read_cells = texts.columns(texts.header).one
         self._read_back = ReadBack(rows.records, rows.schema.key_fields, format)
@@ -193,7 +194,7 @@ class TextFiles:
             return b"".join([line + b"\n" for line in objects])
         cells = [self._texts.to_cells(row, key=self._rows.schema.key_fields) for row in rows]
         self._read_back.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
-        return "".join(map(csv.line, cells)).encode("utf-8", "surrogateescape")
+        return "".join([csv.line(row, self._key_at) for row in cells]).encode("utf-8", "surrogateescape")
 
     def _as_read(self, cell: str | None) -> str:
         if cell is None:

@@ -425,7 +425,8 @@ def _has_hash(value: object) -> bool:
 
 
 def _has_name(cls: type) -> bool:
-    return issubclass(cls, Enum) or hasattr(cls, "name")
+    has_extras = getattr(cls, "model_config", {}).get("extra") == "allow"
+    return issubclass(cls, Enum) or hasattr(cls, "name") or has_extras
 
 
 def name_of(field: R | Column) -> R | str:
