@@ -6,7 +6,7 @@ import io
 import json
 import sys
 import tempfile
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated
@@ -238,6 +238,26 @@ def test_an_export_with_semicolons_has_decimal_points(db, saved, tmp_path):
     for foreign in ("id;kg\r\n1;1.250\r\n", "id;kg\n141.000;2\n"):
         with pytest.raises(InvalidArgument, match="semicolons"):
             load(db, copies, saved(foreign))
+
+
+def test_floats_show_that_a_file_with_the_header_of_an_export_is_none(db, saved):
+    header = "code;area;price;country\n"
+    for row in ("a;141.264;980;NO\n", "a;1.250;;NO\n"):
+        with pytest.raises(InvalidArgument, match="semicolons"):
+            load(db, plots, saved(header + row))
+    load(db, plots, saved(header + "a;141.264;1.125;NO\n"))
+    assert plots.get(db, "a").area == 141.264
+
+
+def test_an_empty_key_of_a_message_is_reported(db, saved):
+    report = load(db, Table("value", EnumValue, key="number"), saved("name,number,options\nzero,,\n"))
+    assert report.notes[0] == "line 2: column 'number' is empty, but is a part of the key"
+
+
+def test_the_time_zone_leaves_a_day_alone(db):
+    cls = pydantic.create_model("Plan", id=(int, ...), days=(list[pydantic.AwareDatetime | date], ...))
+    load(db, table := Table("plan", cls, key="id"), [{"id": 1, "days": ["2026-01-01"]}], time_zone="+01:00")
+    assert table.get(db, 1).days == [date(2026, 1, 1)]
 
 
 def test_other_columns_of_other_files_show_the_decimal_mark(db, saved, tmp_path):

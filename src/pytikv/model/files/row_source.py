@@ -8,7 +8,6 @@ import itertools
 import os
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from decimal import Decimal
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
@@ -16,7 +15,7 @@ from pytikv.calls.iterators import note_committed
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import ParquetRows, frame_reader, frame_rows, is_frame, open_frame
 from pytikv.model.files.bookmarks import Bookmark
-from pytikv.model.files.column_forms import ColumnForms
+from pytikv.model.files.column_forms import ColumnForms, Semicolons
 from pytikv.model.files.columns import Numbered, Pieces, read_by_pieces, read_each
 from pytikv.model.files.folder_columns import FolderColumns, wanted_beside
 from pytikv.model.files.json_objects import ObjectReader
@@ -236,18 +235,11 @@ def csv_pieces(
     return read_csv(source, wanted, note, reading.delimiter, reading.columns, texts.nulls, optional, after_line)
 
 
-def points_in_doubt(texts: TextRows[Any], source: Source, head: Head) -> Sequence[str]:
-    """Return the columns in which the separator of a file suggests that `1.250` is 1250.
-
-    Spreadsheets write semicolons where the comma is the decimal mark. Dumps of databases and our exports have decimal
-    points whatever their separator is, but an export writes no point in an int.
-    """
+def semicolons_of(texts: TextRows[Any], source: Source, head: Head) -> Semicolons:
+    """Return what the separator says about decimal marks. The dump of a database has points whatever it is."""
     if head.delimiter != ";" or source.delimiter is not None:
-        return ()
-    if not is_like_export(texts, head):
-        return head.columns
-    fields = texts.records.fields.values()
-    return [field.name for field in fields if {float, Decimal}.isdisjoint(field.classes or ())]
+        return Semicolons.NONE
+    return Semicolons.LIKE_EXPORT if is_like_export(texts, head) else Semicolons.FOREIGN
 
 
 def is_like_export(texts: TextRows[Any], head: Head) -> bool:
@@ -286,12 +278,15 @@ def _csv_rows(
         pieces = without_marks(pieces, texts.nulls, texts.note)
     folders = FolderColumns(texts, in_path, start.partitions or {}, head.columns)
     records = _without_first(_watched(texts, head, pieces, folders), start.skip - mark.rows)
-    detector = ColumnForms(texts.records, head.columns, texts.given, in_doubt=points_in_doubt(texts, source, head))
+    detector = ColumnForms(texts.records, head.columns, texts.given, semicolons_of(texts, source, head))
     if source.again is None:
         records, forms = detector.checked(records), detector.given
     else:
         forms = _forms_of(source, detector, bookmark, pieces_of, texts.note)
-    reader = texts.columns([*folders.values, *head.columns], forms | folders.forms(), key=_needed_key(texts, head))
+    key = _needed_key(texts, head)
+    if key == () and texts.release:
+        records = EmptyCells(set(texts.release.key) - set(texts.release.text_keys), texts.note).watched(head, records)
+    reader = texts.columns([*folders.values, *head.columns], forms | folders.forms(), key=key)
     return read_by_pieces(folders.added_to(records), reader)
 
 

@@ -114,7 +114,8 @@ def read_in_zone(read: Callable[[str], Any], hint: Any, zone: datetime.tzinfo, t
 def with_needed_zones(value: Any, hint: Any, zone: datetime.tzinfo) -> Any:
     """Return a copy of unvalidated input in which the times that must have a zone have one. Raises ValueError."""
     if isinstance(value, (str, datetime.datetime)):
-        return _aware(value, zone) if _is_aware(hint) and str not in arms(hint) else value
+        is_day = datetime.date in arms(hint) and isinstance(value, str) and ":" not in value
+        return _aware(value, zone) if _is_aware(hint) and str not in arms(hint) and not is_day else value
     for arm in arms(hint):
         if isinstance(value, Mapping):
             value = {name: with_needed_zones(item, _member_hint(arm, name), zone) for name, item in value.items()}
