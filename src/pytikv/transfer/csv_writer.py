@@ -2,7 +2,7 @@
 
 A cell is quoted if it is blank or contains the separator, a quote or a line end. If a file has nulls, texts that look
 like null are quoted too, so that pytikv and PostgreSQL can distinguish them. With `\\N` as null, so are texts with a
-backslash. A row with the names of the columns is quoted, because a reader would take it for a second header.
+backslash. A row with the names of the columns has its first cell quoted, which tells it from a second header.
 """
 
 from __future__ import annotations
@@ -72,19 +72,21 @@ class CsvWriter:
         self._header = Header(names, line.count('"'))
         return line
 
-    def line(self, cells: Sequence[str | None]) -> str:
-        """Return the line of a record."""
+    def line(self, cells: Sequence[str | None], key: Sequence[int] = ()) -> str:
+        """Return the line of a record. `key`: the positions of its key, which a load refuses if all are empty."""
         is_alone = len(cells) == 1
         written = [self._cell(text, is_alone) for text in cells]
+        if key and not written[key[0]] and not any(written[at] for at in key):
+            written[key[0]] = "NULL"
         if self._header.is_spelled_by(written):
             written = self._unlike_header(written)
         return self._delimiter.join(written) + "\n"
 
     def _unlike_header(self, written: list[str]) -> list[str]:
-        quoted = [cell if cell == self._null or cell.startswith('"') else _quoted(cell) for cell in written]
-        if "".join(quoted).count('"') != self._header.quotes:
-            return quoted
-        return [quoted[0], *written[1:]]
+        if '"' in "".join(written):
+            return written
+        at = next((at for at, cell in enumerate(written) if cell != self._null), 0)
+        return [*written[:at], _quoted(written[at]), *written[at + 1 :]]
 
     def _cell(self, text: str | None, is_alone: bool) -> str:
         if text is None:

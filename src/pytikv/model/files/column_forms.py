@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import enum
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -22,13 +23,27 @@ from pytikv.transfer.csv_rows import BadRow, Note
 _DAY_OR_MONTH_FIRST: Final = re.compile(r"\n\s*\d\d?[./-]")
 _THREE_DIGITS: Final = re.compile(r"\.[^\n]{3}\n")
 _TWO_POINTS: Final = re.compile(r"\.[^.\n]*\.")
+_NOT_EXPORTED: Final = {float: re.compile(r"\n-?\d+(?:\.\d+0)?\n"), int: re.compile(r"\.")}
+"""What no export writes: a float without a point or with a needless zero, and an int with a point."""
+
+
+class Semicolons(enum.Enum):
+    """Whether semicolons separate the cells. Spreadsheets write them where the comma is the decimal mark."""
+
+    NONE = enum.auto()
+    FOREIGN = enum.auto()
+    LIKE_EXPORT = enum.auto()
+    """The file begins as an export does, which has decimal points. Its numbers may still show that it is none."""
 
 
 class ColumnForm:
     """Detects the format of a column: call `look` for all values, then `form`."""
 
-    def __init__(self, name: str, *, has_dates: bool) -> None:
+    def __init__(self, name: str, *, has_dates: bool, not_exported: re.Pattern[str] | None = None) -> None:
         self.name = name
+        self._not_exported = not_exported
+        self.is_foreign = False
+        """Whether a value has matched `not_exported`."""
         self._doubtful = ""
         self._clear: dict[str, str] = {}  # an example of each format
         self.has_dates = has_dates
@@ -38,6 +53,8 @@ class ColumnForm:
     def look(self, texts: Sequence[str]) -> None:
         """Take some values into account."""
         joined = "\n" + "\n".join(texts) + "\n"
+        if self._not_exported is not None and not self.is_foreign:
+            self.is_foreign = self._not_exported.search(joined) is not None
         if self.has_dates:
             if _DAY_OR_MONTH_FIRST.search(joined):
                 self._look_at_each(texts, orders_of)
@@ -107,16 +124,18 @@ class ColumnForms:
     """Detects date orders and decimal marks that are not `given`. Raises UnclearColumn for an ambiguous column."""
 
     def __init__(
-        self, records: Records[Any], columns: Sequence[str], given: Form, *, has_semicolons: bool = False
+        self, records: Records[Any], columns: Sequence[str], given: Form, semicolons: Semicolons = Semicolons.NONE
     ) -> None:
-        self._has_semicolons = has_semicolons
+        self._semicolons = semicolons
         self.given = dict.fromkeys(columns, given)
         self._zone = given.zone
         self._looks: list[tuple[int, ColumnForm]] = []
         for at, name in enumerate(columns):
             field = records.fields.get(name)
             if field and ((has_dates(field) and not given.order) or (has_numbers(field) and not given.decimal)):
-                self._looks.append((at, ColumnForm(name, has_dates=has_dates(field))))
+                classes = (field.classes or ()) if semicolons is Semicolons.LIKE_EXPORT else ()
+                pattern = next((found for cls, found in _NOT_EXPORTED.items() if cls in classes), None)
+                self._looks.append((at, ColumnForm(name, has_dates=has_dates(field), not_exported=pattern)))
 
     def of_file(self, pieces: Pieces, note: Note) -> dict[str, Form]:
         """Return the format of each column. The rows are read only if a format must be detected."""
@@ -150,14 +169,18 @@ class ColumnForms:
         self._refuse_points_with_semicolons()
         return self.given | {one.name: one.form()._replace(zone=self._zone) for one in self.columns}
 
-    def _pointed(self) -> ColumnForm | None:
-        """Return a column with a value such as `1.250`, and none that shows its decimal mark."""
-        return next((one for _, one in self._looks if one.pointed and not one.shown and not one.is_ambiguous), None)
+    def pointed(self) -> list[ColumnForm]:
+        """Return the columns with a value such as `1.250`, and none that shows their decimal mark."""
+        return [one for _, one in self._looks if one.pointed and not one.shown and not one.is_ambiguous]
+
+    def showing(self, mark: str) -> ColumnForm | None:
+        """Return a column with a value that shows this decimal mark."""
+        return next((one for _, one in self._looks if mark in one.shown), None)
 
     def refuse_points(self) -> None:
         """Raise UnclearColumn if the point of `1.250` may separate thousands, because another column has `2,5`."""
-        column = self._pointed()
-        other = next((one for one in self.columns if "," in one.shown), None) if column else None
+        column = next(iter(self.pointed()), None)
+        other = self.showing(",") if column else None
         if column and other:
             raise UnclearColumn(
                 f"column {column.name!r} contains {column.pointed!r}, but column {other.name!r} has a decimal comma, "
@@ -165,9 +188,9 @@ class ColumnForms:
             )
 
     def _refuse_points_with_semicolons(self) -> None:
-        # Spreadsheets write semicolons where the comma is the decimal mark.
-        column = self._pointed() if self._has_semicolons else None
-        if column and not any("." in one.shown for one in self.columns):
+        is_foreign = self._semicolons is Semicolons.FOREIGN or any(one.is_foreign for _, one in self._looks)
+        column = next(iter(self.pointed()), None) if is_foreign else None
+        if column and not self.showing("."):
             raise UnclearColumn(
                 f"column {column.name!r} contains {column.pointed!r} in a file with semicolons: {WHICH_MARK}"
             )
@@ -222,7 +245,21 @@ def forms_of_files(files: Mapping[str, ColumnForms], note: Note) -> dict[str, An
             undecided[_kind(column)][name] = column
     for kind in clear | undecided:
         _decide_column(clear[kind], undecided[kind], note)
+    _decide_by_other_columns(files)
     return {name: _decided(name, file) for name, file in files.items()}
+
+
+def _decide_by_other_columns(files: Mapping[str, ColumnForms]) -> None:
+    """Judge a `1.250` that its column has not explained in any file by the other columns of all files."""
+    comma = next((name for name, file in files.items() if file.showing(",")), None)
+    point = next(filter(None, (file.showing(".") for file in files.values())), None)
+    for name, file in files.items():
+        for column in () if file.showing(".") else file.pointed():
+            if comma is not None:
+                cause = f"its points may separate thousands, because {comma} has a decimal comma"
+                raise changed_by_neighbours(column.name, [name], cause, "pass decimal='comma'")
+            if point is not None:
+                column.follow(point)
 
 
 def changed_by_neighbours(column: str, files: Sequence[str], cause: str, advice: str) -> UnclearColumn:
