@@ -229,24 +229,15 @@ class Parcel:
     kg: Decimal
 
 
-def test_an_export_with_semicolons_has_decimal_points(db, saved, tmp_path):
+def test_an_export_with_semicolons_is_as_ambiguous_as_any_such_file(db, saved, tmp_path):
     parcels, copies = Table("parcel", Parcel, key="id"), Table("copy", Parcel, key="id")
     parcels.put(db, Parcel(1, Decimal("1.250")))
     export(db, parcels, tmp_path / "out.csv", delimiter=";")
-    load(db, copies, tmp_path / "out.csv")
+    for path in (tmp_path / "out.csv", saved("id;kg\r\n1;1.250\r\n")):
+        with pytest.raises(InvalidArgument, match=r"semicolons.*decimal='point'"):
+            load(db, copies, path)
+    load(db, copies, tmp_path / "out.csv", decimal="point")
     assert rows_of(db, copies) == rows_of(db, parcels)
-    for foreign in ("id;kg\r\n1;1.250\r\n", "id;kg\n141.000;2\n"):
-        with pytest.raises(InvalidArgument, match="semicolons"):
-            load(db, copies, saved(foreign))
-
-
-def test_floats_show_that_a_file_with_the_header_of_an_export_is_none(db, saved):
-    header = "code;area;price;country\n"
-    for row in ("a;141.264;980;NO\n", "a;1.250;;NO\n"):
-        with pytest.raises(InvalidArgument, match="semicolons"):
-            load(db, plots, saved(header + row))
-    load(db, plots, saved(header + "a;141.264;1.125;NO\n"))
-    assert plots.get(db, "a").area == 141.264
 
 
 def test_an_empty_key_of_a_message_is_reported(db, saved):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import enum
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -23,27 +22,13 @@ from pytikv.transfer.csv_rows import BadRow, Note
 _DAY_OR_MONTH_FIRST: Final = re.compile(r"\n\s*\d\d?[./-]")
 _THREE_DIGITS: Final = re.compile(r"\.[^\n]{3}\n")
 _TWO_POINTS: Final = re.compile(r"\.[^.\n]*\.")
-_NOT_EXPORTED: Final = {float: re.compile(r"\n-?\d+(?:\.\d+0)?\n"), int: re.compile(r"\.")}
-"""What no export writes: a float without a point or with a needless zero, and an int with a point."""
-
-
-class Semicolons(enum.Enum):
-    """Whether semicolons separate the cells. Spreadsheets write them where the comma is the decimal mark."""
-
-    NONE = enum.auto()
-    FOREIGN = enum.auto()
-    LIKE_EXPORT = enum.auto()
-    """The file begins as an export does, which has decimal points. Its numbers may still show that it is none."""
 
 
 class ColumnForm:
     """Detects the format of a column: call `look` for all values, then `form`."""
 
-    def __init__(self, name: str, *, has_dates: bool, not_exported: re.Pattern[str] | None = None) -> None:
+    def __init__(self, name: str, *, has_dates: bool) -> None:
         self.name = name
-        self._not_exported = not_exported
-        self.is_foreign = False
-        """Whether a value has matched `not_exported`."""
         self._doubtful = ""
         self._clear: dict[str, str] = {}  # an example of each format
         self.has_dates = has_dates
@@ -53,8 +38,6 @@ class ColumnForm:
     def look(self, texts: Sequence[str]) -> None:
         """Take some values into account."""
         joined = "\n" + "\n".join(texts) + "\n"
-        if self._not_exported is not None and not self.is_foreign:
-            self.is_foreign = self._not_exported.search(joined) is not None
         if self.has_dates:
             if _DAY_OR_MONTH_FIRST.search(joined):
                 self._look_at_each(texts, orders_of)
@@ -124,18 +107,16 @@ class ColumnForms:
     """Detects date orders and decimal marks that are not `given`. Raises UnclearColumn for an ambiguous column."""
 
     def __init__(
-        self, records: Records[Any], columns: Sequence[str], given: Form, semicolons: Semicolons = Semicolons.NONE
+        self, records: Records[Any], columns: Sequence[str], given: Form, *, has_semicolons: bool = False
     ) -> None:
-        self._semicolons = semicolons
+        self._has_semicolons = has_semicolons
         self.given = dict.fromkeys(columns, given)
         self._zone = given.zone
         self._looks: list[tuple[int, ColumnForm]] = []
         for at, name in enumerate(columns):
             field = records.fields.get(name)
             if field and ((has_dates(field) and not given.order) or (has_numbers(field) and not given.decimal)):
-                classes = (field.classes or ()) if semicolons is Semicolons.LIKE_EXPORT else ()
-                pattern = next((found for cls, found in _NOT_EXPORTED.items() if cls in classes), None)
-                self._looks.append((at, ColumnForm(name, has_dates=has_dates(field), not_exported=pattern)))
+                self._looks.append((at, ColumnForm(name, has_dates=has_dates(field))))
 
     def of_file(self, pieces: Pieces, note: Note) -> dict[str, Form]:
         """Return the format of each column. The rows are read only if a format must be detected."""
@@ -188,8 +169,8 @@ class ColumnForms:
             )
 
     def _refuse_points_with_semicolons(self) -> None:
-        is_foreign = self._semicolons is Semicolons.FOREIGN or any(one.is_foreign for _, one in self._looks)
-        column = next(iter(self.pointed()), None) if is_foreign else None
+        # Spreadsheets write semicolons where the comma is the decimal mark.
+        column = next(iter(self.pointed()), None) if self._has_semicolons else None
         if column and not self.showing("."):
             raise UnclearColumn(
                 f"column {column.name!r} contains {column.pointed!r} in a file with semicolons: {WHICH_MARK}"

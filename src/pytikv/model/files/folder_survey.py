@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.files.column_forms import ColumnForms, Semicolons, changed_by_neighbours, forms_of_files
+from pytikv.model.files.column_forms import ColumnForms, changed_by_neighbours, forms_of_files
 from pytikv.model.files.columns import Pieces
 from pytikv.model.files.json_objects import ObjectReader
 from pytikv.model.files.parquet_folders import partitions_above
-from pytikv.model.files.row_source import Reading, checked_format, csv_pieces, semicolons_of
+from pytikv.model.files.row_source import Reading, checked_format, csv_pieces, has_semicolons
 from pytikv.model.files.text_rows import AS_JSON, TextRows
 from pytikv.transfer.csv_rows import BadRow, Note
 from pytikv.transfer.dialects import Dialect, advice_for, choose_dialect, choose_dialects
@@ -119,15 +119,13 @@ def take_look(look: Look, path: str, texts: TextRows[Any], reading: Reading) -> 
                 return Columns(look.name, "", _forms_in(texts, texts.fields, _json_pieces(texts, source)))
             plain = converted(source, look.dialect, reading.given)
             head, pieces = csv_pieces(texts, plain, reading, _ignore, partitions_above(path))
-            forms = _forms_in(texts, head.columns, pieces, semicolons_of(texts, plain, head))
+            forms = _forms_in(texts, head.columns, pieces, semicolons=has_semicolons(plain, head))
             return Columns(look.name, head.delimiter, forms)
     return None
 
 
-def _forms_in(
-    texts: TextRows[Any], columns: Sequence[str], pieces: Pieces, semicolons: Semicolons = Semicolons.NONE
-) -> ColumnForms:
-    forms = ColumnForms(texts.records, columns, texts.given, semicolons)
+def _forms_in(texts: TextRows[Any], columns: Sequence[str], pieces: Pieces, *, semicolons: bool = False) -> ColumnForms:
+    forms = ColumnForms(texts.records, columns, texts.given, has_semicolons=semicolons)
     forms.look(pieces)
     return forms
 

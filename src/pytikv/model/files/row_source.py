@@ -15,7 +15,7 @@ from pytikv.calls.iterators import note_committed
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.files.arrow_input import ParquetRows, frame_reader, frame_rows, is_frame, open_frame
 from pytikv.model.files.bookmarks import Bookmark
-from pytikv.model.files.column_forms import ColumnForms, Semicolons
+from pytikv.model.files.column_forms import ColumnForms
 from pytikv.model.files.columns import Numbered, Pieces, read_by_pieces, read_each
 from pytikv.model.files.folder_columns import FolderColumns, wanted_beside
 from pytikv.model.files.json_objects import ObjectReader
@@ -235,11 +235,9 @@ def csv_pieces(
     return read_csv(source, wanted, note, reading.delimiter, reading.columns, texts.nulls, optional, after_line)
 
 
-def semicolons_of(texts: TextRows[Any], source: Source, head: Head) -> Semicolons:
-    """Return what the separator says about decimal marks. The dump of a database has points whatever it is."""
-    if head.delimiter != ";" or source.delimiter is not None:
-        return Semicolons.NONE
-    return Semicolons.LIKE_EXPORT if is_like_export(texts, head) else Semicolons.FOREIGN
+def has_semicolons(source: Source, head: Head) -> bool:
+    """Return True if the separator suggests decimal commas. The dump of a database has points whatever it is."""
+    return head.delimiter == ";" and source.delimiter is None
 
 
 def is_like_export(texts: TextRows[Any], head: Head) -> bool:
@@ -278,7 +276,7 @@ def _csv_rows(
         pieces = without_marks(pieces, texts.nulls, texts.note)
     folders = FolderColumns(texts, in_path, start.partitions or {}, head.columns)
     records = _without_first(_watched(texts, head, pieces, folders), start.skip - mark.rows)
-    detector = ColumnForms(texts.records, head.columns, texts.given, semicolons_of(texts, source, head))
+    detector = ColumnForms(texts.records, head.columns, texts.given, has_semicolons=has_semicolons(source, head))
     if source.again is None:
         records, forms = detector.checked(records), detector.given
     else:
