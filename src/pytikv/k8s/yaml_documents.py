@@ -45,7 +45,7 @@ class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # yaml has no annotations
     def compose_node(self, parent: Any, index: Any) -> Any:
         event = self.peek_event()
         if isinstance(event, yaml.AliasEvent):
-            node = super().compose_node(parent, index)
+            node: Any = super().compose_node(parent, index)
             self._count_alias(node)
             return node
 
@@ -56,7 +56,7 @@ class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # yaml has no annotations
             self._depth += 1
             self._extent.add(nodes=1, depth=self._depth)
         self._deepest = self._depth
-        node: Any = super().compose_node(parent, index)
+        node = super().compose_node(parent, index)
         if node.tag in _NUMBER_TAGS and len(node.value) > _MAX_NUMBER_CHARS:
             raise LimitExceeded(f"has a number of more than {_MAX_NUMBER_CHARS:,} characters: put it in quotes")
         if event.anchor is not None:

@@ -166,7 +166,7 @@ class EmptyCells:
             if count > 1:
                 self._note(f"column {column!r} of the key is empty in {count:,} rows")
 
-    def watched(self, head: Head, pieces: Iterable[Piece | BadRow]) -> Iterator[Piece | BadRow]:
+    def watched(self, head: Head, pieces: Iterable[Any]) -> Iterator[Any]:
         """Yield the records of a file, and report their empty cells."""
         columns = [(at, name) for at, name in enumerate(head.columns) if name in self.counts]
         for piece in pieces:

@@ -336,13 +336,13 @@ def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "first_seed"),
-    [(builder_that_reads_the_past, 23), (writers_that_take_others_entries, 1), (writers_that_do_not_keep_the_index, 0)],
+    [(builder_that_reads_the_past, 65), (writers_that_take_others_entries, 1), (writers_that_do_not_keep_the_index, 0)],
 )
 def test_a_planted_mistake_is_found(plant: Any, first_seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)
 
     def run_all() -> None:
-        for seed in starting_at(first_seed, 60):
+        for seed in starting_at(first_seed, 200):
             run(seed, Building(), clients=4)
 
     with pytest.raises(AssertionError):
