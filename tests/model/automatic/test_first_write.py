@@ -233,6 +233,18 @@ def test_a_migration_that_owns_the_table_ends_additions(db, migrations):
         new.build_index(db, "city")
 
 
+def test_a_first_migration_that_a_stored_row_does_not_fit_is_made_from_the_store(db, migrations):
+    wide, narrow = table(nick=(str | None, None)), table(nick=TEXT)
+    wide.put(db, wide.cls(1))
+    path = migrations.make([narrow], "initial")
+    with pytest.raises(SchemaError, match="--from-store"):
+        migrations.apply(db)
+    path.unlink()
+    migrations.make([narrow], "initial", from_store=db)
+    migrations.apply(db)
+    assert wide.get(db, 1).nick is None
+
+
 def test_a_first_migration_must_keep_the_stored_defaults_and_rules(db, migrations):
     first = table()
     first.put(db, first.cls(1))

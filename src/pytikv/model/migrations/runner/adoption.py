@@ -106,7 +106,7 @@ async def check_adoption(
         "this one with the deployed classes. If it has those, and only some older rows differ, rewrite these rows first"
     )
     reason = "; ".join(_differences(schema, past, step.upgrade))
-    if reason and past.schema is not None:
+    if past.schema is not None:
         advice = "Write the file again with pytikv schema make initial --from-store, and leave changes to a later one"
     upgrade = step.upgrade if not reason and await _has_due_rows(db, step, past, pace) else {}
     # These rows get their own error, because the advice to rewrite them would lose the conversion.
