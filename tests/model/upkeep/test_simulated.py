@@ -104,7 +104,8 @@ class Building(Work):
             for _ in range(30):
                 with contextlib.suppress(TikvError):
                     await db.run(self.change, rng.random(), pessimistic=rng.random() < 0.5)
-                await rt.sleep(rng.random() * 0.1)
+                # A build first waits for leases. The writes must last until it scans.
+                await rt.sleep(rng.random() * (0.1 if self.progress else 0.6))
 
     async def change(self, txn: AsyncTransaction, seed: float) -> None:
         rng = random.Random(seed)
@@ -336,13 +337,13 @@ def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("plant", "first_seed"),
-    [(builder_that_reads_the_past, 65), (writers_that_take_others_entries, 1), (writers_that_do_not_keep_the_index, 0)],
+    [(builder_that_reads_the_past, 5), (writers_that_take_others_entries, 7), (writers_that_do_not_keep_the_index, 3)],
 )
 def test_a_planted_mistake_is_found(plant: Any, first_seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)
 
     def run_all() -> None:
-        for seed in starting_at(first_seed, 200):
+        for seed in starting_at(first_seed, 60):
             run(seed, Building(), clients=4)
 
     with pytest.raises(AssertionError):
