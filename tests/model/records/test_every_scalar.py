@@ -146,7 +146,8 @@ def test_every_file_format(scalar, db, tmp_path):
     sources = {name: tmp_path / f"rows.{name}" for name in ("csv", "jsonl", "parquet")}
     for path in sources.values():
         export(db, table, path)
-    with sources["csv"].open(encoding="utf-8", newline="") as file:
+    export(db, table, tmp_path / "cells.csv", spreadsheet=False)
+    with (tmp_path / "cells.csv").open(encoding="utf-8", newline="") as file:
         cells = list(csv.reader(file))
     # All cells are texts, so the kind of workbook does not affect how a type is read.
     suffix = ("xlsx", "xls", "ods")[SCALARS.index(scalar) % 3]

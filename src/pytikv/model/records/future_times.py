@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from pytikv.introspection.libraries import has_pydantic_schema, pydantic_schema
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import reachable
@@ -31,7 +32,7 @@ def _requires_future(hint: Any) -> bool:
     if getattr(hint, "__name__", "") in _FUTURE_TYPES:
         return True
     # Only pydantic's own schema shows the constraint of `Annotated[AwareDatetime, FutureDatetime]`.
-    waiting: list[Any] = [getattr(hint, "__pydantic_core_schema__", None)]
+    waiting: list[Any] = [pydantic_schema(hint)] if has_pydantic_schema(hint) else []
     seen: set[int] = set()
     while waiting:
         part = waiting.pop()
