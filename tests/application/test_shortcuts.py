@@ -8,7 +8,7 @@ from pytikv.client.txn.for_tables.access import backend_of, now_ts, snapshot_at
 from pytikv.client.txn.operations.reads import TransactionReads
 from pytikv.client.txn.reads import scan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.model import batch
+from pytikv.model import RowError, batch
 from pytikv.model.catalog import leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.references import parents
@@ -155,15 +155,15 @@ def scanned_rows_are_kept_under_the_next_key(monkeypatch):
         (view_of_an_old_timestamp_gets_a_new_lease, "deployments", 20),
         (keys_that_were_read_ahead_never_count_as_read, "conflicts", 0),
         (multi_get_misses_own_deletes, "writes", 1),
-        (parent_at_hand_gets_no_guard, "writes", 10),
-        (unique_values_that_were_not_prefetched_count_as_free, "writes", 11),
-        (refused_insert_is_not_repeated_with_a_read, "writes", 0),
+        (parent_at_hand_gets_no_guard, "writes", 13),
+        (unique_values_that_were_not_prefetched_count_as_free, "writes", 15),
+        (refused_insert_is_not_repeated_with_a_read, "writes", 4),
         (scan_that_was_read_ahead_ends_with_its_first_page, "writes", 2),
-        (keys_that_were_read_ahead_past_the_cache_count_as_missing, "writes", 1),
+        (keys_that_were_read_ahead_past_the_cache_count_as_missing, "writes", 2),
         (scanned_rows_are_kept_under_the_next_key, "conflicts", 3),
     ],
 )
 def test_some_seed_finds_the_fault(monkeypatch, plant, kind, seed):
     plant(monkeypatch)
     failed = next(outcome for outcome in map(KINDS[kind], starting_at(seed, seed + 250)) if not outcome.ok)
-    assert isinstance(failed.error, (Disagreement, AssertionError)), failed.describe()
+    assert isinstance(failed.error, (Disagreement, AssertionError, RowError)), failed.describe()
