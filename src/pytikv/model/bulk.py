@@ -180,8 +180,6 @@ def load(
     """Write rows into a table, replacing rows with the same keys. The written rows stay if the load stops.
 
     Args:
-        db: The client.
-        table: The table.
         rows: Records, mappings by field name, a data frame, an Arrow stream, a folder of Parquet or text files, or the
             name of a file in a `format`. A text file may be packed as `.gz` or `.zip`; `-` is standard input.
         format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls", "ods", or "dump", as `COPY` writes it. None: detected.
@@ -214,12 +212,10 @@ def load(
         IncompleteWrite: It has stopped at a bad row, an error or a loss that was not allowed. `result` is the report.
         InvalidArgument: The columns do not fit the class, or the load allows no `checkpoint` or no `executor`.
         WorkerFailed: A worker has died.
-        ConfigError: The format needs an extra that is not installed.
-        OSError: The file cannot be read.
+        ConfigError: The format needs an extra that is not installed. An unreadable file raises OSError.
     """
     reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
-    if not spreadsheet:
-        reading = reading._replace(spreadsheet=False)
+    reading = reading if spreadsheet else reading._replace(spreadsheet=False)
     options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency, null)
     return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor, rate))
 

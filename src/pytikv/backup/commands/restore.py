@@ -73,8 +73,7 @@ def restore(
 ) -> Report:
     """Write a backup into a store that has no data in the backup's range. No program may use that range meanwhile.
 
-    A restore is not atomic. The function `unfinished` reports an incomplete one, and the same call continues it.
-    While a restore of a whole keyspace is incomplete, `connect` raises RestoreUnfinished, so pass a URL to continue.
+    A restore is not atomic. `unfinished` reports an incomplete one, and the same call with a URL continues it.
 
     Args:
         source: The folder of the backup: a path, or a URL of fsspec.
@@ -95,17 +94,15 @@ def restore(
         skip_damaged: Restore what the sound files hold, and raise PartsLost at the end if anything is or may be lost.
         identity: For an encrypted backup: the path of an age identity file, or the secret key itself.
         allow_partial: Restore a range although it has only a part of a table. That table then needs a repair.
-        to: The moment, if the backup has a log: a timestamp, a datetime with a zone, "latest" for the end of the log,
-            or "backup" for the full backup alone. The default is the moment of the unfinished restore that this call
-            continues, or else the end of the log. A new restore into the logged keyspace itself has no default.
+        to: A timestamp, a datetime with a zone, "latest" for the end of the log, or "backup" for the full backup alone.
+            Default: the moment of a continued restore, or else "latest". The logged keyspace itself has no default.
         executor: Its workers write, in place of `jobs` threads. They must reach the store, the folder and `identity`.
 
     Raises:
         BackupDamaged: A file is missing or damaged. Nothing of a damaged part is written.
         RangeChanged: Another program has written into the range. The restore overwrites none of that.
         TakenOver: Another run has continued or discarded this one.
-        BackupError: The range has data, the store cannot hold the backup's data, its clock is behind the backup, or
-            `to` is missing or outside the log.
+        BackupError: The range has data, the store's API or clock does not suit the backup, or `to` is missing or wrong.
     """
     request = RestoreRequest(
         source=source,

@@ -108,10 +108,7 @@ def backup(
         folder = stack.enter_context(Folder(destination, storage_options))
         folder.check_name()
         source = stack.enter_context(open_store(store, must_exist=True))
-        if kind == "auto":
-            scope = dataclasses.replace(scope, kind=source.apparent_kind(scope.keys))
-        if ts is None:
-            source.refuse_unread_raw_keys(scope.kind, scope.keys)
+        scope = _checked_scope(source, scope, is_auto=kind == "auto", is_present=ts is None)
         follower = None if options is None else Follower(source, scope, options, job)
         sizes = {} if follower is None else folder.files()
         job.report.continued = MANIFEST in sizes and (PLAN in sizes or logs.has_log(sizes))
@@ -122,6 +119,15 @@ def backup(
         if follower is not None:
             _follow(folder, sizes, source, follower, recipients, job)
     return job.finish()
+
+
+def _checked_scope(source: Store, scope: Scope, *, is_auto: bool, is_present: bool) -> Scope:
+    """Return the scope with the kind that "auto" stands for. Raises BackupError if it would leave out raw keys."""
+    if is_auto:
+        scope = dataclasses.replace(scope, kind=source.apparent_kind(scope.keys))
+    if is_present:
+        source.refuse_unread_raw_keys(scope.kind, scope.keys)
+    return scope
 
 
 def _save(run: _Run, at: Timestamp | None, *, start_over: bool) -> None:

@@ -34,6 +34,14 @@ if TYPE_CHECKING:
     from pytikv import RawClient
 
 OnBad = Literal["stop", "skip"]
+EncodingsOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="NAME",
+        help="Format of keys and values (text, escaped, hex or base64), or character encoding of the file, such as "
+        "cp1252. Repeat it to give both. Default: UTF-8, with escaped for files written by export.",
+    ),
+]
 
 
 @command(
@@ -56,14 +64,7 @@ def import_(
     format_: Annotated[Literal["csv", "dump", "jsonl", "xlsx", "xls", "ods", "xlsb"] | None, FORMAT] = None,
     null: Annotated[str | None, typer.Option(help="The text that means null in CSV. Default: \\N in a dump.")] = None,
     reading: InputFlags = InputFlags(),
-    encoding: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="NAME",
-            help="Format of keys and values (text, escaped, hex or base64), or character encoding of the file, such as "
-            "cp1252. Repeat it to give both. Default: UTF-8, with escaped for files written by export.",
-        ),
-    ] = None,
+    encoding: EncodingsOption = None,
     keep_last: Annotated[bool, typer.Option("--keep-last", help="Of the rows with one key, keep the last.")] = False,
     on_bad: Annotated[OnBad, typer.Option(help="After a bad row: stop, or report and skip it.")] = "stop",
     max_bad: Annotated[int, typer.Option(min=0, help="Maximum number of bad rows with --on-bad skip.")] = 1000,

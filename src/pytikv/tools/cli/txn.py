@@ -48,6 +48,15 @@ _VERBS = {
 _RANGE_VERBS = {"delete-prefix": ("PREFIX",), "delete-range": ("START", "END")}
 _Operation = tuple[str, list[bytes]]
 
+OperationsArgument = Annotated[
+    list[str],
+    typer.Argument(
+        metavar="OPERATION",
+        help="get KEY, scan PREFIX, put KEY VALUE, insert KEY VALUE, delete KEY, lock KEY. - reads standard input. "
+        "Alone: delete-prefix PREFIX, delete-range START END.",
+    ),
+]
+
 
 @command(
     "pytikv txn put account_a 70 put account_b 50",
@@ -56,14 +65,7 @@ _Operation = tuple[str, list[bytes]]
     "pytikv txn delete-prefix account_ --yes",
 )
 def txn(
-    operations: Annotated[
-        list[str],
-        typer.Argument(
-            metavar="OPERATION",
-            help="get KEY, scan PREFIX, put KEY VALUE, insert KEY VALUE, delete KEY, lock KEY. - reads standard input. "
-            "Alone: delete-prefix PREFIX, delete-range START END.",
-        ),
-    ],
+    operations: OperationsArgument,
     pessimistic: Annotated[bool, typer.Option("--pessimistic", help="Lock keys when they are written.")] = False,
     isolation: Annotated[
         Literal["SI", "serializable"] | None,

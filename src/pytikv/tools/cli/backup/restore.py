@@ -32,6 +32,10 @@ ReplaceOption = Annotated[
     bool, typer.Option("--replace", help="First delete the data that is in the way. Asks before it begins.")
 ]
 
+GiveUpOption = Annotated[
+    bool, typer.Option("--give-up", help="End an unfinished restore or copy, and keep what it has written.")
+]
+
 
 @command(
     "pytikv restore /mnt/nightly --url embedded:///var/lib/drill",
@@ -65,9 +69,7 @@ def restore(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
     to: ToOption = None,
-    give_up: Annotated[
-        bool, typer.Option("--give-up", help="End an unfinished restore or copy, and keep what it has written.")
-    ] = False,
+    give_up: GiveUpOption = False,
     workers: WorkerFlags = WorkerFlags(),
 ) -> None:
     """Write a backup, or one of its tables, into a store that has no data there.
@@ -102,9 +104,9 @@ def restore(
     )
     if replace:
         _refuse_empty(scope)
-    if replace and not yes:
-        names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
-        confirm_deletion(" and ".join(names) or f"{scope.keys_text()} in the backup's range", url)
+        if not yes:
+            names = [_table_text(name, request.scope.prefix) for name in request.names.values()]
+            confirm_deletion(" and ".join(names) or f"{scope.keys_text()} in the backup's range", url)
     try:
         with workers.executor() as executor:
             carry_out("restore", partial(run_restore, request), as_json=as_json, executor=executor)
