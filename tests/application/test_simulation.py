@@ -10,7 +10,6 @@ import pytest
 
 from pytikv import AsyncTransaction
 from pytikv.client.txn.serializable import read_log
-from pytikv.model.rows.row_checks import Checks
 from pytikv.tools.simulation import simulate
 from tests.application import runs
 from tests.application.runs import run_app, run_at, run_focused, seed_with
@@ -83,13 +82,6 @@ def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch)
     text = failed.describe()
     assert re.search(r"(?s)^seed \d+.*KEPT_BYTES.* = Table\(.*commit_ts.*found: .*expected: ", text)
     assert text.count("start_ts") <= 5 < len(failed.history)
-
-
-@pytest.mark.long
-def test_some_seed_finds_a_backfill_that_skips_checks_after_its_first_step(monkeypatch):
-    monkeypatch.setattr(Checks, "allows_plain_updates", True)
-    failed = next(outcome for outcome in map(KINDS["jobs"], starting_at(58, 500)) if not outcome.ok)
-    assert "CheckViolation" in failed.describe()
 
 
 @pytest.mark.long

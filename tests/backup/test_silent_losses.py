@@ -101,9 +101,9 @@ def test_a_value_is_saved_with_its_own_expiry(data, monkeypatch, query, before, 
 
     def disturbed(*args):
         monkeypatch.setattr(pytikv.RawClient, "batch_get_ttl", ask)
-        kv.delete(b"lock") if before is None else kv.put(b"lock", before, ttl=ttl)
+        kv.delete(b"lock") if before is None else kv.put(b"lock", before, ttl=ttl or None)
         found = ask(*args)
-        kv.put(b"lock", after, ttl=ttl)
+        kv.put(b"lock", after, ttl=ttl or None)
         return found
 
     with pytikv.RawClient.connect(source) as kv:

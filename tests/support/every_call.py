@@ -281,7 +281,7 @@ CALLS: dict[str, Use] = dict(
         txn("batch_get", KEYS),
         txn("batch_put", dict.fromkeys(KEYS, b"1")),
         txn("batch_delete", [b"b", b"z"]),
-        txn("delete_range", b"b", b"j"),
+        txn("delete_range", b"b", b"d"),
         ("Transaction.delete_prefix", delete_own_write),
         txn("scan", limit=5),
         txn("scan_prefix", b"s", batch_size=LONG),

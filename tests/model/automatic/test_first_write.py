@@ -50,6 +50,15 @@ def test_the_rules_of_the_first_class_bind_a_script_without_them(db):
     assert script.select().count(db) == 1
 
 
+def test_a_backfill_keeps_the_checks_after_its_first_step(db):
+    cls = record(id=int, credit=NUMBER)
+    one = Table("t", cls, key="id", checks={"credit": columns(cls).credit >= 0})
+    one.put_many(db, [cls(key, 5 if key < 8 else 0) for key in range(10)])
+    with pytest.raises(CheckViolation):
+        one.select().backfill(db, lambda row: {"credit": row.credit - 1}, batch=2)
+    assert one.get(db, 9).credit == 0
+
+
 def test_a_sweep_stores_the_schema_of_a_new_table(db):
     one = table(until=(datetime.datetime | None, None), options={"expires": "until"})
     assert one.sweep(db).changed == 0

@@ -24,7 +24,10 @@ def test_a_file_that_follows_its_neighbour_is_named(run, url, tmp_path):
     (folder / "a.tsv").write_text("id\tnote\tkg\n1\t\\N\t2,5\n")
     (folder / "b.tsv").write_text("id\tnote\tkg\n2\tC:\\new\t1.250\n")
     done = run("table", "load", "item", str(folder), "--tables", __name__)
-    assert done.code == 0
-    for text in ("column 'note' of b.tsv", "add --format dump", "column 'kg' of b.tsv", "add --decimal comma"):
-        assert text in done.err
+    assert done.code == 2
+    assert "column 'kg' of b.tsv" in done.err
+    assert "add --decimal comma" in done.err
+    done = run("table", "load", "item", str(folder), "--tables", __name__, "--decimal", "comma")
+    assert "b.tsv" in done.err
+    assert "add --format dump" in done.err
     assert "UserWarning" not in done.err

@@ -22,12 +22,12 @@ def test_traffic_runs_all_operations_and_its_totals_agree() -> None:
         report, runner = traffic.report, threading.Thread(target=traffic.run, args=(600,))
         runner.start()
         try:
-            until(lambda: len(report.calls) == 9 and report.calls["audit"] >= 30, 120)
+            until(lambda: len(report.calls) == 10 and report.calls["audit"] >= 30, 120)
         finally:
             traffic.stop()
             runner.join()
         assert Traffic(raw, db).run(0.05).summary()["seconds"] >= 0.05
-    assert len(report.calls) == 9
+    assert len(report.calls) == 10
     assert report.wrong_audits == 0
     assert set(report.errors) <= {"WriteConflict", "Deadlock", "KeyLocked"}
 

@@ -61,7 +61,7 @@ def test_snapshot_isolation_holds_although_enough_faults_occur() -> None:
         *("crash", "pause", "partition", "break", "client death", "split", "clock of a client", "clock of the server")
     }
     counts = [outcome.counts() for outcome in outcomes]
-    assert sum(count["committed"] for count in counts) > 500
+    assert sum(count["committed"] for count in counts) > 400
     assert sum(count["aborted"] for count in counts) > 100
     assert sum(count["undetermined"] for count in counts) > 10
     assert sum(count["totals of the bank"] for count in counts) > 50

@@ -83,6 +83,7 @@ class Traffic:
             ("transfer, optimistic", self._transfer, 15),
             ("transfer, pessimistic", lambda rng: self._transfer(rng, pessimistic=True), 15),
             ("audit", self._audit, 10),
+            ("transaction with retries", lambda rng: db.run(lambda txn: txn.get(rng.choice(_ACCOUNTS))), 5),
             ("page of a table", lambda _: airports.select().limit(_BATCH).page(db), 5),
         ]
         self.report = TrafficReport()
