@@ -18,7 +18,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 
 class Outcome(enum.Enum):
@@ -86,25 +86,28 @@ class TikvError(Exception):
         if retryable is not None:
             self.retryable = retryable
 
-    @property
-    def args(self) -> tuple[Any, ...]:
-        """The message. It ends with the outcome if that is not the default of the class.
+    # Type checkers know `args` as a plain attribute, which a property cannot override.
+    if not TYPE_CHECKING:
 
-        Task queues such as Celery send only the class and `args`, and the constructor reads the outcome from there.
-        """
-        args: tuple[Any, ...] = _ARGS.__get__(self)
-        if self.outcome is type(self).outcome or not args or not isinstance(args[0], str):
-            return args
-        return (args[0] + _SUFFIXES[self.outcome], *args[1:])
+        @property
+        def args(self) -> tuple[Any, ...]:
+            """The message. It ends with the outcome if that is not the default of the class.
 
-    @args.setter
-    def args(self, args: tuple[Any, ...]) -> None:
-        for outcome, suffix in _SUFFIXES.items():
-            if args and isinstance(args[0], str) and args[0].endswith(suffix):
-                self.outcome = outcome
-                args = (args[0].removesuffix(suffix), *args[1:])
-                break
-        _ARGS.__set__(self, args)
+            Task queues such as Celery send only the class and `args`, and the constructor reads the outcome from there.
+            """
+            args: tuple[Any, ...] = _ARGS.__get__(self)
+            if self.outcome is type(self).outcome or not args or not isinstance(args[0], str):
+                return args
+            return (args[0] + _SUFFIXES[self.outcome], *args[1:])
+
+        @args.setter
+        def args(self, args: tuple[Any, ...]) -> None:
+            for outcome, suffix in _SUFFIXES.items():
+                if args and isinstance(args[0], str) and args[0].endswith(suffix):
+                    self.outcome = outcome
+                    args = (args[0].removesuffix(suffix), *args[1:])
+                    break
+            _ARGS.__set__(self, args)
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Exception's own way calls the class with `args`, which loses keyword-only fields: restore the dict instead.

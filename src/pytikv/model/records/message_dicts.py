@@ -46,9 +46,9 @@ def with_messages(message: Any, changes: Mapping[str, Any], table: str) -> dict[
 
 def _set(message: Any, field: Any, value: Any) -> None:
     # The constructor would take the dict of a Struct for its JSON, and older versions take no dicts in maps.
-    nested: Any = field.message_type
+    nested = field.message_type
     is_map = nested is not None and nested.GetOptions().map_entry
-    if is_map and nested.fields_by_name["value"].message_type is not None:
+    if nested is not None and is_map and nested.fields_by_name["value"].message_type is not None:
         for key, one in value.items():
             _fill(getattr(message, field.name)[key], one)
     elif nested is None or is_map:
