@@ -151,6 +151,7 @@ FIXED: dict[str, dict[str, str]] = {
         "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
         "model": "*_S *_ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE _STORE_CALLS",
         "model.migrations.runner": "_REPAIRS",
+        "model.upkeep.footprint": "_KEYS_BEFORE_LOOKUP",
     },
     "beyond it, a call fails or a report is cut, but no method changes": {
         "client.txn": "MAX_KEY_BYTES MAX_SIDE_REQUESTS _MAX_CHECKS _MAX_FAILURES",
