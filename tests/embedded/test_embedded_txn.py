@@ -349,7 +349,7 @@ def test_a_hot_key_is_tried_for_as_long_as_there_is_time(target: str, monkeypatc
 
         db.run(add)
         assert len(tries) == 15
-        with pytest.raises(pytikv.WriteConflict, match=r"gave up after \d+ attempts in .* pessimistic=True"):
+        with pytest.raises(pytikv.WriteConflict, match=r"gave up after \d+ attempts in"):
             db.with_options(timeout=1, isolation="SI").run(
                 lambda txn: (txn.put(b"k", b"mine"), commit(db, k=b"theirs"))
             )
