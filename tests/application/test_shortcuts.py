@@ -8,7 +8,7 @@ from pytikv.client.txn.for_tables.access import backend_of, now_ts, snapshot_at
 from pytikv.client.txn.operations.reads import TransactionReads
 from pytikv.client.txn.reads import scan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.model import RowError, batch
+from pytikv.model import batch
 from pytikv.model.catalog import leases
 from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.references import parents
@@ -160,10 +160,10 @@ def scanned_rows_are_kept_under_the_next_key(monkeypatch):
         (refused_insert_is_not_repeated_with_a_read, "writes", 4),
         (scan_that_was_read_ahead_ends_with_its_first_page, "writes", 2),
         (keys_that_were_read_ahead_past_the_cache_count_as_missing, "writes", 2),
-        (scanned_rows_are_kept_under_the_next_key, "conflicts", 3),
+        (scanned_rows_are_kept_under_the_next_key, "conflicts", 4),
     ],
 )
 def test_some_seed_finds_the_fault(monkeypatch, plant, kind, seed):
     plant(monkeypatch)
     failed = next(outcome for outcome in map(KINDS[kind], starting_at(seed, seed + 250)) if not outcome.ok)
-    assert isinstance(failed.error, (Disagreement, AssertionError, RowError)), failed.describe()
+    assert isinstance(failed.error, (Disagreement, AssertionError)), failed.describe()

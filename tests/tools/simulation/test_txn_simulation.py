@@ -56,12 +56,12 @@ def test_a_seed_replays_exactly() -> None:
 @pytest.mark.long
 def test_snapshot_isolation_holds_although_enough_faults_occur() -> None:
     """All kinds of faults occur, transactions end in every way, and write skew, which is allowed, is found."""
-    outcomes = [checked_run(seed) for seed in (10, 11, 12, 14, 15, 16)]
+    outcomes = [checked_run(seed) for seed in (10, 11, 12, 14, 15, 16, 17)]
     assert {name for outcome in outcomes for name in outcome.faults} == {
         *("crash", "pause", "partition", "break", "client death", "split", "clock of a client", "clock of the server")
     }
     counts = [outcome.counts() for outcome in outcomes]
-    assert sum(count["committed"] for count in counts) > 400
+    assert sum(count["committed"] for count in counts) > 500
     assert sum(count["aborted"] for count in counts) > 100
     assert sum(count["undetermined"] for count in counts) > 10
     assert sum(count["totals of the bank"] for count in counts) > 50
