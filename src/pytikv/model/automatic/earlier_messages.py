@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any
 
-from pytikv.model.automatic.earlier_types import ANY_RECORD
+from pytikv.model.automatic.earlier_types import without_records
 from pytikv.model.description.message_types import message_class
 from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError
@@ -16,7 +16,6 @@ from pytikv.model.schemas.messages import message_fields, oneof_conflict
 from pytikv.model.schemas.schema import StoredSchema
 from pytikv.model.schemas.subtypes import includes
 from pytikv.model.schemas.text import type_text
-from pytikv.model.schemas.types import map_records
 
 
 def message_differences(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
@@ -43,8 +42,7 @@ def _narrower_in(earlier: Record, record: Record, prefix: str) -> Iterator[str]:
     for old in earlier.fields.values():
         if field := by_number.get(old.number):
             path = prefix + field.name
-            own, stored = (map_records(one.type, lambda arm: ANY_RECORD) for one in (field, old))
-            if not includes(own, stored):
+            if not includes(without_records(field.type), without_records(old.type)):
                 yield f"the field {path!r} allows fewer values than {type_text(old.type)}, its stored type"
             for inner in zip(records_in(old.type), records_in(field.type), strict=False):
                 yield from _narrower_in(*inner, f"{path}.")

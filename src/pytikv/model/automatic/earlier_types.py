@@ -84,6 +84,11 @@ def described_names(schema: StoredSchema, described: Description) -> dict[str, s
     return {pair.record.name or TOP: pair.described_name for pair in _paired_records(schema, described)}
 
 
+def without_records(type_: Type) -> Type:
+    """Return a schema's type with `ANY_RECORD` in place of each record."""
+    return map_records(type_, lambda arm: ANY_RECORD)
+
+
 def comparable(described: Type) -> Type:
     """Return a described type in the form of a schema, without the alternatives whose values only a class knows."""
     arms: list[Type] = []
@@ -103,7 +108,7 @@ def _field_types(schema: StoredSchema, described: Description) -> dict[str, _Fie
     found = {}
     for pair in _paired_records(schema, described):
         for path, own, stored in _shared_fields(pair):
-            flat_own = map_records(own, lambda arm: ANY_RECORD)
+            flat_own = without_records(own)
             flat_stored = _flattened(stored, described.definitions)
             found[path] = _FieldTypes(flat_own, flat_stored, described.type_text(stored))
     return found

@@ -28,7 +28,7 @@ from pytikv.model.automatic.earlier import (
     type_conflicts,
 )
 from pytikv.model.automatic.earlier_messages import check_numbers
-from pytikv.model.automatic.earlier_types import ANY_RECORD, comparable
+from pytikv.model.automatic.earlier_types import comparable, without_records
 from pytikv.model.catalog import groups
 from pytikv.model.catalog.index_forms import IndexForm, difference
 from pytikv.model.catalog.row import READY, CatalogRow
@@ -57,7 +57,6 @@ from pytikv.model.schemas.fit import fit, in_names_of, type_conflict
 from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
 from pytikv.model.schemas.subtypes import includes
 from pytikv.model.schemas.text import type_text
-from pytikv.model.schemas.types import map_records
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import UpgradeFunction, plain_fields
 from pytikv.model.storage.walk import Found, Pace
@@ -242,7 +241,7 @@ def _fits_running_release(schema: StoredSchema, past: Past) -> bool:
             if field.is_required and not _matches(described, name, field):
                 return False
             # The fields of nested records are compared one by one.
-            allowed = map_records(field.type, lambda arm: ANY_RECORD)
+            allowed = without_records(field.type)
             written = [comparable(one.schema) for one in _matches(newest, name, field)]
             if written and not any(includes(allowed, one) for one in written):
                 return False
