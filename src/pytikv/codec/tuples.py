@@ -69,7 +69,7 @@ _int64: Final = struct.Struct(">Q")
 class Desc:
     """A part of a key that sorts in descending order: `pack((Desc(5), "x"))`.
 
-    With tables, it takes a field instead of a value, as in `order_by(Desc("age"))`.
+    In table declarations and queries, `Desc` wraps a field name instead of a value, as in `order_by(Desc("age"))`.
     """
 
     __slots__ = ("value",)

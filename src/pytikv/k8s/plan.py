@@ -184,7 +184,7 @@ def _minor_version(tag: str) -> tuple[int, ...]:
 
 
 def spread_over_nodes(labels: Mapping[str, str]) -> dict[str, Any]:
-    """Return an affinity that puts the pods with these labels on different nodes, as far as there are enough nodes."""
+    """Return a preferred anti-affinity that spreads the pods with these labels over the nodes."""
     term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": dict(labels)}}
     preference = {"weight": 100, "podAffinityTerm": term}
     return {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [preference]}}

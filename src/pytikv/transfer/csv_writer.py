@@ -62,7 +62,7 @@ class CsvWriter:
         self.variant = delimiter.replace(",", "") + ("''" if spreadsheet else "") + (f" null={null}" if null else "")
         """Tells apart lines that must not be joined in one file."""
         self.formulas = 0
-        """Number of cells so far that were marked, or without `spreadsheet`, that would run as formulas."""
+        """Number of written cells that look like formulas. With `spreadsheet`, these cells were escaped."""
 
     def header(self, names: Sequence[str]) -> str:
         """Return the first line. Its quotes tell a file with tabs and `\\N` from the text dump of a database."""

@@ -141,6 +141,7 @@ def test_the_parts_of_a_deletion_cover_its_range_once_and_the_sent_bounds_are_sh
 def test_a_batch_writer_reports_a_long_key_and_writes_the_other_pairs(new_place):
     key = b"k" * (LIMIT + 1)
     with new_place("embedded v1").connect_raw() as kv:
+        # The error comes at the end of the batch's block, so that block must be inside `raises`.
         with pytest.raises(pytikv.IncompleteWrite, match="max_key_size") as caught, kv.batch() as writer:  # noqa: PT012
             for one in (b"a", key, b"z"):
                 writer.put(one, b"1")

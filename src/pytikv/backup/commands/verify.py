@@ -53,7 +53,7 @@ def verify(
 ) -> Report:
     """Read a whole backup with its log, and check its hashes, counts and ranges. Return only if all is well.
 
-    The arguments from `prefix` to `to` are those of `restore`.
+    Arguments that `restore` also takes have the same meaning here.
 
     Args:
         source: The folder of the backup: a path, or a URL of fsspec. Or a store, to compare its copy `against` with it.

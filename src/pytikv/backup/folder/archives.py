@@ -105,7 +105,7 @@ class Archive:
 
     @property
     def has_log(self) -> bool:
-        """Whether the folder has files of a log, sound or not."""
+        """Whether the folder contains log files, even damaged ones."""
         return logs.has_log(self._sizes)
 
     @cached_property

@@ -51,7 +51,7 @@ class FolderColumns:
                     texts.note(with_values(note, repr(text)))
 
     def forms(self) -> dict[str, Form]:
-        """Return the formats of the values. Programs write the names of folders, always with a decimal point."""
+        """Return the format of each partition value. Partition folder names always use a decimal point."""
         return dict.fromkeys(self.values, self._texts.given._replace(decimal="."))
 
     def added_to(self, pieces: Pieces) -> Pieces:

@@ -587,6 +587,7 @@ ORIGINS = {
     "generator": lambda stack: generator("abc"),
     "csv": lambda stack: csv.reader("abc"),
     "pipe": lambda stack: stack.enter_context(pipe()),
+    # The ExitStack closes these files, which ruff cannot see.
     "named file": lambda stack: filled(stack.enter_context(tempfile.NamedTemporaryFile())),  # noqa: SIM115
     "spooled file": lambda stack: filled(stack.enter_context(tempfile.SpooledTemporaryFile(100))),  # noqa: SIM115
     "upload": lambda stack: Upload(filled(stack.enter_context(tempfile.NamedTemporaryFile()))),  # noqa: SIM115
