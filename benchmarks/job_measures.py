@@ -23,7 +23,7 @@ from report import Line
 
 import pytikv
 from pytikv.model import Table
-from pytikv.model.catalog.leases import LEASE_S
+from pytikv.model.schema.catalog.leases import LEASE_S
 
 _DELAY_MS: Final = 5
 _JOBS: Final = 8

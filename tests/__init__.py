@@ -16,7 +16,7 @@ pytest.register_assert_rewrite(
     "tests.backup.members",
     "tests.backup.running",
     "tests.jobs.order_jobs",
-    "tests.model.loading.item_files",
+    "tests.model.transfer.item_files",
     "tests.model.patterns.group_commit.grouped_calls",
     "tests.observe.exporters",
     "tests.server.raftstore.driving",

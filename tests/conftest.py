@@ -183,7 +183,7 @@ def guarded(request: pytest.FixtureRequest, wire_guard: WireGuard, witness: watc
     if is_on_tikv:
         # On a cluster, garbage collection and changes of an index wait for other programs. A test has none.
         patch.setattr(Visibility, "notice_s", 0.0)
-        patch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.2)
+        patch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.2)
     yield
     # The leak guard hears of a lost task only if that is collected during a test.
     if request.node.stash[_ENDS_FILE]:

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, Protocol
 from pytikv import AsyncTransaction, AsyncTransactionClient, errors
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
-from pytikv.model.catalog import leases
 from pytikv.model.patterns import GroupCommit
+from pytikv.model.schema.catalog import leases
 from pytikv.rt.tasks import Cancelled
 from tests.application.program import ProblemsFound, Program
 from tests.application.truth.answers import UNKNOWN, Call, Refusal, refused_with

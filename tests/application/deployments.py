@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from pytikv import AsyncTransactionClient
 from pytikv.model import Progress, SchemaError, StepStatus, UniqueViolation
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from tests.application.client import Client, Runtime
 from tests.application.fleet import REFUSALS, Command, Fleet
 from tests.application.interruptions import Interrupted

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from pytikv import AsyncTransactionClient, errors
 from pytikv.model import SchemaError, UniqueViolation
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from tests.application.application import Application
 from tests.application.client import Client, Runtime
 from tests.application.interruptions import finishes

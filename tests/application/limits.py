@@ -53,7 +53,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "PRESPLIT_BYTES": (8000,),
     },
     "jobs": dict.fromkeys(["_ATTACHMENTS_IN_PAGE", "MAX_PARTS", "ENOUGH_PARTS"], _COUNT) | {"_FINE_PARTS": (32,)},
-    "model.loading": {
+    "model.transfer.load": {
         **dict.fromkeys(["PLAIN_WAVE_ROWS", "_RUN_ROWS", "_LOOK_AHEAD", "_SAMPLE"], _COUNT),
     },
     "model.migrations": {"_LIFE_IN_LEASES": (1, 2), "_ROWS_SHOWN": _COUNT, "_ERROR_LENGTH": (1, 40)},
@@ -114,7 +114,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     | {"MANY": (9,)},
     "model.rows": {"_MAX_SCHEMAS": _COUNT, "_ENTRIES_IN_NOTE": _COUNT, "SURELY_STORABLE": _BYTES},
     "model.queries.running.index_scan": {"_CACHED_BYTES": _BYTES},
-    "model.schemas": {"WIDTH": (20, 40)},
+    "model.schema.definition": {"WIDTH": (20, 40)},
     "model.storage": {"_FEW_ROWS": _COUNT},
     "codec.tuples": {"_MANY_ROWS": (2, 3)},
     "model.upkeep": dict.fromkeys(["_NOTES", "_KNOWN_ENTRIES", "_BUCKETS"], _COUNT) | {"_LIST_BYTES": _BYTES},
@@ -132,14 +132,14 @@ FIXED: dict[str, dict[str, str]] = {
         "jobs": "FORMAT",
         "model": "_MAC _DIGEST _HUGE _FLOAT_BITS _COMPRESSED DECIMAL_DIGITS",
         "model.migrations.runner": "FORMAT _SIZE",
-        "model.schemas": "FORMAT MAX_NUMBER MAX_RECORDS _DEPTHS",
+        "model.schema.definition": "FORMAT MAX_NUMBER MAX_RECORDS _DEPTHS",
         "model.expressions": "FORMAT",
         "model.records.wire": "_VARINT _DELIMITED _START_GROUP _END_GROUP",
         "model.storage": "FIRST_SHARD _INSTANT_BYTES",
         "codec.tuples": "_LONGEST _DESCENDING",
     },
     "beyond it, a load writes the rows of a cycle twice, and the truth cannot see which write is the first": {
-        "model.loading.waiting_rows": "_SMALL_BYTES",
+        "model.transfer.load.waiting_rows": "_SMALL_BYTES",
     },
     "it follows from the size of the keys that a store takes": {
         "client.txn.admin.deletion_notes": "_BORDER_BYTES",
@@ -177,14 +177,14 @@ FIXED: dict[str, dict[str, str]] = {
     },
     "the workload has no files, threads or worker processes": {
         "jobs": "_LANES _FIRST_WIDTH*",
-        **dict.fromkeys(["model.arrow", "model.export", "model.files"], "*"),
-        "model.loading": "PIECE_ROWS _PIECE_BYTES CHUNK_BYTES MAX_STALE_LINES _WORK_PER_SEARCH _ROWS_PER_LOOK "
+        **dict.fromkeys(["model.export", "model.formats"], "*"),
+        "model.transfer": "PIECE_ROWS _PIECE_BYTES CHUNK_BYTES MAX_STALE_LINES _WORK_PER_SEARCH _ROWS_PER_LOOK "
         "_STEP_KEY_BYTES STEP_ROWS _SAMPLE_KEYS _SAMPLE_STEPS _COMPARED_ROWS _CALLER_BYTES "
         "_MAX_ADVISED _SLOWEST_BYTES_PER_S _RECALLED_ROWS",
     },
     "the workload has no inferred changes, limits of patterns, pipelined transactions or tools": {
         "client.txn": "_FORCED _MOST_PAIRS _MOST_BYTES",
-        **dict.fromkeys(["model.description", "model.patterns", "model.reflection"], "*"),
+        **dict.fromkeys(["model.patterns", "model.reflection"], "*"),
         **dict.fromkeys(["model.inferred"], "*"),
         "model": "_MAX_EARLIER MAX_WRITERS MAX_OTHER_KEYS _PAIRS_IN_SNAPSHOT _FIRST_STOCK _MAX_STOCK",
     },
@@ -206,7 +206,7 @@ def draw_limits(seed: int) -> dict[str, int]:
 
 def draw_lease(seed: int) -> dict[str, float]:
     """With short leases, more calls meet the steps of a migration, and fewer rows expire during a pause."""
-    return {"model.catalog.LEASE_S": random.Random(f"{seed} lease").choice([0.3, 0.3, 0.6, 2.0])}
+    return {"model.schema.catalog.LEASE_S": random.Random(f"{seed} lease").choice([0.3, 0.3, 0.6, 2.0])}
 
 
 @contextlib.contextmanager

@@ -7,8 +7,8 @@ from unittest import mock
 
 import pytest
 
-from pytikv.model.managed.participants import OmittedFields, Validation
-from pytikv.model.managed.rows import _BoundRules
+from pytikv.model.binding.participants import OmittedFields, Validation
+from pytikv.model.binding.rows import _BoundRules
 from pytikv.model.migrations.runner import backfills, loop, planning
 from tests.application.restores import run_with_restores
 from tests.application.runs import KINDS, run_app, run_focused, seed_with, seed_with_releases

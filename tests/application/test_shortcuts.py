@@ -9,13 +9,13 @@ from pytikv.client.txn.operations.reads import TransactionReads
 from pytikv.client.txn.reads import scan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.model import batch
-from pytikv.model.catalog import leases
-from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.references import parents
 from pytikv.model.rows import changes, writes
 from pytikv.model.rows.changes import INSERT, PROGRAM, PUT
 from pytikv.model.rows.indexes import Indexes
 from pytikv.model.rows.writer import Writer
+from pytikv.model.schema.catalog import leases
+from pytikv.model.schema.catalog.row import CatalogRow
 from tests.application.runs import KINDS
 from tests.application.truth.replay import Disagreement
 from tests.support.seed_order import starting_at

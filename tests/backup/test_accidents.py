@@ -23,7 +23,7 @@ GUIDE = "".join((ROOT / "docs" / page).read_text() for page in ("howto/restore.m
 @pytest.fixture(params=["served v1", "served v2"])
 def place(request, new_place, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.2)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.2)
     place = new_place(request.param)
     monkeypatch.setenv("PYTIKV_URL", place.url)
     return place

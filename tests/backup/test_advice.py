@@ -16,7 +16,7 @@ import pytest
 import pytikv
 from pytikv.backup import BackupError, backup, copy, restore, unfinished, verify
 from pytikv.backup.markers import MARKER_PREFIX
-from pytikv.transfer.escape import escape
+from pytikv.files.escape import escape
 from tests.support.command_results import fails, run, succeeds
 from tests.support.damaged_backups import damage
 

@@ -45,7 +45,7 @@ def compared(monkeypatch):
 def test_reading_the_target_with_another_index_does_not_make_that_ready(
     data, monkeypatch, caplog, options, is_created_late
 ):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     source, target = data.new(), data.new()
     table, indexed = (Table("refund", Refund, key="id", index=index, **options) for index in ([], ["city"]))
     with pytikv.TransactionClient.connect(source) as old, pytikv.TransactionClient.connect(target) as new:
@@ -80,7 +80,7 @@ def test_only_the_tables_in_the_followed_range_stay_as_they_are(data):
 
 
 def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, monkeypatch, caplog):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     source, target, table = data.new(), data.new(), Table("refund", Refund, key="id", index=["city"])
     with pytikv.TransactionClient.connect(source) as old:
         table.put(old, Refund(1, "Oslo"))

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.usefixtures("small_parts")
 
 @pytest.fixture(autouse=True)
 def short_leases(monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
 
 
 both_apis = pytest.mark.parametrize("target", ["v1", "v2"], indirect=True)

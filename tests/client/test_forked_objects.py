@@ -12,8 +12,8 @@ import pytikv
 from pytikv.client.txn.for_tables.barrier import HeldBarrier
 from pytikv.client.txn.writes.heartbeat import Heartbeats
 from pytikv.model import Sequence, Sweeper, Table
-from pytikv.model.catalog.leases import _Connection
 from pytikv.model.patterns import Lease
+from pytikv.model.schema.catalog.leases import _Connection
 from tests.client.watch.conftest import QUICK
 from tests.support.cases import only
 from tests.support.every_call import ITEMS, KEYS, LONG, MANY, Clients, Item, prepare, run_now

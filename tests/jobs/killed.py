@@ -14,7 +14,7 @@ from concurrent.futures import ProcessPoolExecutor
 import pytikv
 from pytikv.client.txn.writes import plan
 from pytikv.jobs import WorkerFailed
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from tests.jobs.orders import ROWS, orders, raise_by_one, some_orders
 
 LEASE_S = 0.1

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pytikv.model import Progress
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from tests.jobs.counting import stored_jobs
 from tests.jobs.killed import JOBS, LEASE_S, fill, final_table, run_job
 from tests.jobs.orders import ROWS, Order, orders
@@ -128,7 +128,7 @@ def test_jobs_whose_caller_and_workers_are_killed_end_like_a_plain_run(new_place
 
 UNFINISHED = """
 import contextlib, dataclasses, sys, pytikv, pytikv.model
-from pytikv.model.catalog import leases
+from pytikv.model.catalog import leases  # its path in that release
 leases.LEASE_S = float(sys.argv[2])
 Order = dataclasses.make_dataclass("Order", [("id", int), ("customer", int), ("tags", list[str]), ("raised", int, 0)])
 

@@ -20,9 +20,10 @@ from pytikv.jobs.stored import cancel_job, free_name
 from pytikv.model import Progress, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from pytikv.model.loading import export_steps, parallel_load
 from pytikv.model.queries.running import index_scan
 from pytikv.model.storage.job_ledgers import directory_of
+from pytikv.model.transfer.export import export_steps
+from pytikv.model.transfer.load import parallel_load
 from tests.jobs.counting import call, stored_jobs
 from tests.jobs.order_jobs import elsewhere
 
@@ -280,7 +281,7 @@ KINDS += [Export, Copy, BackupAndRestore]
 @pytest.fixture
 def db(monkeypatch):
     # A restore sleeps for one lease.
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     monkeypatch.setattr(parts, "BLOCK_PAIRS", 3)
     monkeypatch.setattr(parts, "STEP_PAIRS", 3)
     monkeypatch.setattr(parts, "PART_BYTES", 1)

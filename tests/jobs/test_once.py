@@ -37,7 +37,7 @@ def raised(db, table):
 @pytest.fixture
 def db(url, monkeypatch):
     # A restore sleeps for one lease.
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     with pytikv.TransactionClient.connect(url) as client:
         yield client
 
@@ -81,7 +81,7 @@ def test_a_job_that_gets_once_keeps_its_positions(db):
 
 @pytest.mark.long
 def test_a_job_that_got_once_does_not_start_again_from_an_earlier_backup(db, tmp_path, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     job = backfill(db, filled(db))
     interrupted(job, 10, once=False)
     [stored] = stored_jobs(db)

@@ -10,7 +10,7 @@ from pytikv.backup.format import parts
 from pytikv.jobs import RestoreUnfinished
 from pytikv.model import Has, Ref, Table
 from pytikv.model.bulk import load
-from pytikv.model.loading.loader import Loader
+from pytikv.model.transfer.load.loader import Loader
 from tests.jobs.order_jobs import elsewhere
 from tests.jobs.orders import ROWS, Customer, Order, orders, some_orders, with_reference
 
@@ -46,7 +46,7 @@ def embedded():
 
 @pytest.fixture
 def shop(embedded, tmp_path, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     monkeypatch.setattr(parts, "BLOCK_PAIRS", 5)
     monkeypatch.setattr(parts, "STEP_PAIRS", 5)
     return Shop(embedded, tmp_path / "saved")

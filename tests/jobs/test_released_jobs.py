@@ -18,15 +18,16 @@ from pytikv.backup.format import parts
 from pytikv.backup.store import occupancy, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.errors import IncompleteWrite
+from pytikv.files import csv_rows
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Migrations, Progress, SchemaError, Table
 from pytikv.model.bulk import load
-from pytikv.model.catalog.linking import read_links
 from pytikv.model.export import export
-from pytikv.model.files import bookmarks
-from pytikv.model.loading import export_steps, parallel_load
+from pytikv.model.formats.sources import bookmarks
 from pytikv.model.queries.running import index_scan
-from pytikv.transfer import csv_rows
+from pytikv.model.schema.catalog.linking import read_links
+from pytikv.model.transfer.export import export_steps
+from pytikv.model.transfer.load import parallel_load
 from tests.backup.running import command
 from tests.jobs.counting import call, stored_jobs
 from tests.support.changed_tables import record

@@ -21,7 +21,7 @@ from pytikv.jobs import stored
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
 from pytikv.jobs.stored import cancel_job
 from pytikv.model import Index, Migrations, Progress, Table, UniqueViolation
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.row import CatalogRow
 from tests.jobs.counting import call, process_pool, stored_jobs
 from tests.jobs.order_jobs import elsewhere, filled, interrupted, place, raised, served
 from tests.jobs.orders import (

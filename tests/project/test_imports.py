@@ -17,9 +17,10 @@ from pytikv.tools.cli.commands import COMMANDS, make_app
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
     pytikv.client.txn.admin.locks pytikv.client.txn.admin.mvcc pytikv.client.txn.admin.ranges"""
-OF_TABLES = """pytikv.model.arrow pytikv.model.automatic pytikv.model.patterns pytikv.model.bulk pytikv.client.watch
+OF_TABLES = """pytikv.model.formats.arrow pytikv.model.binding.automatic pytikv.model.patterns
+    pytikv.model.bulk pytikv.client.watch
     pytikv.model.upkeep.checks pytikv.model.upkeep.maintenance pytikv.model.upkeep.sweep pytikv.model.upkeep.table_job
-    pytikv.model.loading pytikv.model.queries.cursors hashlib"""
+    pytikv.model.transfer pytikv.model.queries.cursors hashlib"""
 AT_CONNECT = """pytikv.proto google.protobuf.descriptor pytikv.client.requests pytikv.client.txn.locks
     pytikv.client.txn.writes.committer pytikv.settings.url"""
 OF_CLUSTERS = "pytikv.client.kubernetes pytikv.client.resource_control"
@@ -49,7 +50,7 @@ sys.argv = ["pytikv", "put", "k", "v", "--url", "embedded://:memory:"]
 with contextlib.suppress(SystemExit):
     main()
 assert "pytikv.embedded.raw" in sys.modules
-""": f"{NETWORK} pytikv.model pytikv.tools.cli.table pytikv.transfer.loader",
+""": f"{NETWORK} pytikv.model pytikv.tools.cli.table pytikv.files.loader",
 }
 
 
@@ -100,12 +101,12 @@ from pytikv.calls.current import ambient_clock, current_deadline
 {DECLARE}
 def now():
     # By this clock, each module for schemas takes an hour to import.
-    return time.monotonic() + 3600 * sum(".model.schemas" in name for name in list(sys.modules))
+    return time.monotonic() + 3600 * sum(".model.binding" in name for name in list(sys.modules))
 ambient_clock.set(now)
 with pytikv.connect("embedded://:memory:") as db:
     with pytikv.deadline(600):
         users.put(db, User(1, 30))
-        assert "pytikv.model.schemas" in sys.modules and 0 < current_deadline() - now() < 600
+        assert "pytikv.model.binding" in sys.modules and 0 < current_deadline() - now() < 600
     assert current_deadline() is None
 """
     subprocess.run([sys.executable, "-c", program], check=True)

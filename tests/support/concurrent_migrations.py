@@ -6,7 +6,7 @@ import functools
 import pytest
 
 from pytikv.model import Migrations, Ref, Table
-from tests.model.managed.stores import dataclass
+from tests.model.binding.stores import dataclass
 from tests.support.table_parts import field_names_of
 
 ROWS = 4

@@ -1,6 +1,6 @@
 """Turn a table into one that pytikv 0.1 could have written."""
 
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.row import CatalogRow
 
 
 def remove_schema(db, table):

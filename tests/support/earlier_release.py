@@ -1,6 +1,6 @@
 """Tables that are declared alike for this version of pytikv and for 87a67ec4, whose descriptions had no meanings.
 
-tests/model/description/earlier_descriptions.json has what that commit stored for them.
+tests/model/schema/definition/earlier_descriptions.json has what that commit stored for them.
 """
 
 import dataclasses

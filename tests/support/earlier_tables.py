@@ -3,8 +3,8 @@
 import json
 
 from pytikv.client.txn.for_tables.access import backend_of, core_of
-from pytikv.model.catalog.leases import Leases
-from pytikv.model.description.stored_form import checksum, object_schema, part_texts
+from pytikv.model.schema.catalog.leases import Leases
+from pytikv.model.schema.definition.stored_description import checksum, object_schema, part_texts
 from tests.support.direct_writes import write_pairs
 
 _OF_SCHEMA = ("schema", "protobuf_schema", "automatic", "new_fields")

@@ -9,4 +9,4 @@ from tests.support.paths import ROOT
 JOBS_0_4 = ROOT / "tests/jobs/samples-0.4.0"
 FACTS_0_4 = ROOT / "tests/model/automatic/samples-0.4.0"
 REVIEWS_0_3 = ROOT / "tests/model/automatic/released_sample.json"
-EARLIER_DESCRIPTIONS = ROOT / "tests/model/description/earlier_descriptions.json"
+EARLIER_DESCRIPTIONS = ROOT / "tests/model/schema/definition/earlier_descriptions.json"

@@ -3,7 +3,7 @@
 Any class may read such a table, so its rows need not fit that class. The first write stores the writer's schema.
 """
 
-from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.schema.catalog.row import READY, CatalogRow
 from tests.support.direct_writes import write_pairs
 from tests.support.table_parts import catalog_key_of, catalog_of, row_pairs_of
 

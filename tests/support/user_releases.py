@@ -5,7 +5,7 @@ import json
 
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.model import Table
-from pytikv.model.catalog.leases import Leases
+from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.storage import registry
 from tests.support.table_parts import catalog_key_of
 

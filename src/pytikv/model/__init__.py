@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from pytikv._support.lazy import LazyNames
 from pytikv.codec.tuples import Desc
-from pytikv.model.catalog.duties import IndexStatus
 from pytikv.model.errors import (
     CheckViolation,
     CursorError,
@@ -32,6 +31,7 @@ from pytikv.model.queries.language.query import QueryWarning
 from pytikv.model.queries.language.rules import columns
 from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.references.declaration import Ref
+from pytikv.model.schema.catalog.duties import IndexStatus
 from pytikv.model.select import Select
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.walk import Progress
@@ -45,8 +45,8 @@ if TYPE_CHECKING:
     from pytikv.model import migrations as migrations
     from pytikv.model import patterns as patterns
     from pytikv.model import regions as regions
-    from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.batch import multi_get
+    from pytikv.model.formats.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.grouped import Grouped
     from pytikv.model.has import Has
     from pytikv.model.migrations.api import Migrations
@@ -107,8 +107,8 @@ __all__ = [
 
 _LAZY = {
     "Aggregate": "pytikv.model.queries.language.aggregates",
-    "ArrowRows": "pytikv.model.arrow.rows",
-    "AsyncArrowRows": "pytikv.model.arrow.rows",
+    "ArrowRows": "pytikv.model.formats.arrow.rows",
+    "AsyncArrowRows": "pytikv.model.formats.arrow.rows",
     "Avg": "pytikv.model.queries.language.aggregates",
     "CheckReport": "pytikv.model.upkeep.checks",
     "Count": "pytikv.model.queries.language.aggregates",

@@ -22,9 +22,9 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, can_read_ahead, read_ahead, read_ts
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.catalog.leases import due_among, renewing
 from pytikv.model.references.guards import mark_key
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.catalog.leases import due_among, renewing
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
     AsyncReader,

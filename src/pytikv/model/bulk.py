@@ -16,8 +16,8 @@ key without reading the earlier rows. Both files are removed when the load is co
 workbook may be corrected in between, but the load stops if the rows that it would skip have changed.
 
 *References within the table.* A row whose parent is missing *waits*, in a temporary file if there are many, until the
-source has ended. The waiting rows are then written parents first (`loading.waiting_rows`), and only then is a missing
-parent an error. While a row waits, the acknowledged number does not grow.
+source has ended. The waiting rows are then written parents first (`transfer.load.waiting_rows`), and only then is a
+missing parent an error. While a row waits, the acknowledged number does not grow.
 
 *Errors.* Rows that do not fit the class or that the table refuses (UniqueViolation) are reported with their line (with
 their number, from 1, for an iterable) and skipped, up to `max_errors`. One more stops the load, and so does an error of
@@ -32,9 +32,9 @@ its source by a later one with the same key. `drop_columns`, `reset_fields` and 
 *Ids and revisions.* A row replaces the stored one whatever its revision is, and gets a higher revision than that. If
 the table has `ids`, its sequence is moved past the ids of each wave, or gives the rows their ids if they have none.
 
-*Workers.* With an `executor`, the load is a job whose parts are the files (`files.file_sets`). Each worker writes
-waves as described above, and sends its report and its keys to the caller (`loading.parallel_load`). The positions of
-the parts are in the `checkpoint`, or without one in the store.
+*Workers.* With an `executor`, the load is a job whose parts are the files (`formats.sources.file_sets`). Each worker
+writes waves as described above, and sends its report and its keys to the caller (`transfer.load.parallel_load`). The
+positions of the parts are in the `checkpoint`, or without one in the store.
 
 *Pre-split.* `split=n` first reads the whole source to take a sample. It then splits the regions of the table, rows and
 each index, into n parts of about equal size, so that all stores have work from the first wave on. An embedded store has
@@ -61,17 +61,17 @@ from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.fence import read_fence
 from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import read_only
-from pytikv.model.files.file_sets import PartReader, find_files
-from pytikv.model.files.releases import Allowed
-from pytikv.model.files.row_source import Reading, RowStream, row_source
-from pytikv.model.loading.load_ledger import LoadLedger, LoadTerms, load_label, parts_in
-from pytikv.model.loading.load_options import Load, LoadOptions
-from pytikv.model.loading.load_report import LoadReport, OnLoad, Refused, warn_of
-from pytikv.model.loading.loader import Loader
-from pytikv.model.loading.parallel_load import ParallelLoad, refuse_order, stored_state, surveyed_by_workers
-from pytikv.model.loading.part_stream import KeptStream, PartSource, PartStream
+from pytikv.model.formats.conversion.releases import Allowed
+from pytikv.model.formats.sources.file_sets import PartReader, find_files
+from pytikv.model.formats.sources.row_source import Reading, RowStream, row_source
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.table import ReflectedTable, Table
+from pytikv.model.transfer.load.load_ledger import LoadLedger, LoadTerms, load_label, parts_in
+from pytikv.model.transfer.load.load_options import Load, LoadOptions
+from pytikv.model.transfer.load.load_report import LoadReport, OnLoad, Refused, warn_of
+from pytikv.model.transfer.load.loader import Loader
+from pytikv.model.transfer.load.parallel_load import ParallelLoad, refuse_order, stored_state, surveyed_by_workers
+from pytikv.model.transfer.load.part_stream import KeptStream, PartSource, PartStream
 
 __all__ = ["LoadReport", "Refused", "load"]
 

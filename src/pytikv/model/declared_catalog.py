@@ -1,7 +1,7 @@
 """The catalog that a `Table` makes for its class. It serves the reads of a table that has no stored schema yet.
 
 Such a table is new, or an earlier version of pytikv wrote it. A write first stores a schema (`automatic`), and then
-uses the catalog of `managed.rows`.
+uses the catalog of `binding.rows`.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from pytikv._support.properties import cached_property
 from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
-from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.ignored_rules import IgnoredRules
-from pytikv.model.catalog.leases import Leases, View
-from pytikv.model.catalog.rules import Rules
-from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.description.stored_form import decode
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.sql_rules import sql_rules
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.ignored_rules import IgnoredRules
+from pytikv.model.schema.catalog.leases import Leases, View
+from pytikv.model.schema.catalog.rules import Rules
+from pytikv.model.schema.catalog.table_catalog import Catalog
+from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.definition.stored_description import decode
 from pytikv.observe.redaction import free_of_values
 
 if TYPE_CHECKING:
-    from pytikv.model.schemas.schema import StoredSchema
+    from pytikv.model.schema.definition.schema import StoredSchema
 
 
 class DeclaredCatalog(Catalog):
@@ -52,7 +52,7 @@ class _UnstoredRules(Rules):
     @cached_property
     def _schema(self) -> StoredSchema | None:
         """The fields and options of the class, or None if no schema can express even these."""
-        from pytikv.model.schemas.declared import schema_of_fields
+        from pytikv.model.schema.definition.declared import schema_of_fields
 
         own = self._declaration
         return schema_of_fields(own.schema, own.records, {**self._options, "version": own.version})
@@ -66,8 +66,10 @@ class _UnstoredRules(Rules):
             return reason
         place = self._declaration.schema.place
         value = await Leases.of(backend, place.catalog_key).value_at(backend, view, place.description_key)
-        await import_for_call(backend.rt, "pytikv.model.automatic.earlier", "pytikv.model.schemas.declared")
-        from pytikv.model.automatic.earlier import Past, misreads
+        await import_for_call(
+            backend.rt, "pytikv.model.binding.automatic.earlier", "pytikv.model.schema.definition.declared"
+        )
+        from pytikv.model.binding.automatic.earlier import Past, misreads
 
         past = Past(view.row, None if value is None else decode(value, place))
         reason = next(misreads(self._declaration, self._schema, past), "")
@@ -87,6 +89,6 @@ class _UnstoredRules(Rules):
         raise free_of_values(SchemaError(f"table {table!r} cannot be read with this class: {reason}"))
 
     def digest(self) -> str:
-        from pytikv.model.schemas.stored_form import digest_of
+        from pytikv.model.schema.definition.stored_form import digest_of
 
         return "" if self._schema is None else digest_of(self._schema)

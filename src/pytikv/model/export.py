@@ -30,14 +30,14 @@ from pytikv.client.arguments import check_count
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
+from pytikv.files.csv_writer import BY_NAME, delimiter_for
+from pytikv.files.dumper import names_folder
+from pytikv.files.formats import output_format
 from pytikv.jobs.arguments import check_rate
-from pytikv.model.loading.export_steps import FileForm
-from pytikv.model.loading.exporter import ExportReport, FileExport, OnExport, export_to_stdout
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.table import Table
-from pytikv.transfer.csv_writer import BY_NAME, delimiter_for
-from pytikv.transfer.dumper import names_folder
-from pytikv.transfer.formats import output_format
+from pytikv.model.transfer.export.export_steps import FileForm
+from pytikv.model.transfer.export.exporter import ExportReport, FileExport, OnExport, export_to_stdout
 
 __all__ = ["ExportReport", "export"]
 

@@ -23,7 +23,7 @@ from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.errors import InvalidArgument
-from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
+from pytikv.model.formats.arrow.rows import ArrowRows, AsyncArrowRows, arrow_rows
 from pytikv.model.queries.language.arguments import checked_fields, checked_function
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.planning.plans import QueryPlan

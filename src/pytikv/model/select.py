@@ -54,7 +54,7 @@ from pytikv.model.storage.dispatch import AsyncReadable, AsyncWritable, Readable
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
 if TYPE_CHECKING:
-    from pytikv.model.arrow.rows import ArrowRows, AsyncArrowRows
+    from pytikv.model.formats.arrow.rows import ArrowRows, AsyncArrowRows
     from pytikv.model.grouped import Grouped
     from pytikv.model.queries.language.aggregates import Aggregate
     from pytikv.model.queries.writing.calls import Writes
@@ -405,7 +405,7 @@ class Select(Subquery, Generic[T]):
                 value. "datetime" and "Decimal" stand for all values of that class, so `{"datetime": "timestamp[us]"}`
                 is for a class whose times have no zone.
         """
-        from pytikv.model.arrow.rows import arrow_rows
+        from pytikv.model.formats.arrow.rows import arrow_rows
 
         self._refuse_relatives("arrow")
         self._refuse_distinct("arrow")

@@ -35,10 +35,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import TakesFields
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
-from pytikv.model.catalog.duties import Declaration
 from pytikv.model.declared_catalog import DeclaredCatalog
-from pytikv.model.description.stored_form import fields_digest
-from pytikv.model.description.value import Description
 from pytikv.model.errors import read_only, shown
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.queries.language.arguments import check_unique_values
@@ -61,6 +58,9 @@ from pytikv.model.rows.bindings import AutomaticSchemas
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.definition.description import Description
+from pytikv.model.schema.definition.stored_description import fields_digest
 from pytikv.model.select import Select
 from pytikv.model.storage.dispatch import (
     AsyncReadable,
@@ -88,7 +88,7 @@ from pytikv.model.whole_table import TableUpkeep
 
 if TYPE_CHECKING:
     from pytikv.model.reflection.rows import Reflection
-    from pytikv.model.schemas.schema import StoredSchema
+    from pytikv.model.schema.definition.schema import StoredSchema
 
 __all__ = ["AsyncReader", "BlockingReader", "Page", "ReflectedTable", "Table"]
 
@@ -506,19 +506,19 @@ def _reduced(relations: Relations, arguments: dict[str, Any]) -> tuple[Any, ...]
 
 def _bound(relations: Relations, arguments: dict[str, Any], schema: StoredSchema) -> Rows[Any]:
     """Return a table's rows under a stored schema. Raises SchemaError."""
-    from pytikv.model.managed.binding import bound
+    from pytikv.model.binding.binding import bound
 
     return bound(relations, arguments, schema)
 
 
 def _first_use(relations: Relations, arguments: dict[str, Any]) -> AutomaticSchemas[Rows[Any]]:
-    from pytikv.model.automatic.first_use import FirstUse
+    from pytikv.model.binding.automatic.first_use import FirstUse
 
     return FirstUse(relations, arguments)
 
 
 async def _indexed_rows(txn: AsyncReader, place: Place) -> Rows[Any]:
-    from pytikv.model.managed.binding import indexed_rows
+    from pytikv.model.binding.binding import indexed_rows
 
     return await indexed_rows(txn, place)
 

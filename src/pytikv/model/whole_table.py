@@ -16,9 +16,9 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.arguments import check_name
-from pytikv.model.catalog.duties import IndexStatus
-from pytikv.model.catalog.transitions import refuse_owned
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.catalog.duties import IndexStatus
+from pytikv.model.schema.catalog.transitions import refuse_owned
 from pytikv.model.storage.dispatch import Work, on_whole_table
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 
@@ -87,7 +87,7 @@ class TableUpkeep(Generic[R]):
         is then missing again, and the next build starts over. Raises SchemaError if another program changes the
         schema meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
         """
-        from pytikv.model.automatic.indexes import build_index
+        from pytikv.model.upkeep.automatic_indexes import build_index
 
         pace, schema = Pace(batch, jobs, rate, executor), self.rows.schema
 
@@ -240,7 +240,7 @@ class TableUpkeep(Generic[R]):
         On a cluster it first waits about 4 s, until all programs have stopped using the index. Raises InvalidArgument
         if this table still declares the index, and SchemaError if a stored reference needs it.
         """
-        from pytikv.model.automatic.indexes import drop_index
+        from pytikv.model.upkeep.automatic_indexes import drop_index
 
         pace = Pace(batch)
         return self._run_job(

@@ -173,7 +173,7 @@ def test_a_put_keeps_members_that_no_class_is_known_to_have(db):
 
 
 def test_a_backup_of_format_1_replaces_a_table_that_has_a_schema(tmp_path, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     url, users = f"embedded://{tmp_path}/data", table("user", email=str, options={"unique": ["email"]})
     with pytikv.TransactionClient.connect(url) as db:
         users.put(db, users.cls(99, "new"))

@@ -10,7 +10,7 @@ import pytest
 
 from pytikv.backup import restore
 from pytikv.model import ReferenceViolation, SchemaError, Table
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from tests.model.automatic.tables import table
 from tests.support.deployments import deploy
 from tests.support.frozen import opened

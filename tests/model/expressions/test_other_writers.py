@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from pytikv.model import Index, SchemaError, Table, UniqueViolation, columns
-from pytikv.model.catalog import leases
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.schema.catalog import leases
+from pytikv.model.schema.catalog.row import CatalogRow
 from tests.support.releases import environment_of
 from tests.support.table_parts import catalog_key_of, catalog_of
 from tests.support.unstored_tables import put_unstored
@@ -127,7 +127,7 @@ def test_entries_of_an_unknown_form_are_neither_read_nor_maintained(db, edit):
 EARLIER_PROGRAM = """
 import dataclasses, sys, warnings, pytikv
 from pytikv.model import Index, SchemaError, Table
-from pytikv.model.catalog import leases
+from pytikv.model.catalog import leases  # its path in that release
 leases.LEASE_S = 0.05
 warnings.simplefilter("ignore")
 Row = dataclasses.make_dataclass("Row", [("id", int), ("email", str | None, None), ("deleted", int | None, None)])

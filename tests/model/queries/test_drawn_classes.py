@@ -184,7 +184,7 @@ class Scene:
 
 def play(db, seeds, is_pessimistic, new_prefix, monkeypatch):
     # Nobody else uses the store, so a build need not wait for other programs.
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     for seed in seeds:
         rng = random.Random(seed)
         drawn = draw_class(rng, monkeypatch)

@@ -17,7 +17,7 @@ from pytikv.codec.fixed_parts import FIXED_PARTS
 from pytikv.model import Desc, Index, SchemaError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from pytikv.model.files.text_rows import TextRows
+from pytikv.model.formats.conversion.text_rows import TextRows
 from pytikv.model.records.scalars import SCALARS
 from tests.support.table_parts import record_access_of
 from tests.support.workbooks import write_workbook

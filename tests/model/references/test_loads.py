@@ -62,8 +62,8 @@ SHAPES = {
 @pytest.fixture
 def small_limits(monkeypatch):
     """Lower the limits, so that a few rows already spill to files and a small cycle is written as drafts."""
-    monkeypatch.setattr("pytikv.transfer.large.MEMORY_BYTES", 1000)
-    monkeypatch.setattr("pytikv.model.loading.waiting_rows._SMALL_BYTES", 5000)
+    monkeypatch.setattr("pytikv.files.large.MEMORY_BYTES", 1000)
+    monkeypatch.setattr("pytikv.model.transfer.load.waiting_rows._SMALL_BYTES", 5000)
 
 
 @pytest.fixture

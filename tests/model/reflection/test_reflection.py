@@ -19,13 +19,13 @@ from pytikv import WrongType
 from pytikv.model import Desc, Index, ReflectedTable, RowError, SchemaError, Table, columns
 from pytikv.model.batch import multi_get
 from pytikv.model.bulk import load
-from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.export import export
 from pytikv.model.reflection.dicts import DictCodec, DictRecords
 from pytikv.model.reflection.rows import Reflection, reflected_rows
+from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.proto import metapb_pb2
-from tests.model.description.built import described, field
-from tests.model.description.classes import ID, KINDS, NOON, REFLECTED, VALUES
+from tests.model.schema.definition.built import described, field
+from tests.model.schema.definition.classes import ID, KINDS, NOON, REFLECTED, VALUES
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs, write_row_only
 from tests.support.dropped_tables import drop_stored_table

@@ -4,7 +4,19 @@ import datetime
 from typing import Any, Literal
 
 from pytikv.model.reflection.dicts import TypedValues, hint_of
-from tests.model.description.built import BYTES, FLOAT, INT, NULL, TEXT, either, field, many, record, ref, required
+from tests.model.schema.definition.built import (
+    BYTES,
+    FLOAT,
+    INT,
+    NULL,
+    TEXT,
+    either,
+    field,
+    many,
+    record,
+    ref,
+    required,
+)
 
 DATE, DAY, STORED = {"type": "string", "format": "date"}, datetime.date(2026, 1, 31), "2026-01-31"
 PAIR = {"type": "array", "prefixItems": [INT, DATE]}

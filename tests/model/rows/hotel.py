@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pytikv.codec.tuples import encode
 from pytikv.model import Ref, Table
-from tests.model.managed.stores import create
+from tests.model.binding.stores import create
 from tests.support.round_trips import PAUSE_S
 
 

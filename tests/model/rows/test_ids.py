@@ -15,8 +15,8 @@ from pytikv.codec.tuples import encode
 from pytikv.errors import IncompleteWrite, StorageError
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
 from pytikv.model.export import export
-from pytikv.model.loading.load_keys import LoadKeys
 from pytikv.model.storage.dispatch import in_client
+from pytikv.model.transfer.load.load_keys import LoadKeys
 from pytikv.model.upkeep.footprint import sequence_key
 from tests.model.rows.batch_writes import failing_batch
 from tests.support.cases import each_value
@@ -348,7 +348,7 @@ def test_a_load_moves_its_sequence_by_the_last_part_of_its_keys(db):
 
 
 def test_a_load_decides_once_by_its_first_rows_and_passes_all_rows_on(monkeypatch):
-    monkeypatch.setattr("pytikv.model.loading.load_keys._LOOK_AHEAD", 3)
+    monkeypatch.setattr("pytikv.model.transfer.load.load_keys._LOOK_AHEAD", 3)
     table = release(("line", int, 0), key=("id", "line"), ids=Sequence("line"))
     for given, fills, notes in [
         ([(1, 0), (2, 0), (3, 5), (4, 0)], False, 0),

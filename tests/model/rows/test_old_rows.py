@@ -19,7 +19,7 @@ import pytikv
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
 from pytikv.model.batch import batch, multi_get
 from pytikv.model.bulk import load
-from pytikv.model.catalog.leases import Leases
+from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.storage import registry
 from tests.support.cases import each_value
 from tests.support.model_tables import make_table
@@ -95,7 +95,7 @@ def test_every_write_maintains_undeclared_indexes(driver, way):
 @pytest.mark.long(on_tikv=True)
 @pytest.mark.parametrize(("server", "remote_driver"), [("1", "blocking"), ("2", "asyncio")], indirect=True)
 def test_undeclared_indexes_on_a_server(remote_driver, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.01)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.01)
     every_way(remote_driver, ["update", "load"])
 
 

@@ -188,7 +188,7 @@ def test_a_load_that_continues_does_not_take_back_the_time_of_an_edit(db, tmp_pa
 
     with monkeypatch.context() as patch:
         # The load ends between the commit of a wave and the note of it.
-        patch.setattr("pytikv.model.loading.loader.Loader._tell_progress", interrupt)
+        patch.setattr("pytikv.model.transfer.load.loader.Loader._tell_progress", interrupt)
         with pytest.raises(KeyboardInterrupt):
             bulk.load(db, table, [Post(1, "new", PAST)], checkpoint=state)
     edited = table.get(db, 1)

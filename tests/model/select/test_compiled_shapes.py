@@ -32,7 +32,7 @@ def tickets_at(prefix, cls=Ticket, index=("owner", "state")):
 @pytest.fixture
 def long_lease(monkeypatch):
     """A query that renews the lease runs a trial, and a slow machine would need that in the middle of a test."""
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 600)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 600)
 
 
 @pytest.fixture

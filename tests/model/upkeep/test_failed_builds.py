@@ -9,7 +9,7 @@ import pytest
 
 from pytikv.errors import ConnectionFailed, InvalidArgument
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation
-from pytikv.model.catalog.transitions import Transitions
+from pytikv.model.schema.catalog.transitions import Transitions
 from tests.support.cases import each_value
 from tests.support.user_releases import NAME, filled, release
 

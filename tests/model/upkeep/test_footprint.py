@@ -4,7 +4,7 @@ import pytest
 
 from pytikv.codec.tuples import encode
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep import sizes
 from pytikv.model.upkeep.footprint import Place, footprint, later_sequence, renamed, sequence_name

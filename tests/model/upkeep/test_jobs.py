@@ -12,7 +12,7 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Progress, SchemaError, Table, UniqueViolation
-from pytikv.model.catalog.leases import LEASE_S
+from pytikv.model.schema.catalog.leases import LEASE_S
 from tests.support.cases import each_value
 from tests.support.stopped_jobs import stop_after
 from tests.support.table_parts import index_range_of, layout_of, row_key_of

@@ -12,7 +12,7 @@ from pytikv import deadline
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
 from pytikv.model import Index, SchemaError, Table, UniqueViolation, columns
-from pytikv.model.catalog.leases import LEASE_S, Leases
+from pytikv.model.schema.catalog.leases import LEASE_S, Leases
 from tests.support.model_simulation import Work, run
 from tests.support.two_clients import PROTOCOLS, simulated
 

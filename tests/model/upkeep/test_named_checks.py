@@ -8,7 +8,7 @@ import pytest
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.errors import JobCancelled
 from pytikv.model import Index, Table
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from pytikv.model.upkeep import checks
 from tests.jobs.counting import stored_jobs
 from tests.support.executors import Elsewhere

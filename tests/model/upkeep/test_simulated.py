@@ -317,7 +317,7 @@ def writers_that_take_others_entries(patch: pytest.MonkeyPatch) -> None:
 
 
 def writers_that_do_not_keep_the_index(patch: pytest.MonkeyPatch) -> None:
-    from pytikv.model.managed.encoders import IndirectEncoder
+    from pytikv.model.binding.encoders import IndirectEncoder
     from pytikv.model.rows.new_rows import Encoder
 
     def without_email(honest: Any) -> Any:

@@ -14,7 +14,7 @@ from pytikv.model import SchemaError
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace
 from pytikv.model.upkeep.sweep import Sweep, Unattended
-from tests.model.managed.stores import change_async
+from tests.model.binding.stores import change_async
 from tests.support.cases import each_pair
 from tests.support.deployments import deploy
 from tests.support.direct_writes import write_pairs

@@ -7,7 +7,7 @@ import types
 
 import pytest
 
-from tests.model.managed.stores import create
+from tests.model.binding.stores import create
 from tests.project.benchmarks.running import benchmark_module
 from tests.support.round_trips import PAUSE_S, simulate, trips_of
 

@@ -10,7 +10,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Table
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from pytikv.model.upkeep.dropping import drop_table
 from pytikv.server.raftstore.transport import Faults
 from tests.model.migrations.runner.shop import ORDER, USER, Folder, Order, User, orders, users

@@ -107,7 +107,7 @@ def test_apply_creates_a_table_again_that_was_dropped_by_hand(run, folder, db):
 @pytest.mark.long
 @pytest.mark.process
 def test_all_kinds_of_job_run_in_processes(run, folder, new_place, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     place = new_place("served v2")
     folder.write(2, 'AddIndex("user", "credit")', BACKFILL, RAISE)
     folder.write(3, "", 'AddCheck("user", "credit", c.credit > 0), DropField("user", "email", fill="")')

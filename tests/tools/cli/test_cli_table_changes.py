@@ -9,7 +9,7 @@ import pytest
 import pytikv
 from pytikv.client.txn.for_tables.access import core_of
 from pytikv.model import SchemaError, Table
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from pytikv.model.upkeep import sizes
 from pytikv.tools.cli import output
 from tests.support.dropped_tables import drop_stored_table

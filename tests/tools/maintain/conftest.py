@@ -38,7 +38,7 @@ def tables(tmp_path, monkeypatch):
 def store(server, tables, run, tmp_path, monkeypatch):
     """A store whose collections and index builds do not wait for other programs, because it has none."""
     monkeypatch.setattr(Visibility, "notice_s", 0.0)
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.2)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.2)
     monkeypatch.chdir(tmp_path)
     with pytikv.TransactionClient.connect(server.url) as db:
         yield Store(server, db, tables, run, tmp_path, monkeypatch)

@@ -16,7 +16,14 @@ from pytikv.backup.spans import Span, meet, of_kind
 from pytikv.backup.store.marking import Markers, write_options
 from pytikv.backup.store.stores import Store, patiently, write_all
 from pytikv.client.txn.blocking.client import Transaction
-from pytikv.model.catalog.restored_links import Pair, Values, after_restore, before_restore, removed_links, torn_pairs
+from pytikv.model.schema.catalog.restored_links import (
+    Pair,
+    Values,
+    after_restore,
+    before_restore,
+    removed_links,
+    torn_pairs,
+)
 from pytikv.model.upkeep.footprint import Footprint, Place, footprint
 
 _EVERYTHING: Final = Span("txn", b"", b"")

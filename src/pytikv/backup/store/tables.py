@@ -15,7 +15,7 @@ from pytikv.backup.store.stores import write_all
 from pytikv.backup.store.writer import Writer
 from pytikv.client.pages import Pair
 from pytikv.client.txn.blocking.client import Transaction
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from pytikv.model.upkeep.footprint import later_sequence
 
 

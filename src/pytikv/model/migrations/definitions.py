@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
 
 from pytikv.model.errors import SchemaError
-from pytikv.model.schemas import fields, schema
-from pytikv.model.schemas.hints import Described, type_of, with_implied_missing
-from pytikv.model.schemas.limits import TESTS
-from pytikv.model.schemas.messages import is_well_known, stored_name_of, with_well_known
-from pytikv.model.schemas.text import type_text
-from pytikv.model.schemas.types import ANY, Type, map_records, record_name
-from pytikv.model.schemas.values import as_json, fault_of, typed, with_field_names
-from pytikv.model.schemas.wire_types import zero_value
+from pytikv.model.schema.definition import fields, schema
+from pytikv.model.schema.definition.hints import Described, type_of, with_implied_missing
+from pytikv.model.schema.definition.limits import TESTS
+from pytikv.model.schema.definition.messages import is_well_known, stored_name_of, with_well_known
+from pytikv.model.schema.definition.text import type_text
+from pytikv.model.schema.definition.types import ANY, Type, map_records, record_name
+from pytikv.model.schema.definition.values import as_json, fault_of, typed, with_field_names
+from pytikv.model.schema.definition.wire_types import zero_value
 from pytikv.model.storage.table_schema import NAME, check_name
 
 

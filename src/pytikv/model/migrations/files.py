@@ -20,8 +20,8 @@ from pytikv.model.migrations.steps.data import Backfill, Cancel, DataStep
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.renames import DropName, RenameField
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
-from pytikv.model.schemas.evolution import check_parents, check_reads, check_schema, check_unions
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.evolution import check_parents, check_reads, check_schema, check_unions
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.place import Place
 
 logger: Final = logging.getLogger("pytikv")

@@ -18,9 +18,9 @@ from pytikv.model.migrations.drafting.draft import Draft, file_text
 from pytikv.model.migrations.files import Migration, load, log_warnings, migration_of, read_text, replay, save
 from pytikv.model.migrations.steps.data import OWN_FILE
 from pytikv.model.migrations.stored_schemas import automatic_schemas
-from pytikv.model.schemas.declared import schema_of
-from pytikv.model.schemas.fit import fit
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.declared import schema_of
+from pytikv.model.schema.definition.fit import fit
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.dispatch import in_transaction
 from pytikv.model.table import ReflectedTable, Table
 

@@ -19,7 +19,7 @@ from pytikv.model.migrations.runner.tasks import Folder
 from pytikv.model.migrations.steps.base import SchemaStep
 from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.schema import StoredSchema
 
 
 class Squashed(NamedTuple):

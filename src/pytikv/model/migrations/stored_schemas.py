@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from pytikv.client.txn.for_tables.access import Reader
-from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.stored_schema import read_schema
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.stored_schema import read_schema
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.place import Place
 
 

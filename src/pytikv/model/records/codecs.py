@@ -43,7 +43,7 @@ class RowCodec(Framing[R]):
     """
 
     is_translated = False
-    """Whether stored bodies must pass `body` to mean what the class reads; see `managed.codec`."""
+    """Whether stored bodies must pass `body` to mean what the class reads; see `binding.codec`."""
 
     def __init__(
         self,

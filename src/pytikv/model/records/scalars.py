@@ -41,7 +41,7 @@ class Scalar(NamedTuple):
     """Whether a key returns the value as it was given. Times and Decimals come back equal, but in another form."""
     text_key: TextKey | None = None
     read_text: Callable[[str], Any] | None = None
-    """Converts the cell of a text file. Raises ValueError. None: see `files.text_values`."""
+    """Converts the cell of a text file. Raises ValueError. None: see `formats.conversion.text_values`."""
     pattern: str | None = None
     """A regular expression for stored texts that an Arrow column of texts can take without a conversion."""
     is_number: bool = False

@@ -31,12 +31,6 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.retries.loop import ask_for_locks
 from pytikv.codec.tuples import encode
 from pytikv.errors import TransactionAborted, TransactionTooLarge
-from pytikv.model.catalog import link_refusals
-from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.leases import Leases
-from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
-from pytikv.model.catalog.referrers import Referrer, referrers
-from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, shown
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.references.guards import all_guards, mark_key, refuse_unguarded
@@ -45,6 +39,12 @@ from pytikv.model.references.relations import Relations, declared_at
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.participants import Pending
+from pytikv.model.schema.catalog import link_refusals
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.leases import Leases
+from pytikv.model.schema.catalog.links import CASCADE, RESTRICT, Link
+from pytikv.model.schema.catalog.referrers import Referrer, referrers
+from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.storage.layout import Layout, given_key
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import Held, StoredRow
@@ -180,7 +180,7 @@ class Cascade:
     async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
         """Raise TransactionAborted if a migration has changed or dropped the rule that this cascade has followed.
 
-        `managed.binding` cannot refuse such a cascade, because it checks only rules that are still stored.
+        `binding.binding` cannot refuse such a cascade, because it checks only rules that are still stored.
         """
         present = link.among((await rows.catalog.duty(self._txn)).links)
         if present is None or present.on_delete != link.on_delete:
@@ -432,7 +432,7 @@ def _refers(held: Held, parent: tuple[Any, ...]) -> bool:
 # --- declared rules ---------------------------------------------------------------------------------------------------
 # Keep a delete from following the stored rule of a managed child, if the child's class declares another one.
 #
-# That happens when a release runs before `apply` or `finish`. `managed.binding` covers the rules that a class
+# That happens when a release runs before `apply` or `finish`. `binding.binding` covers the rules that a class
 # has only removed, which cannot be told from omitted ones before `apply`.
 
 

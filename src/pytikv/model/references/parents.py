@@ -26,9 +26,9 @@ from pytikv.client.txn.for_tables.access import (
 )
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyLocked
-from pytikv.model.catalog.links import Link
 from pytikv.model.errors import ReferenceViolation, shown
 from pytikv.model.references.guards import SPREAD, Guards, guard_key, mark_key, refuse_unguarded
+from pytikv.model.schema.catalog.links import Link
 from pytikv.model.storage.layout import given_key
 
 

@@ -11,9 +11,6 @@ import contextlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from pytikv.model.catalog.duties import Declaration, Duty
-from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation
 from pytikv.model.references.cascade import Cascade, ManagedRows, ParentTable
 from pytikv.model.references.guards import mark_key
@@ -22,6 +19,9 @@ from pytikv.model.references.relations import Relations
 from pytikv.model.rows.changes import DELETE, PUT, UPDATE, RowChange, Write
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant, Pending
+from pytikv.model.schema.catalog.duties import Declaration, Duty
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.place import Place
 

@@ -13,9 +13,9 @@ import weakref
 from collections.abc import Mapping
 from typing import Final
 
-from pytikv.model.catalog.duties import Declaration
 from pytikv.model.errors import SchemaError
 from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
+from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import DeclaredTable
 

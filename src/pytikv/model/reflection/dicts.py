@@ -12,10 +12,6 @@ from typing import Any, Final, Literal, NoReturn
 
 import msgspec
 
-from pytikv.model.description.field_types import Schema, alternatives, has_other_tag, scalar_in, tags_of
-from pytikv.model.description.message_types import message_class
-from pytikv.model.description.stored_form import fields_in
-from pytikv.model.description.value import Description, FieldDescription
 from pytikv.model.errors import explained, read_only
 from pytikv.model.records.bodies import REFUSALS, Body
 from pytikv.model.records.classes import Records
@@ -24,6 +20,10 @@ from pytikv.model.records.fields import ClassView, Field, classes_of
 from pytikv.model.records.framing import BODY
 from pytikv.model.records.message_dicts import dict_of
 from pytikv.model.records.renames import resolved
+from pytikv.model.schema.definition.description import Description, FieldDescription
+from pytikv.model.schema.definition.field_types import Schema, alternatives, has_other_tag, scalar_in, tags_of
+from pytikv.model.schema.definition.message_types import message_class
+from pytikv.model.schema.definition.stored_description import fields_in
 
 Row = dict[str, Any]
 Translate = Callable[[Row], Row]

@@ -13,19 +13,19 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec.tuples import Desc, decode, prefix_range
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.catalog.row import CatalogRow, is_catalog
-from pytikv.model.catalog.stored_description import read_stored
-from pytikv.model.catalog.stored_schema import read_schema
-from pytikv.model.description.field_types import NULL, TOP, Schema, union
-from pytikv.model.description.stored_form import parts_of
-from pytikv.model.description.value import Description, FieldDescription, RefDescription
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.framing import BODY, codec_of
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.reflection.managed import description_of
 from pytikv.model.reflection.rows import Reflection, key_shape
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.catalog.row import CatalogRow, is_catalog
+from pytikv.model.schema.catalog.stored_description import read_stored
+from pytikv.model.schema.catalog.stored_schema import read_schema
+from pytikv.model.schema.definition.description import Description, FieldDescription, RefDescription
+from pytikv.model.schema.definition.field_types import NULL, TOP, Schema, union
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.stored_description import parts_of
 from pytikv.model.storage.place import GROUPS, Place
 from pytikv.model.storage.table_schema import Part, check_name
 

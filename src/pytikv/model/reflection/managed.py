@@ -8,21 +8,21 @@ from typing import Any
 
 import msgspec
 
-from pytikv.model.description.field_types import REFERENCE
-from pytikv.model.description.message_types import described
-from pytikv.model.description.value import Description, FieldDescription, IndexDescription, RefDescription
-from pytikv.model.managed.message_classes import class_of, message_of
-from pytikv.model.managed.message_merging import Purger
-from pytikv.model.managed.structs import declaration_of
-from pytikv.model.managed.translation import Context, Members, RecordTranslation
+from pytikv.model.binding.message_classes import class_of, message_of
+from pytikv.model.binding.message_merging import Purger
+from pytikv.model.binding.structs import declaration_of
+from pytikv.model.binding.translation import Context, Members, RecordTranslation
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY
 from pytikv.model.reflection.dicts import row_of_message
-from pytikv.model.schemas.declared import schema_of_fields
-from pytikv.model.schemas.fields import Field, Record, by_name
-from pytikv.model.schemas.fit import fit
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.types import Type, is_record, map_records, record_name
+from pytikv.model.schema.definition.declared import schema_of_fields
+from pytikv.model.schema.definition.description import Description, FieldDescription, IndexDescription, RefDescription
+from pytikv.model.schema.definition.field_types import REFERENCE
+from pytikv.model.schema.definition.fields import Field, Record, by_name
+from pytikv.model.schema.definition.fit import fit
+from pytikv.model.schema.definition.message_types import described
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.types import Type, is_record, map_records, record_name
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema
 
 _OPTIONS = (

@@ -10,21 +10,21 @@ from typing import NamedTuple, NoReturn
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.index_forms import IndexForm, described_index
-from pytikv.model.catalog.leases import Leases, View
-from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.rules import Rules
-from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.description.stored_form import checksum
-from pytikv.model.description.value import Description
 from pytikv.model.errors import RowError, SchemaError, read_only
 from pytikv.model.records.framing import VERSION
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.reflection.managed import require_fit, translation_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import Encoder
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.index_forms import IndexForm, described_index
+from pytikv.model.schema.catalog.leases import Leases, View
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.rules import Rules
+from pytikv.model.schema.catalog.table_catalog import Catalog
+from pytikv.model.schema.definition.description import Description
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.stored_description import checksum
 from pytikv.model.storage.layout import Layout
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema

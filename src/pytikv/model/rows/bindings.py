@@ -1,6 +1,6 @@
 """Choose the `Rows` that serve a declaration in a store. Every read and write asks this first.
 
-The class is *bound* to the stored schema of its table, which gives it other rows (`managed.binding`). The rows that a
+The class is *bound* to the stored schema of its table, which gives it other rows (`binding.binding`). The rows that a
 `Table` declares only read, in the stores in which no write has stored a schema yet (`automatic`). None of these objects
 depends on a store, so one table can serve several stores at once. The leased catalog row makes the choice, so it takes
 no request.
@@ -19,14 +19,14 @@ from pytikv.calls.current import import_for_call
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of, can_read_ahead, read_ts, reads_before
 from pytikv.errors import TransactionAborted
-from pytikv.model.catalog.closed_tables import refuse_closed
-from pytikv.model.catalog.leases import Leases, View, renewing, share
-from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.errors import SchemaError
+from pytikv.model.schema.catalog.closed_tables import refuse_closed
+from pytikv.model.schema.catalog.leases import Leases, View, renewing, share
+from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.storage.place import Place
 
 if TYPE_CHECKING:
-    from pytikv.model.schemas.schema import StoredSchema
+    from pytikv.model.schema.definition.schema import StoredSchema
 
 
 class _Rows(Protocol):
@@ -149,7 +149,7 @@ class Bindings(Generic[T]):
 
     async def _automatic(self, backend: TxnBackend) -> AutomaticSchemas[T]:
         assert self.automatic is not None
-        await import_for_call(backend.rt, "pytikv.model.automatic.first_use")
+        await import_for_call(backend.rt, "pytikv.model.binding.automatic.first_use")
         return self.automatic()
 
     def all(self) -> list[T]:
@@ -187,8 +187,10 @@ class Bindings(Generic[T]):
             return rows
         schema = None
         if view.row.schema:
-            await import_for_call(backend.rt, "pytikv.model.catalog.stored_schema", "pytikv.model.managed.binding")
-            from pytikv.model.catalog.stored_schema import schema_in
+            await import_for_call(
+                backend.rt, "pytikv.model.schema.catalog.stored_schema", "pytikv.model.binding.binding"
+            )
+            from pytikv.model.schema.catalog.stored_schema import schema_in
 
             schema = await schema_in(backend, self._place, view)
         elif self.has_validators:

@@ -25,7 +25,6 @@ from pytikv.client.txn.for_tables.access import (
     reads_newest,
 )
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.bindings import Bindings
@@ -39,6 +38,7 @@ from pytikv.model.rows.row_checks import Checks, RowChecks
 from pytikv.model.rows.stamps import Revisions, Updated
 from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
 from pytikv.model.rows.writer import Writer
+from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.storage.entry_pages import EntryPage
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.model.storage.table_schema import DeclaredTable
@@ -220,7 +220,7 @@ class Rows(Generic[R]):
             checks.require(backend, row_key, values, record)
 
     def validator_error(self, row: StoredRow, record: R) -> RowError | None:
-        """Return an error if validators have changed the key or entries of a row; see `managed.validators`."""
+        """Return an error if validators have changed the key or entries of a row; see `binding.validators`."""
         return None
 
     def _if_alive(

@@ -7,9 +7,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.errors import TransactionTooLarge
-from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, RowExists, shown
 from pytikv.model.rows.new_rows import Encoder, NewRow
+from pytikv.model.schema.catalog.duties import Duty
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 

@@ -21,11 +21,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.for_tables.access import backend_of, guard_read, snapshot_at
-from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
 from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE
 from pytikv.model.rows.participants import Participant, Pending
+from pytikv.model.schema.catalog.duties import Duty
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 

@@ -11,10 +11,10 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from pytikv.client.txn.state.buffer import MAX_KEY_BYTES
-from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
+from pytikv.model.schema.catalog.duties import Duty
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows
 
@@ -65,7 +65,7 @@ _attributes_of: Final = operator.attrgetter(*(field.name for field in dataclasse
 
 
 class Recoder(Protocol):
-    """Adapts what the encoder `source` has made to a stored schema; see `managed.recoding`."""
+    """Adapts what the encoder `source` has made to a stored schema; see `binding.recoding`."""
 
     source: Encoder[Any]
     changes_rows: bool
@@ -93,7 +93,7 @@ class Encoder(Generic[R]):
         self.layout = layout
         self.stored = stored
         self.is_direct = True
-        """Whether index entries are computed from the records; see `managed.encoders`."""
+        """Whether index entries are computed from the records; see `binding.encoders`."""
         self.declared_indexes: Mapping[str, str] = {}
         """The names that the class has for the indexes of a stored schema."""
         self.entry_layout = layout

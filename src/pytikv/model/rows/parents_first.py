@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from pytikv.transfer.large import LargeList, LargeMap
+from pytikv.files.large import LargeList, LargeMap
 
 ParentsOf = Callable[[bytes], list[bytes]]
 """Returns the keys of a row's parents, as far as they are among the rows to order."""

@@ -16,9 +16,9 @@ from pytikv.client.txn.for_tables.access import (
     write_in_order,
 )
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.duties import Duty
 from pytikv.model.rows.changes import DELETE, PROGRAM, PUT, UPDATE, Write
 from pytikv.model.rows.new_rows import NewRow
+from pytikv.model.schema.catalog.duties import Duty
 
 
 class Participant:
@@ -35,7 +35,7 @@ class Participant:
     sees_unread_records = True
     """Whether the rule also looks at new records in a put that skips the read of the old rows."""
     allows_plain_rows = False
-    """Whether a load may insert new rows without this rule's hooks. `loading.plain_rows` checks what remains."""
+    """Whether a load may insert new rows without this rule's hooks. `transfer.load.plain_rows` checks what remains."""
     allows_plain_updates = False
     """Whether an update that changes no key, entry or reference needs no hook but `stamp`; see `plain_updates`."""
 

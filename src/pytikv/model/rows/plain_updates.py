@@ -13,11 +13,11 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv.client.txn.for_tables.access import write_all
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog.duties import Duty
 from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import UPDATE, Write
 from pytikv.model.rows.expiry import is_expired, time_at
+from pytikv.model.schema.catalog.duties import Duty
 
 R = TypeVar("R")
 

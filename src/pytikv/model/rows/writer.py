@@ -10,9 +10,6 @@ from pytikv.client.txn.batches.record_batches import Item, Operation
 from pytikv.client.txn.for_tables.access import require_one_request
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
-from pytikv.model.catalog.linking import managed_rank
-from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import ReferenceViolation, RowError, SchemaError, read_only, shown
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
@@ -21,6 +18,9 @@ from pytikv.model.rows.new_rows import Encoder, NewRow, Recoder
 from pytikv.model.rows.participants import Participant, Pending, read_to_write
 from pytikv.model.rows.stamps import Revisions
 from pytikv.model.rows.writes import Way
+from pytikv.model.schema.catalog.linking import managed_rank
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
 

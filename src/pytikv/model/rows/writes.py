@@ -22,10 +22,6 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.for_tables.lending import SharedTransaction
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists
-from pytikv.model.catalog.duties import Duty
-from pytikv.model.catalog.referrers import due_children
-from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.table_catalog import Catalog
 from pytikv.model.errors import RowError, RowExists, UniqueViolation
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import (
@@ -41,6 +37,10 @@ from pytikv.model.rows.changes import (
 )
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant, Pending, Steps, read_ahead_to_write, read_to_write
+from pytikv.model.schema.catalog.duties import Duty
+from pytikv.model.schema.catalog.referrers import due_children
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.table_catalog import Catalog
 
 R = TypeVar("R")
 

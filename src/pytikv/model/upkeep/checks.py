@@ -37,14 +37,14 @@ from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import JobPart, totals
 from pytikv.jobs.slots import Slot
-from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.row import READY, CatalogRow
-from pytikv.model.catalog.transitions import SchemaChanged, require_own_schema, sharers
-from pytikv.model.description.stored_form import fields_digest
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes, time_of
 from pytikv.model.rows.participants import read_to_write
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.row import READY, CatalogRow
+from pytikv.model.schema.catalog.transitions import SchemaChanged, require_own_schema, sharers
+from pytikv.model.schema.definition.stored_description import fields_digest
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.passes import Inspection, Repair

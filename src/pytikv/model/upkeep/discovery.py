@@ -14,7 +14,7 @@ from pytikv.client.arguments import prefix_end
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.upkeep.footprint import Place, Walk, is_row
 
 MAX_OTHER_KEYS: Final = 100_000

@@ -23,16 +23,16 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import for_deleting
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.stored import forget_jobs
-from pytikv.model.catalog import link_refusals
-from pytikv.model.catalog.closed_tables import DROPPING, TOMBSTONE
-from pytikv.model.catalog.leases import Leases
-from pytikv.model.catalog.linking import Linking
-from pytikv.model.catalog.links import CASCADE, Link
-from pytikv.model.catalog.row import CatalogRow, marked_version
-from pytikv.model.catalog.transitions import is_empty, is_managed, sharers
 from pytikv.model.errors import ReferenceViolation, RowError, SchemaError, UniqueViolation
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.catalog import link_refusals
+from pytikv.model.schema.catalog.closed_tables import DROPPING, TOMBSTONE
+from pytikv.model.schema.catalog.leases import Leases
+from pytikv.model.schema.catalog.linking import Linking
+from pytikv.model.schema.catalog.links import CASCADE, Link
+from pytikv.model.schema.catalog.row import CatalogRow, marked_version
+from pytikv.model.schema.catalog.transitions import is_empty, is_managed, sharers
 from pytikv.model.storage.job_ledgers import emptying, table_label
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
@@ -52,8 +52,8 @@ async def drop_table(
     """
     place, snapshot = rows.schema.place, await db.snapshot()
     if last is None and await is_managed(snapshot, place):
-        from pytikv.model.catalog.stored_schema import read_schema
-        from pytikv.model.managed.binding import rows_of
+        from pytikv.model.binding.binding import rows_of
+        from pytikv.model.schema.catalog.stored_schema import read_schema
 
         schema = await read_schema(snapshot, place)
         rows = rows if schema is None else rows_of(schema)

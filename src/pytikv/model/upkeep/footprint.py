@@ -14,11 +14,11 @@ from google.protobuf.message import DecodeError
 
 from pytikv.codec.tuples import decode, encode, prefix_range
 from pytikv.errors import InvalidArgument
-from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
-from pytikv.model.description import stored_form
 from pytikv.model.errors import SchemaError
-from pytikv.model.schemas.stored_form import decode as decode_schema
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.row import is_catalog as is_catalog  # backups may not import the catalog
+from pytikv.model.schema.definition import stored_description as stored_form
+from pytikv.model.schema.definition.stored_form import decode as decode_schema
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import object_key
 from pytikv.model.storage.place import ROWS as ROWS

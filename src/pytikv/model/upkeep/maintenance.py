@@ -11,8 +11,8 @@ from collections.abc import Sequence
 
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.stored import forget_job
-from pytikv.model.catalog.transitions import sharers
 from pytikv.model.errors import SchemaError
+from pytikv.model.schema.catalog.transitions import sharers
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.builds import build_label
 from pytikv.model.upkeep.checks import CheckReport, Problem

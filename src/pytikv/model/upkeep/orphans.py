@@ -15,15 +15,15 @@ from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import Fence
 from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.stored import forget_job
-from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.linking import Linking
-from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.referrers import Referrer, links_between
-from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.linking import Linking
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.referrers import Referrer, links_between
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.transitions import is_empty
 from pytikv.model.storage.job_ledgers import label_of, scope_of, stored_ledger
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import given_key

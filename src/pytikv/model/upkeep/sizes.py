@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.storage.place import Place
 
 _PAIRS_IN_SNAPSHOT: Final = 20_000

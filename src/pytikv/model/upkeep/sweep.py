@@ -44,10 +44,10 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.fence import change_note, read_note
-from pytikv.model.catalog.row import READY, CatalogRow
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
 from pytikv.model.rows.participants import read_to_write
+from pytikv.model.schema.catalog.row import READY, CatalogRow
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.place import Place

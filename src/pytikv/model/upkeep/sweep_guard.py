@@ -13,9 +13,9 @@ from pytikv.client.txn.for_tables.access import Reader, backend_of, snapshot_at
 from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import StorageError
-from pytikv.model.catalog.row import CatalogRow
 from pytikv.model.errors import SchemaError
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.storage.key_encoding import Range
 
 T = TypeVar("T")

@@ -14,11 +14,11 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, conditions_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.crews import check_workers
-from pytikv.model.catalog.leases import RowCondition
-from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.table_catalog import Catalog
-from pytikv.model.catalog.transitions import Transitions, require_own_schema
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.catalog.leases import RowCondition
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.table_catalog import Catalog
+from pytikv.model.schema.catalog.transitions import Transitions, require_own_schema
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import Found, OnProgress, Pace
@@ -63,7 +63,7 @@ class TableJob:
         bound: Any = await (self._rows.bindings.for_writing(snapshot) if writes else self._rows.on(snapshot))
         if bound is self._rows:
             return
-        from pytikv.model.managed.binding import indexed_rows, shared_rows
+        from pytikv.model.binding.binding import indexed_rows, shared_rows
 
         self._rows = (
             shared_rows(bound.schema_in_store) if needs_all_fields else await indexed_rows(snapshot, self._schema.place)
@@ -75,7 +75,7 @@ class TableJob:
         """Return the rows for a step that deletes. In a managed table, a migration may have changed them."""
         if not self._follows_schema:
             return self._rows
-        from pytikv.model.managed.binding import indexed_rows
+        from pytikv.model.binding.binding import indexed_rows
 
         return await indexed_rows(txn, self._schema.place)
 

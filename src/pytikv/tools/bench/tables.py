@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from pytikv.errors import ConfigError
 from pytikv.model import Table
-from pytikv.model.catalog.row import READY, CatalogRow
+from pytikv.model.schema.catalog.row import READY, CatalogRow
 from pytikv.tools.bench.choosers import make_chooser
 from pytikv.tools.bench.stores import Codes, Missing, Steps, Store, TxnStore
 from pytikv.tools.bench.workloads import Check, Operation, Records, Worker, Workload

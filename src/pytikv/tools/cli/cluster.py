@@ -438,8 +438,8 @@ def split(
 ) -> None:
     """Split regions at the given keys."""
     from pytikv.cluster.home import running_cluster
+    from pytikv.files.escape import unescape
     from pytikv.tools.cli.session import transaction_client
-    from pytikv.transfer.escape import unescape
 
     _, description = running_cluster(flags.cluster)
     with transaction_client(description.url) as client:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
 
-from pytikv.transfer.escape import printable
+from pytikv.files.escape import printable
 
 
 class SafeConsole(Console):

@@ -20,7 +20,7 @@ import typer
 from typer.core import TyperGroup
 
 from pytikv import errors
-from pytikv.transfer.escape import printable
+from pytikv.files.escape import printable
 
 FAILED = 1
 USAGE = 2

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from pytikv.files.escape import escape, unescape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, RawOption, UrlOption, command
 from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import admin_client
-from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
     from pytikv import Consistency, MvccInfo, MvccLock, MvccVersion

@@ -15,8 +15,8 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
+from pytikv.files.escape import escape, printable
 from pytikv.tools.cli.failures import WANTS_JSON
-from pytikv.transfer.escape import escape, printable
 
 if TYPE_CHECKING:
     from rich.progress import Progress

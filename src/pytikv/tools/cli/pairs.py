@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, Final
 import pytikv
 from pytikv.client.raw.expiry_times import TimedPair, with_expiry_times
 from pytikv.errors import ConfigError, TikvError, UnsupportedByServer
+from pytikv.files.escape import escape, unescape
+from pytikv.files.template import ENCODERS
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, RawOption, UrlOption
-from pytikv.transfer.escape import escape, unescape
-from pytikv.transfer.template import ENCODERS
 
 if TYPE_CHECKING:
     from pytikv import RawClient, Snapshot

@@ -10,7 +10,7 @@ from typing import Final
 from rich.console import Console
 from rich.progress import Progress, Task
 
-from pytikv.transfer.escape import printable
+from pytikv.files.escape import printable
 
 _EVERY_S: Final = 10.0
 

@@ -1,4 +1,4 @@
-"""`get`, `put`, `delete` and `scan`: read and write raw data. Keys and values are escaped (see `transfer.escape`)."""
+"""`get`, `put`, `delete` and `scan`: read and write raw data. Keys and values are escaped (see `files.escape`)."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from pytikv.errors import ConfigError, UnsupportedByServer
+from pytikv.files.escape import escape, unescape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import confirm_deletion, keys_text, refuse_empty
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import PairFlags, has_transactional_data, note_transactional_data, scan_selected
 from pytikv.tools.cli.session import raw_client
-from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
     from pytikv import RawClient

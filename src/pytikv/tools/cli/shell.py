@@ -22,13 +22,13 @@ import typer
 
 import pytikv
 from pytikv.errors import ConfigError
+from pytikv.files.escape import escape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import fail, judge
 from pytikv.tools.cli.options import DEFAULT_URL, UrlOption, command
 from pytikv.tools.cli.session import raw_client, transaction_client
 from pytikv.tools.cli.table.cells import texts_of
 from pytikv.tools.cli.table.modules import TablesOption, find_tables, reflected_tables
-from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
     from pytikv import RawClient, TransactionClient

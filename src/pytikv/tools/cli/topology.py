@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 import typer
 
 from pytikv._version import __version__
+from pytikv.files.escape import escape, unescape
 from pytikv.settings.url import parse_target
 from pytikv.tools.cli import output
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
-from pytikv.transfer.escape import escape, unescape
 from pytikv.types import Peer, Region, Store
 
 if TYPE_CHECKING:

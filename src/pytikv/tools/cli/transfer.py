@@ -11,6 +11,17 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
+from pytikv.files.csv_writer import BY_NAME, delimiter_for
+from pytikv.files.dialects import Given
+from pytikv.files.dump_text import as_plain_csv
+from pytikv.files.dumper import Checkpoint, dump, pair_writer
+from pytikv.files.formats import WORKBOOKS, input_format
+from pytikv.files.loader import Loader, LoadOptions, LoadReport
+from pytikv.files.opening import check_encoding
+from pytikv.files.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
+from pytikv.files.row_digest import RowDigest
+from pytikv.files.template import ENCODINGS
+from pytikv.files.workbooks import Sheet, read_sheet
 from pytikv.settings.kinds import FOR_TTL
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import FAILED, INTERRUPTED, USAGE, Failure, fail, for_commands
@@ -18,17 +29,6 @@ from pytikv.tools.cli.file_options import FORMAT, CsvFlags, InputFlags, delimite
 from pytikv.tools.cli.options import DEFAULT_URL, EncodingOption, JsonOption, UrlOption, command
 from pytikv.tools.cli.pairs import has_ttl, note_transactional_data, scan_selected, timed
 from pytikv.tools.cli.session import raw_client
-from pytikv.transfer.csv_writer import BY_NAME, delimiter_for
-from pytikv.transfer.dialects import Given
-from pytikv.transfer.dump_text import as_plain_csv
-from pytikv.transfer.dumper import Checkpoint, dump, pair_writer
-from pytikv.transfer.formats import WORKBOOKS, input_format
-from pytikv.transfer.loader import Loader, LoadOptions, LoadReport
-from pytikv.transfer.opening import check_encoding
-from pytikv.transfer.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
-from pytikv.transfer.row_digest import RowDigest
-from pytikv.transfer.template import ENCODINGS
-from pytikv.transfer.workbooks import Sheet, read_sheet
 
 if TYPE_CHECKING:
     from pytikv import RawClient

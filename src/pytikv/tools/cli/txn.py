@@ -1,7 +1,7 @@
 r"""`txn`: run several operations in one transaction.
 
 The arguments are operations with their keys and values, such as ``get a put b 2 delete c``. `-` reads them from
-standard input, with quotes as in a shell. Keys and values are escaped (see `transfer.escape`). If the commit fails
+standard input, with quotes as in a shell. Keys and values are escaped (see `files.escape`). If the commit fails
 because of a conflict, all operations are repeated. So results are printed after the commit, unless all are reads.
 
 `delete-prefix` and `delete-range` stand alone, because a range may need many transactions.
@@ -19,13 +19,13 @@ import typer
 
 from pytikv.client.arguments import prefix_end
 from pytikv.errors import Outcome, TikvError
+from pytikv.files.escape import escape, unescape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import AllOption, YesOption, confirm_deletion, keys_text, refuse_empty
 from pytikv.tools.cli.failures import FAILED, UNDETERMINED, USAGE, Failure
 from pytikv.tools.cli.options import check_at, command
 from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
-from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
     from pytikv import Snapshot, Transaction

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from pytikv._support.signals import handling
+from pytikv.files.escape import unescape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import command
@@ -20,12 +21,11 @@ from pytikv.tools.cli.pairs import PairFlags
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.table.cells import texts_of
 from pytikv.tools.cli.table.modules import TablesOption, readable_table
-from pytikv.transfer.escape import unescape
 
 if TYPE_CHECKING:
     from pytikv import Change, Watch
     from pytikv.model import RecordChange
-    from pytikv.model.files.text_rows import TextRows
+    from pytikv.model.formats.conversion.text_rows import TextRows
     from pytikv.model.watch.changes import WatchOptions
 
 _POSITION_EVERY_S: Final = 1.0

@@ -18,10 +18,10 @@ from pytikv.client.txn.admin.locks import LockInfo, lock_infos, scan_page
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.backend.key_errors import user_key
 from pytikv.errors import TikvError
+from pytikv.files.escape import escape
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.site import CannotCheck, Site
-from pytikv.transfer.escape import escape
 
 _LOCK_REGIONS: Final = 256
 _SAMPLE_VALUES: Final = 1024

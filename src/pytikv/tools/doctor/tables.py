@@ -13,11 +13,12 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.reads.restores import unfinished_run
 from pytikv.client.txn.snapshot import AsyncSnapshot
+from pytikv.files.escape import escape
 from pytikv.model import IndexStatus, SchemaError, Table
-from pytikv.model.catalog.linking import read_links
-from pytikv.model.catalog.row import BUILDING, LEAVING, READY, CatalogRow
-from pytikv.model.catalog.transitions import is_owned
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, decode, file_of, folder_key
+from pytikv.model.schema.catalog.linking import read_links
+from pytikv.model.schema.catalog.row import BUILDING, LEAVING, READY, CatalogRow
+from pytikv.model.schema.catalog.transitions import is_owned
 from pytikv.model.storage.place import Place
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
 from pytikv.model.upkeep.footprint import TEXT_CATALOGS
@@ -27,7 +28,6 @@ from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.evidence import Unready
 from pytikv.tools.doctor.figures import seconds_between
 from pytikv.tools.doctor.site import Site
-from pytikv.transfer.escape import escape
 
 PILE: Final = 1000
 """The number of overdue rows that becomes a finding. Counting stops there."""

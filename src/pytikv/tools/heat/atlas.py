@@ -11,10 +11,10 @@ from pytikv.codec import memcomparable
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.codec.tuples import Desc, decode, encode, prefix_range
 from pytikv.errors import InvalidArgument
+from pytikv.files.escape import escape
 from pytikv.model import Table
 from pytikv.model.storage.layout import FIRST_SHARD
 from pytikv.model.storage.place import GROUPS, Place
-from pytikv.transfer.escape import escape
 
 _LISTED: Final = 3
 _MAX_TEXT: Final = 64

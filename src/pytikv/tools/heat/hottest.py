@@ -14,10 +14,10 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from pytikv.files.escape import escape
 from pytikv.settings.units import size_text
 from pytikv.tools.heat.atlas import CATALOG, Atlas, Label, NamedRange, listed, printable
 from pytikv.tools.heat.history import KINDS, History, Kind, Span
-from pytikv.transfer.escape import escape
 
 _SHOWN: Final = 3
 _LEAST_SHARE: Final = 0.05

@@ -14,12 +14,12 @@ import importlib.resources
 import json
 from typing import Any, Final
 
+from pytikv.files.escape import escape
 from pytikv.tools.heat.atlas import END
 from pytikv.tools.heat.history import MAX_BORDERS, Span
 from pytikv.tools.heat.hottest import HotRange, hottest
 from pytikv.tools.heat.picture import PALETTE, RANGE, lay_out, summary, without_traffic
 from pytikv.tools.heat.recording import Recording
-from pytikv.transfer.escape import escape
 
 _NAMED_PARTS: Final = 100
 

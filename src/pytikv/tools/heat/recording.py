@@ -26,7 +26,8 @@ from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec import api, memcomparable
 from pytikv.codec.api import keyspace_ranges
 from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServer
-from pytikv.model.catalog.row import CatalogRow, marked_version
+from pytikv.files.escape import escape
+from pytikv.model.schema.catalog.row import CatalogRow, marked_version
 from pytikv.model.upkeep.discovery import stored_tables
 from pytikv.model.upkeep.footprint import Place, footprint, places_of
 from pytikv.rt.aio import AioRuntime
@@ -34,7 +35,6 @@ from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
 from pytikv.tools.heat.atlas import END, Atlas, NamedRange, printable, table_parts
 from pytikv.tools.heat.history import History, Repeats, Span
-from pytikv.transfer.escape import escape
 
 _EVERY_S: Final = 10.0
 """The regions of TiKV report at different moments of a minute, and buckets every 10 s."""

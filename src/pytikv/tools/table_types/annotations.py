@@ -15,7 +15,7 @@ from typing import Any, Final
 from pytikv.model.records.fields import classes_of, view_of
 from pytikv.model.records.hints import arms, arms_but_none, class_of, is_a, reachable
 from pytikv.model.records.values import is_text_of_pydantic
-from pytikv.model.schemas.source import is_plain_name
+from pytikv.model.schema.definition.source import is_plain_name
 
 _MAX_LISTED_VALUES: Final = 12
 """For an enum with more members, the class of its values stands for them. That keeps the lines readable."""

@@ -19,7 +19,7 @@ from pytikv.model.records.fields import ClassView, Field, property_of, view_of
 from pytikv.model.records.hints import arms_but_none, choices_of, is_pydantic_dataclass
 from pytikv.model.records.paths import hint_of
 from pytikv.model.records.terms import FUNCTIONS
-from pytikv.model.schemas.source import is_plain_name
+from pytikv.model.schema.definition.source import is_plain_name
 from pytikv.tools.table_types.annotations import Annotations, Namespace, element_hints, generic_parts
 
 # --- columns ----------------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Which transactions a batch writer for records runs. `tests/model/loading/test_batches.py` tests what they write."""
+"""Which transactions a batch writer for records runs. `tests/model/transfer/test_batches.py` tests what they write."""
 
 import contextlib
 import dataclasses

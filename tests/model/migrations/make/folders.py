@@ -12,11 +12,11 @@ import pydantic
 from pytikv.model import Table
 from pytikv.model.migrations.files import load, replay
 from pytikv.model.migrations.make import make
-from pytikv.model.schemas.declared import schema_of
-from pytikv.model.schemas.fit import Fit, fit
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.source import one_line
-from pytikv.model.schemas.stored_form import decode, encode
+from pytikv.model.schema.definition.declared import schema_of
+from pytikv.model.schema.definition.fit import Fit, fit
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.source import one_line
+from pytikv.model.schema.definition.stored_form import decode, encode
 
 
 def record(name: str = "Row", /, **fields: Any) -> Any:

@@ -5,8 +5,8 @@ import pytest
 from pytikv.model import SchemaError
 from pytikv.model.migrations import AddCheck, AlterField, c
 from pytikv.model.migrations.files import load
-from pytikv.model.schemas.stored_form import decode, encode
-from pytikv.model.schemas.text import type_text
+from pytikv.model.schema.definition.stored_form import decode, encode
+from pytikv.model.schema.definition.text import type_text
 from pytikv.model.storage.place import Place
 
 FIRST = """

@@ -6,7 +6,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Migrations, SchemaError
-from pytikv.model.schemas.declared import schema_of
+from pytikv.model.schema.definition.declared import schema_of
 from tests.model.migrations.make.histories import History
 
 

@@ -16,11 +16,11 @@ import pytest
 import pytikv
 from pytikv.model import Migrations
 from pytikv.model.migrations import Limits
-from pytikv.model.schemas.declared import schema_of
-from pytikv.model.schemas.hints import type_of
-from pytikv.model.schemas.subtypes import includes, joined
-from pytikv.model.schemas.text import type_text
-from pytikv.model.schemas.values import fault_of
+from pytikv.model.schema.definition.declared import schema_of
+from pytikv.model.schema.definition.hints import type_of
+from pytikv.model.schema.definition.subtypes import includes, joined
+from pytikv.model.schema.definition.text import type_text
+from pytikv.model.schema.definition.values import fault_of
 from tests.model.migrations.make.folders import record, table
 
 T = TypeVar("T")

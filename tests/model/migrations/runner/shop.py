@@ -5,7 +5,7 @@ import tempfile
 import textwrap
 
 from pytikv.model import Migrations, Table
-from pytikv.model.schemas import stored_form
+from pytikv.model.schema.definition import stored_form
 from pytikv.model.storage.place import Place
 
 USER = 'CreateTable("user", [Field("id", int), Field("email", str), Field("credit", int, missing=0)], key="id"%s)'

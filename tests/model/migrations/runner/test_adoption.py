@@ -10,7 +10,7 @@ import pytest
 
 from pytikv.model import Index, Ref, SchemaError, Table, columns
 from tests.jobs.counting import stored_jobs
-from tests.model.managed import stores
+from tests.model.binding import stores
 from tests.model.migrations.runner.shop import ORDER, USER, User, fill, pairs, users
 from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
 from tests.support.changed_tables import table

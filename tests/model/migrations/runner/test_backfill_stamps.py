@@ -12,8 +12,8 @@ import pytest
 
 from pytikv.model import SchemaError, Table
 from pytikv.model.bulk import load
-from pytikv.model.catalog import leases
 from pytikv.model.migrations import Backfill
+from pytikv.model.schema.catalog import leases
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, pairs
 
 THEN = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)

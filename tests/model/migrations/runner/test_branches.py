@@ -4,8 +4,8 @@ import pytest
 
 from pytikv.backup import backup, restore
 from pytikv.model import SchemaError
-from pytikv.model.catalog import leases
 from pytikv.model.migrations.files import load, replay
+from pytikv.model.schema.catalog import leases
 from pytikv.model.storage.dispatch import in_client
 from pytikv.tools.doctor.tables import unfinished_migrations
 from tests.model.migrations.runner.pull_requests import TABLES, Team

@@ -8,7 +8,7 @@ import pydantic
 import pytest
 
 from pytikv.model import RowError, SchemaError, Table, UniqueViolation
-from tests.model.managed.stores import model
+from tests.model.binding.stores import model
 from tests.model.migrations.runner.shop import ORDER, USER, User, pairs, users
 
 LOWER = "def lower(row): return {'email': row['email'].lower()}"

@@ -7,7 +7,7 @@ import pytest
 from pytikv import AsyncTransactionClient
 from pytikv.model import SchemaError, Table
 from pytikv.model.migrations.runner.lock import FolderLock
-from tests.model.managed.stores import dataclass
+from tests.model.binding.stores import dataclass
 from tests.model.migrations.runner.shop import USER, User, users
 from tests.support.round_trips import simulate
 
@@ -16,7 +16,7 @@ from tests.support.round_trips import simulate
 def beside_old_client(folder, monkeypatch):
     """Run `work(db, other, rt)`, where the other client has just taken a lease on the first schema."""
     # Without its waits, a command would end well within this time.
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 20.0)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 20.0)
 
     async def prepared(work, db, rt):
         await folder.write(1, USER % "").apply(db)

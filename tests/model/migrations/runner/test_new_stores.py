@@ -6,8 +6,8 @@ import pytest
 
 import pytikv
 from pytikv.model import ReferenceViolation, SchemaError, UniqueViolation
-from pytikv.model.catalog import leases
 from pytikv.model.migrations.runner import loop
+from pytikv.model.schema.catalog import leases
 from pytikv.testing.server import ServerProcess
 from tests.model.migrations.runner.shop import ORDER, USER, Order, User, orders, users
 from tests.support.table_parts import key_ranges_of

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from pytikv.model import SchemaError
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from tests.model.migrations.runner.shop import User, column, fill, pairs, users
 from tests.support.direct_writes import write_pairs
 from tests.support.earlier_tables import remove_schema
@@ -88,7 +88,7 @@ def test_an_upgrade_that_only_a_reader_has_had_must_be_applied_first(folder, db)
 OLD_PROGRAM = """
 import dataclasses, sys, pytikv
 from pytikv.model import Table
-from pytikv.model.catalog import leases
+from pytikv.model.catalog import leases  # its path in that release
 leases.LEASE_S = float(sys.argv[2])
 User = dataclasses.make_dataclass("User", [("id", int), ("email", str), ("credit", int, 0)])
 

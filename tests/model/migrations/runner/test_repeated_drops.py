@@ -6,7 +6,7 @@ import pytest
 
 from pytikv.backup import backup, restore
 from pytikv.model import ReferenceViolation, SchemaError
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from tests.model.migrations.runner.shop import (
     BACKFILL,
     RAISE,

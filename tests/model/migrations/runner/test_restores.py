@@ -7,7 +7,7 @@ import pytest
 from pytikv.backup import backup, copy, restore
 from pytikv.jobs import JobCancelled
 from pytikv.model import ReferenceViolation, SchemaError, Table
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from tests.model.migrations.runner.shop import (
     BACKFILL,
     ORDER,

@@ -7,8 +7,8 @@ import pytest
 from pytikv.backup import backup, restore
 from pytikv.errors import WrongType
 from pytikv.model import SchemaError
-from pytikv.model.catalog import leases
 from pytikv.model.migrations.files import load
+from pytikv.model.schema.catalog import leases
 from tests.model.migrations.make.histories import History
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import (

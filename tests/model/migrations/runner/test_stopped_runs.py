@@ -142,7 +142,7 @@ def test_a_conversion_without_a_drop_is_compared_too(shop, db, is_applied):
 
 @pytest.mark.parametrize("is_written", [False, True])
 def test_a_conversion_that_a_restore_has_undone_is_compared_too(folder, db, tmp_path, is_written, monkeypatch):
-    monkeypatch.setattr("pytikv.model.catalog.leases.LEASE_S", 0.05)
+    monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 0.05)
     folder.write(1, f"{USER % ''}, {ORDER % ''}").apply(db)
     fill(db)
     orders().put(db, Order(1, 1))

@@ -8,7 +8,7 @@ import pydantic
 import pytest
 
 from pytikv.model import Index, Ref, ReferenceViolation, RowError, SchemaError, Table, UniqueViolation
-from tests.model.managed.stores import PAST, dataclass, model
+from tests.model.binding.stores import PAST, dataclass, model
 from tests.model.migrations.runner.shop import BACKFILL, RAISE, USER, Order, User, column, orders, users
 
 LOWER = "def lower(row): return {'email': row['email'].lower()}"

@@ -5,10 +5,10 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from pytikv.model.schemas.fields import Record, by_name, definitions_in, records_in
-from pytikv.model.schemas.fit import paired_records
-from pytikv.model.schemas.types import Type, map_records, record_name
-from pytikv.model.schemas.values import Scope
+from pytikv.model.schema.definition.fields import Record, by_name, definitions_in, records_in
+from pytikv.model.schema.definition.fit import paired_records
+from pytikv.model.schema.definition.types import Type, map_records, record_name
+from pytikv.model.schema.definition.values import Scope
 
 
 def aligned(declared: Type, stored: Type, scope: Scope) -> Type | None:

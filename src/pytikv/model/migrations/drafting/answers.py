@@ -9,11 +9,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pytikv.errors import WrongType
-from pytikv.model.description.field_types import MEMBERS, scalar_in
 from pytikv.model.errors import SchemaError, shown
-from pytikv.model.files.text_values import chosen, scalar_from_text
-from pytikv.model.schemas.types import Type, arms_of
-from pytikv.model.schemas.values import as_json, fault_of, typed, with_field_names
+from pytikv.model.formats.conversion.text_values import chosen, scalar_from_text
+from pytikv.model.schema.definition.field_types import MEMBERS, scalar_in
+from pytikv.model.schema.definition.types import Type, arms_of
+from pytikv.model.schema.definition.values import as_json, fault_of, typed, with_field_names
 
 
 class FieldGone(SchemaError):

@@ -17,12 +17,12 @@ from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
-from pytikv.model.schemas import rules
-from pytikv.model.schemas.fit import in_names_of
-from pytikv.model.schemas.paths import is_read
-from pytikv.model.schemas.rules import Path
-from pytikv.model.schemas.schema import OPTIONS, StoredSchema
-from pytikv.model.schemas.values import typed
+from pytikv.model.schema.definition import rules
+from pytikv.model.schema.definition.fit import in_names_of
+from pytikv.model.schema.definition.paths import is_read
+from pytikv.model.schema.definition.rules import Path
+from pytikv.model.schema.definition.schema import OPTIONS, StoredSchema
+from pytikv.model.schema.definition.values import typed
 from pytikv.model.storage.table_schema import IndexSchema
 
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from pytikv.model import migrations
 from pytikv.model.migrations.steps.base import SchemaStep
-from pytikv.model.schemas.source import INDENT, QUOTED, WIDTH, call, laid_out, literal, one_line
+from pytikv.model.schema.definition.source import INDENT, QUOTED, WIDTH, call, laid_out, literal, one_line
 
 
 class Stage(enum.IntEnum):

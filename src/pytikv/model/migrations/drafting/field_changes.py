@@ -6,7 +6,6 @@ import dataclasses
 from collections.abc import Sequence
 from typing import Any, Final
 
-from pytikv.model.description.field_types import NULL
 from pytikv.model.migrations.definitions import checked_value
 from pytikv.model.migrations.drafting.alignment import aligned
 from pytikv.model.migrations.drafting.answers import Answers, FieldGone, ValueNeeded
@@ -14,17 +13,18 @@ from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.steps.base import SchemaStep
 from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, SetMissing
 from pytikv.model.migrations.steps.renames import RenameField
-from pytikv.model.schemas.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
-from pytikv.model.schemas.fields import Field, Record, records_in, tag_in
-from pytikv.model.schemas.fit import field_for, in_names_of, layout_difference, rivals
-from pytikv.model.schemas.messages import number_conflict, oneof_conflict
-from pytikv.model.schemas.paths import records_along, retyped
-from pytikv.model.schemas.rules import Path
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.source import literal, one_line
-from pytikv.model.schemas.subtypes import includes, is_same, joined, renames_members
-from pytikv.model.schemas.text import file_value, type_text
-from pytikv.model.schemas.types import (
+from pytikv.model.schema.definition.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
+from pytikv.model.schema.definition.field_types import NULL
+from pytikv.model.schema.definition.fields import Field, Record, records_in, tag_in
+from pytikv.model.schema.definition.fit import field_for, in_names_of, layout_difference, rivals
+from pytikv.model.schema.definition.messages import number_conflict, oneof_conflict
+from pytikv.model.schema.definition.paths import records_along, retyped
+from pytikv.model.schema.definition.rules import Path
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.source import literal, one_line
+from pytikv.model.schema.definition.subtypes import includes, is_same, joined, renames_members
+from pytikv.model.schema.definition.text import file_value, type_text
+from pytikv.model.schema.definition.types import (
     Type,
     arms_of,
     inner_types,
@@ -35,8 +35,8 @@ from pytikv.model.schemas.types import (
     record_name,
     union,
 )
-from pytikv.model.schemas.values import fault_of
-from pytikv.model.schemas.wire_types import has_cut_message
+from pytikv.model.schema.definition.values import fault_of
+from pytikv.model.schema.definition.wire_types import has_cut_message
 
 _EMPTY_VALUES: Final[tuple[Any, ...]] = (None, "", 0, False, [], {})
 _NEVER: Final = "9999-01-01T00:00:00Z"

@@ -8,16 +8,16 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from pytikv.model.migrations.drafting.alignment import aligned
-from pytikv.model.schemas import rules
-from pytikv.model.schemas.fields import Field, Record, records_in
-from pytikv.model.schemas.fit import field_for, in_names_of, layout_difference
-from pytikv.model.schemas.messages import number_conflict
-from pytikv.model.schemas.schema import OPTIONS, StoredSchema
-from pytikv.model.schemas.subtypes import conflict, joined
-from pytikv.model.schemas.text import type_text
-from pytikv.model.schemas.types import ANY, Type, map_records
-from pytikv.model.schemas.values import Scope
-from pytikv.model.schemas.wire_types import has_cut_message
+from pytikv.model.schema.definition import rules
+from pytikv.model.schema.definition.fields import Field, Record, records_in
+from pytikv.model.schema.definition.fit import field_for, in_names_of, layout_difference
+from pytikv.model.schema.definition.messages import number_conflict
+from pytikv.model.schema.definition.schema import OPTIONS, StoredSchema
+from pytikv.model.schema.definition.subtypes import conflict, joined
+from pytikv.model.schema.definition.text import type_text
+from pytikv.model.schema.definition.types import ANY, Type, map_records
+from pytikv.model.schema.definition.values import Scope
+from pytikv.model.schema.definition.wire_types import has_cut_message
 from pytikv.model.storage.table_schema import IndexSchema
 
 

@@ -18,8 +18,8 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.automatic.additions import without_rules
-from pytikv.model.automatic.earlier import (
+from pytikv.model.binding.automatic.additions import without_rules
+from pytikv.model.binding.automatic.earlier import (
     Past,
     described_fields,
     fields_for,
@@ -27,18 +27,11 @@ from pytikv.model.automatic.earlier import (
     omitted_options,
     type_conflicts,
 )
-from pytikv.model.automatic.earlier_messages import check_numbers
-from pytikv.model.automatic.earlier_types import comparable, without_records
-from pytikv.model.catalog import groups
-from pytikv.model.catalog.index_forms import IndexForm, difference
-from pytikv.model.catalog.row import READY, CatalogRow
-from pytikv.model.catalog.stored_description import read_stored
-from pytikv.model.catalog.stored_schema import read_schema
-from pytikv.model.description.field_types import TOP
-from pytikv.model.description.value import Description, FieldDescription
+from pytikv.model.binding.automatic.earlier_messages import check_numbers
+from pytikv.model.binding.automatic.earlier_types import comparable, without_records
+from pytikv.model.binding.binding import shared_rows
+from pytikv.model.binding.constraints import Constraints
 from pytikv.model.errors import RowError, SchemaError, shown
-from pytikv.model.managed.binding import shared_rows
-from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
 from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
@@ -52,11 +45,18 @@ from pytikv.model.migrations.steps.fields import AlterField, DropField, SetMissi
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.reflection.managed import description_of
 from pytikv.model.rows.expiry import is_expired
-from pytikv.model.schemas.fields import Field, Record, definitions_in
-from pytikv.model.schemas.fit import fit, in_names_of, type_conflict
-from pytikv.model.schemas.schema import FIELD_OPTIONS, StoredSchema
-from pytikv.model.schemas.subtypes import includes
-from pytikv.model.schemas.text import type_text
+from pytikv.model.schema.catalog import groups
+from pytikv.model.schema.catalog.index_forms import IndexForm, difference
+from pytikv.model.schema.catalog.row import READY, CatalogRow
+from pytikv.model.schema.catalog.stored_description import read_stored
+from pytikv.model.schema.catalog.stored_schema import read_schema
+from pytikv.model.schema.definition.description import Description, FieldDescription
+from pytikv.model.schema.definition.field_types import TOP
+from pytikv.model.schema.definition.fields import Field, Record, definitions_in
+from pytikv.model.schema.definition.fit import fit, in_names_of, type_conflict
+from pytikv.model.schema.definition.schema import FIELD_OPTIONS, StoredSchema
+from pytikv.model.schema.definition.subtypes import includes
+from pytikv.model.schema.definition.text import type_text
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import UpgradeFunction, plain_fields
 from pytikv.model.storage.walk import Found, Pace

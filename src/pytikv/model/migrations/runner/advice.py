@@ -6,7 +6,6 @@ import datetime
 import itertools
 from collections.abc import Iterator, Sequence
 
-from pytikv.model.catalog.closed_tables import LET_COMPLETE
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.runner.history import place_for_function
 from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
@@ -19,7 +18,8 @@ from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.tables import AlterTable
 from pytikv.model.rows.expiry import is_expired
-from pytikv.model.schemas.fit import MIGRATE
+from pytikv.model.schema.catalog.closed_tables import LET_COMPLETE
+from pytikv.model.schema.definition.fit import MIGRATE
 
 _PASSED_ROWS = (
     "keeps what it has changed, and does not visit those rows again, even if they are written meanwhile. To redo "

@@ -21,8 +21,6 @@ from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.parts import totals
 from pytikv.jobs.slots import Directory, Slot
 from pytikv.jobs.stored import cancel_job, free_name
-from pytikv.model.catalog.transitions import is_empty
-from pytikv.model.description.stored_form import checksum
 from pytikv.model.errors import RowError
 from pytikv.model.migrations.runner import records
 from pytikv.model.migrations.runner.checksums import Checksums
@@ -32,10 +30,12 @@ from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.writing.stepwise import StepwiseChange
 from pytikv.model.records.message_dicts import dict_of, with_messages
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schemas.fields import Record, definitions_in
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.types import Type, arms_of, inner_types, is_record, kind_of
-from pytikv.model.schemas.values import typed
+from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.definition.fields import Record, definitions_in
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.stored_description import checksum
+from pytikv.model.schema.definition.types import Type, arms_of, inner_types, is_record, kind_of
+from pytikv.model.schema.definition.values import typed
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.storage.job_ledgers import directory_of, place_of
 from pytikv.model.storage.stored_rows import StoredRow

@@ -16,10 +16,10 @@ from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.model.catalog.leases import Leases
 from pytikv.model.migrations.runner.loop import FunctionCall, Options, Runner
 from pytikv.model.migrations.runner.status import StepStatus
 from pytikv.model.migrations.runner.tasks import Folder
+from pytikv.model.schema.catalog.leases import Leases
 
 
 def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> list[StepStatus]:

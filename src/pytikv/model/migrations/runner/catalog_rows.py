@@ -9,18 +9,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.catalog import groups
-from pytikv.model.catalog.closed_tables import CREATING
-from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.index_forms import widened
-from pytikv.model.catalog.links import Link, Target
-from pytikv.model.catalog.row import MISSING, READY, CatalogRow
-from pytikv.model.catalog.stored_schema import write_schema
-from pytikv.model.catalog.transitions import claim
-from pytikv.model.managed.binding import shared_rows
+from pytikv.model.binding.binding import shared_rows
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
 from pytikv.model.migrations.runner.state import State
-from pytikv.model.schemas.schema import Reference, StoredSchema
+from pytikv.model.schema.catalog import groups
+from pytikv.model.schema.catalog.closed_tables import CREATING
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.index_forms import widened
+from pytikv.model.schema.catalog.links import Link, Target
+from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
+from pytikv.model.schema.catalog.stored_schema import write_schema
+from pytikv.model.schema.catalog.transitions import claim
+from pytikv.model.schema.definition.schema import Reference, StoredSchema
 from pytikv.model.storage.place import Place
 
 

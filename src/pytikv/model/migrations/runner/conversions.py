@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from pytikv.model.automatic.earlier import MIGRATE_POSITION, Past, migrated_version, upgraded_version
-from pytikv.model.catalog.row import READY, marked_version
+from pytikv.model.binding.automatic.earlier import MIGRATE_POSITION, Past, migrated_version, upgraded_version
+from pytikv.model.binding.binding import shared_rows
 from pytikv.model.errors import RowError
-from pytikv.model.managed.binding import shared_rows
 from pytikv.model.records.framing import Framing
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.catalog.row import READY, marked_version
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.stored_rows import StoredRow
 
 _PUT_CONVERTED: Final = "The table has migrations by now, so convert each such row yourself, and store it with put"

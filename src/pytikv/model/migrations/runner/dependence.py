@@ -22,8 +22,8 @@ from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.rules import DropCheck
 from pytikv.model.migrations.steps.tables import CreateTable
-from pytikv.model.schemas.evolution import check_schema
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.evolution import check_schema
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.place import Place
 
 

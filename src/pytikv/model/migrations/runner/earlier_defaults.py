@@ -6,13 +6,13 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any, Final
 
-from pytikv.model.automatic.earlier import Past, earlier_fields
-from pytikv.model.description.field_types import TOP
+from pytikv.model.binding.automatic.earlier import Past, earlier_fields
 from pytikv.model.errors import RowError
-from pytikv.model.schemas.fields import Field, Record, by_name, records_in
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.types import Type, is_record, map_records
-from pytikv.model.schemas.values import REQUIRED, fault_of
+from pytikv.model.schema.definition.field_types import TOP
+from pytikv.model.schema.definition.fields import Field, Record, by_name, records_in
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.types import Type, is_record, map_records
+from pytikv.model.schema.definition.values import REQUIRED, fault_of
 
 _EARLIER_DEFAULT: Final = "that field needs its earlier default as missing="
 

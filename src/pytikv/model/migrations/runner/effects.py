@@ -20,9 +20,9 @@ from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep, RowWork
 from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.tables import CreateTable
-from pytikv.model.schemas import stored_form
-from pytikv.model.schemas.evolution import check_schema
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition import stored_form
+from pytikv.model.schema.definition.evolution import check_schema
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.place import Place
 
 K = TypeVar("K")

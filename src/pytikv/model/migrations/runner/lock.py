@@ -17,7 +17,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, TikvError
 from pytikv.jobs.detached import run_detached
 from pytikv.jobs.slots import RESERVED, decode, value_of
-from pytikv.model.catalog import leases
+from pytikv.model.schema.catalog import leases
 from pytikv.model.storage.walk import until_determined
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task

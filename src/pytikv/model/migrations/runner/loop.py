@@ -15,9 +15,8 @@ from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import TikvError, TransactionTooLarge, WrongType
 from pytikv.jobs.crews import check_workers
 from pytikv.jobs.errors import JobCancelled
-from pytikv.model.catalog import leases
+from pytikv.model.binding.binding import program_tables
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
-from pytikv.model.managed.binding import program_tables
 from pytikv.model.migrations.runner import effects, stopped_runs
 from pytikv.model.migrations.runner.adoption import check_adoption, first_repair, read_past
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for, within_step
@@ -40,6 +39,7 @@ from pytikv.model.migrations.runner.work import NO_ROWS, Work
 from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.schema.catalog import leases
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.dropping import drop_table

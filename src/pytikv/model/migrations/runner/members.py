@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from pytikv.model.schemas.fields import Field, Record, definitions_in
-from pytikv.model.schemas.types import Type, arms_of, inner_types, kind_of, record_name
-from pytikv.model.schemas.values import Scope, fault_of
+from pytikv.model.schema.definition.fields import Field, Record, definitions_in
+from pytikv.model.schema.definition.types import Type, arms_of, inner_types, kind_of, record_name
+from pytikv.model.schema.definition.values import Scope, fault_of
 
 
 class Surplus(NamedTuple):

@@ -36,8 +36,8 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Self, TypeVar
 
-from pytikv.model.description.stored_form import without_empty
 from pytikv.model.errors import SchemaError
+from pytikv.model.schema.definition.stored_description import without_empty
 from pytikv.model.storage.layout import object_key
 
 T = TypeVar("T")

@@ -10,9 +10,9 @@ from pytikv._support.interrupts import pass_interrupt
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TikvError
+from pytikv.model.binding.binding import program_tables
+from pytikv.model.binding.rows import BoundRows
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.managed.binding import program_tables
-from pytikv.model.managed.rows import BoundRows
 from pytikv.model.migrations.runner.dependence import schemas_after
 from pytikv.model.migrations.runner.planning import pending_tasks
 from pytikv.model.migrations.runner.state import State

@@ -15,13 +15,13 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
 from pytikv.jobs.parts import JobPart, Label
+from pytikv.model.binding.binding import shared_rows
+from pytikv.model.binding.message_merging import Purger
 from pytikv.model.errors import RowError, SchemaError, shown
-from pytikv.model.managed.binding import shared_rows
-from pytikv.model.managed.message_merging import Purger
 from pytikv.model.migrations.runner.members import nested_records, surplus_in
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.place import Place

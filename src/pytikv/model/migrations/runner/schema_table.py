@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from pytikv.model.managed.binding import rows_of
+from pytikv.model.binding.binding import rows_of
 from pytikv.model.queries.per_table import Queries
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.table import Table
 
 

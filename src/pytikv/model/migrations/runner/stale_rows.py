@@ -9,8 +9,8 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
+from pytikv.model.binding.binding import shared_rows
 from pytikv.model.errors import shown
-from pytikv.model.managed.binding import shared_rows
 from pytikv.model.migrations.runner import stopped_runs
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.checksums import Checksums, checksum_of, delete_checksums
@@ -18,7 +18,7 @@ from pytikv.model.migrations.runner.records import StoppedRun
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.store import StateChanged, read_state
 from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow

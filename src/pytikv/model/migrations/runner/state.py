@@ -8,7 +8,7 @@ from typing import Any
 
 from pytikv.model.migrations.runner.records import FolderRecord, StoppedRun, TableRecord, file_of
 from pytikv.model.migrations.runner.tasks import Folder, Task
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.place import Place
 
 

@@ -10,10 +10,9 @@ from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.binding.binding import program_tables, shared_rows
+from pytikv.model.binding.constraints import Constraints
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.managed.binding import program_tables, shared_rows
-from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.dependence import schemas_after
 from pytikv.model.migrations.runner.planning import pending_tasks
@@ -23,9 +22,10 @@ from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.fields import AlterField
 from pytikv.model.references.declaration import AnyTable
 from pytikv.model.rows.expiry import is_expired
-from pytikv.model.schemas.declared import schema_of
-from pytikv.model.schemas.fit import fit
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.definition.declared import schema_of
+from pytikv.model.schema.definition.fit import fit
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Pace

@@ -12,11 +12,6 @@ from pytikv.client.txn.reads.restores import restore_state
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.catalog.closed_tables import CREATING, TOMBSTONE
-from pytikv.model.catalog.followed import refuse_followed
-from pytikv.model.catalog.leases import Leases
-from pytikv.model.catalog.row import CatalogRow
-from pytikv.model.catalog.transitions import is_empty
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.files import unsquashed
 from pytikv.model.migrations.runner import positions, records
@@ -26,7 +21,12 @@ from pytikv.model.migrations.runner.records import FolderRecord, Position, Stopp
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
-from pytikv.model.schemas import stored_form
+from pytikv.model.schema.catalog.closed_tables import CREATING, TOMBSTONE
+from pytikv.model.schema.catalog.followed import refuse_followed
+from pytikv.model.schema.catalog.leases import Leases
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.definition import stored_form
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import repeatable
 

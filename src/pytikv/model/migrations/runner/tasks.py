@@ -8,7 +8,6 @@ import itertools
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from pytikv.model.description.stored_form import checksum
 from pytikv.model.migrations.files import Migration
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, file_of, folder_key
 from pytikv.model.migrations.steps.base import MigrationStep
@@ -16,6 +15,7 @@ from pytikv.model.migrations.steps.data import Backfill, DataStep, Run
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.schema.definition.stored_description import checksum
 from pytikv.model.storage.place import Place
 
 

@@ -16,14 +16,14 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.automatic.earlier import MIGRATE_POSITION, Past
-from pytikv.model.catalog.followed import refuse_followed
-from pytikv.model.catalog.leases import Leases
-from pytikv.model.catalog.row import MISSING, CatalogRow
-from pytikv.model.managed.binding import shared_rows
+from pytikv.model.binding.automatic.earlier import MIGRATE_POSITION, Past
+from pytikv.model.binding.binding import shared_rows
 from pytikv.model.records import wire
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.catalog.followed import refuse_followed
+from pytikv.model.schema.catalog.leases import Leases
+from pytikv.model.schema.catalog.row import MISSING, CatalogRow
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import UpgradeFunction, Upgrades, library_of

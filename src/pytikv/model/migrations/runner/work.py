@@ -13,14 +13,11 @@ from typing import Final
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.codec.tuples import prefix_range
+from pytikv.files.escape import escape
 from pytikv.jobs.stored import forget_job, forget_jobs
-from pytikv.model.catalog.linking import Linking
-from pytikv.model.catalog.links import Link
-from pytikv.model.catalog.row import READY, CatalogRow
-from pytikv.model.catalog.transitions import is_empty
+from pytikv.model.binding.binding import shared_rows
+from pytikv.model.binding.constraints import Constraints
 from pytikv.model.errors import SchemaError
-from pytikv.model.managed.binding import shared_rows
-from pytikv.model.managed.constraints import Constraints
 from pytikv.model.migrations.runner.adoption import EarlierRows, read_past
 from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import link_of, parent_of
@@ -33,7 +30,11 @@ from pytikv.model.migrations.steps.base import RowWork
 from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.migrations.steps.references import AddReference
 from pytikv.model.migrations.steps.rules import AddIndex
-from pytikv.model.schemas.schema import Reference, StoredSchema
+from pytikv.model.schema.catalog.linking import Linking
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.row import READY, CatalogRow
+from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.definition.schema import Reference, StoredSchema
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
@@ -42,7 +43,6 @@ from pytikv.model.upkeep.checks import NamedCheck
 from pytikv.model.upkeep.maintenance import Maintenance
 from pytikv.model.upkeep.orphans import LinkCheck, link_label
 from pytikv.model.upkeep.sweep import Sweep
-from pytikv.transfer.escape import escape
 
 NO_ROWS: Final = Progress(0, 0, None)
 

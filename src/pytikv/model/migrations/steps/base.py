@@ -17,8 +17,8 @@ import json
 from collections.abc import Mapping
 from typing import Any, ClassVar, Literal, NamedTuple, Self
 
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.source import Source
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.source import Source
 from pytikv.model.storage.table_schema import check_name
 
 

@@ -11,7 +11,7 @@ from pytikv.jobs.source_modules import source_of
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.definitions import field_names
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork
-from pytikv.model.schemas.schema import StoredSchema
+from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.table_schema import check_name
 
 OWN_FILE: Final = (

@@ -1,4 +1,4 @@
-"""The steps that add, change and drop fields, at any depth; see `schemas.paths`. No I/O."""
+"""The steps that add, change and drop fields, at any depth; see `schema.definition.paths`. No I/O."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from typing import Any, ClassVar, Self
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
-from pytikv.model.schemas import paths, rules
-from pytikv.model.schemas.evolution import conversion_reason
-from pytikv.model.schemas.fields import Dropped, Field, Record, records_in
-from pytikv.model.schemas.hints import with_implied_missing
-from pytikv.model.schemas.messages import number_conflict
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.source import Source, call, literal
-from pytikv.model.schemas.subtypes import conflict, includes, joined, renames_members
-from pytikv.model.schemas.text import field_options, type_source, type_text
-from pytikv.model.schemas.types import ANY, Type, is_nullable, outline
+from pytikv.model.schema.definition import paths, rules
+from pytikv.model.schema.definition.evolution import conversion_reason
+from pytikv.model.schema.definition.fields import Dropped, Field, Record, records_in
+from pytikv.model.schema.definition.hints import with_implied_missing
+from pytikv.model.schema.definition.messages import number_conflict
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.source import Source, call, literal
+from pytikv.model.schema.definition.subtypes import conflict, includes, joined, renames_members
+from pytikv.model.schema.definition.text import field_options, type_source, type_text
+from pytikv.model.schema.definition.types import ANY, Type, is_nullable, outline
 
 
 class FieldStep(SchemaStep):

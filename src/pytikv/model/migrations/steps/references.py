@@ -9,10 +9,10 @@ from typing import Any, Self
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
 from pytikv.model.migrations.steps.data import Run
-from pytikv.model.schemas.schema import Reference, StoredSchema
-from pytikv.model.schemas.source import Source, call, literal
-from pytikv.model.schemas.stored_form import reference_json
-from pytikv.model.schemas.text import names_source, reference_arguments
+from pytikv.model.schema.definition.schema import Reference, StoredSchema
+from pytikv.model.schema.definition.source import Source, call, literal
+from pytikv.model.schema.definition.stored_form import reference_json
+from pytikv.model.schema.definition.text import names_source, reference_arguments
 
 
 def _with_ending(schema: StoredSchema, ref: Reference) -> StoredSchema:

@@ -8,10 +8,10 @@ from typing import Any
 from pytikv.model.migrations import definitions
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, Subject
 from pytikv.model.migrations.steps.fields import AlterField, FieldStep, SetMissing, check_free
-from pytikv.model.schemas import paths
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.source import Source, literal
-from pytikv.model.schemas.types import ANY
+from pytikv.model.schema.definition import paths
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.source import Source, literal
+from pytikv.model.schema.definition.types import ANY
 
 
 class RenameField(FieldStep):

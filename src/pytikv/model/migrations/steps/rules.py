@@ -12,10 +12,10 @@ from pytikv.model.expressions.expression_json import to_json
 from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork, SchemaStep, Subject
 from pytikv.model.queries.language.rules import expression_of, index_as_data
 from pytikv.model.records.terms import Term
-from pytikv.model.schemas import paths, rules
-from pytikv.model.schemas.schema import StoredSchema
-from pytikv.model.schemas.source import Source, call, literal
-from pytikv.model.schemas.text import expression_source, index_arguments
+from pytikv.model.schema.definition import paths, rules
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.source import Source, call, literal
+from pytikv.model.schema.definition.text import expression_source, index_arguments
 from pytikv.model.storage.table_schema import NAME, Index, IndexSchema, Part, index_name
 
 T = TypeVar("T")

@@ -28,9 +28,6 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import WrongType
 from pytikv.jobs.ledgers import Ledger
 from pytikv.jobs.parts import Label
-from pytikv.model.catalog.duties import Declaration
-from pytikv.model.catalog.leases import has_ending_cascades
-from pytikv.model.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.queries.language.conditions import Condition, Negation
 from pytikv.model.queries.language.formulas import Assignments
@@ -47,6 +44,9 @@ from pytikv.model.queries.writing.atomic import Judge
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.plain_updates import PlainUpdates
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.leases import has_ending_cascades
+from pytikv.model.schema.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.storage.job_ledgers import call_ledger, fence_of, named_ledger, table_label
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import EncodedKey, Span

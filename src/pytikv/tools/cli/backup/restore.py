@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from pytikv.files.escape import escape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.backup.following import FollowFlags, following
 from pytikv.tools.cli.backup.runs import (
@@ -23,7 +24,6 @@ from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, refuse_em
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption, command
 from pytikv.tools.cli.workers import WorkerFlags
-from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
     from pytikv.backup import PartsLost

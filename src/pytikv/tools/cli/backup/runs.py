@@ -18,11 +18,11 @@ import typer
 from typer.core import TyperCommand
 
 from pytikv.errors import Outcome, TikvError
+from pytikv.files.escape import unescape
 from pytikv.settings.units import parse_duration, parse_rate, size_text
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import keys_text
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.transfer.escape import unescape
 
 if TYPE_CHECKING:
     from pytikv.backup import Report

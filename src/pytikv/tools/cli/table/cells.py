@@ -13,7 +13,7 @@ from pytikv.tools.cli.failures import USAGE, Failure
 
 if TYPE_CHECKING:
     from pytikv.model import Table
-    from pytikv.model.files.text_rows import TextRows
+    from pytikv.model.formats.conversion.text_rows import TextRows
 
 
 KeyArgument = Annotated[list[str], typer.Argument(metavar="KEY", help="One value for each field of the key.")]
@@ -21,7 +21,7 @@ KeyArgument = Annotated[list[str], typer.Argument(metavar="KEY", help="One value
 
 def texts_of(table: Table[Any]) -> TextRows[Any]:
     """Return the conversions of a table's values. Only an empty word means None."""
-    from pytikv.model.files.text_rows import TextRows
+    from pytikv.model.formats.conversion.text_rows import TextRows
 
     return TextRows(table.rows.records, null="")
 

@@ -22,7 +22,7 @@ from pytikv.tools.cli.table.modules import NameArgument, TableFlags, find_table,
 if TYPE_CHECKING:
     from pytikv import AsyncTransactionClient, Transaction, TransactionClient
     from pytikv.model import Progress, Table
-    from pytikv.model.catalog.links import Link
+    from pytikv.model.schema.catalog.links import Link
 
 
 @command("""pytikv table put user '{"id": 7, "email": "ann@example.com"}'""")
@@ -50,7 +50,7 @@ def put(
 
 def _record(table: Table[Any], row: str) -> Any:
     """Return the record of a JSON object. Two messages that are meant for files are replaced."""
-    from pytikv.model.files.json_objects import ObjectReader
+    from pytikv.model.formats.conversion.json_objects import ObjectReader
 
     def refuse_unknown(note: str) -> None:
         raise _not_written(note.removesuffix(" and is ignored").removesuffix(" and are ignored"))
@@ -72,7 +72,7 @@ def _record(table: Table[Any], row: str) -> Any:
 
 def _refuse_surplus(table: Table[Any], name: str, value: Any) -> None:
     """Raise Failure if the value of a field has a member that its class would ignore."""
-    from pytikv.model.files.members import unknown_members
+    from pytikv.model.formats.conversion.members import unknown_members
 
     # A field with its own serializer may be written in any shape.
     field = None if name in texts_of(table).ambiguous else table.rows.records.fields.get(name)
@@ -150,7 +150,7 @@ def delete(
 
 def _cascades(db: TransactionClient, table: Table[Any], key: object) -> list[str]:
     """Say what the delete of a row would do to its children, unless it is refused."""
-    from pytikv.model.catalog.links import CASCADE, RESTRICT
+    from pytikv.model.schema.catalog.links import CASCADE, RESTRICT
     from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.orphans import links_in_use
 
@@ -190,7 +190,7 @@ def truncate(
 @contextlib.contextmanager
 def _failing_for_parent(flags: TableFlags) -> Iterator[None]:
     """Exit with FAILED if rows refer to the table, because nothing is wrong with the command line."""
-    from pytikv.model.catalog.link_refusals import ParentInUse
+    from pytikv.model.schema.catalog.link_refusals import ParentInUse
 
     try:
         yield

@@ -253,8 +253,8 @@ def export(
 
     If the command is interrupted, run it again to continue.
     """
+    from pytikv.files.csv_writer import BY_NAME
     from pytikv.model.export import export as export_rows
-    from pytikv.transfer.csv_writer import BY_NAME
 
     # The command prints the notes itself.
     logging.getLogger("pytikv.export").addHandler(_SILENT)

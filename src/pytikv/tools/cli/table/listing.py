@@ -8,18 +8,18 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from pytikv.files.escape import escape, unescape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import Failure
 from pytikv.tools.cli.options import command
 from pytikv.tools.cli.table.modules import NameArgument, ReadFlags, TableFlags, find_tables
-from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
     from pytikv import AsyncTransactionClient, TransactionClient
     from pytikv.model import Table
-    from pytikv.model.catalog.linking import StoredLink
-    from pytikv.model.catalog.links import Link
-    from pytikv.model.description.value import IndexDescription
+    from pytikv.model.schema.catalog.linking import StoredLink
+    from pytikv.model.schema.catalog.links import Link
+    from pytikv.model.schema.definition.description import IndexDescription
     from pytikv.model.upkeep.footprint import Place
     from pytikv.model.upkeep.sizes import Size, TableSizes
 
@@ -194,8 +194,8 @@ def _index(index: IndexDescription) -> dict[str, Any]:
 
 def _stored_indexes(db: TransactionClient, table: Table[Any]) -> list[dict[str, Any]]:
     """Return the indexes of a reflected table with their states, also those that only its catalog row knows."""
-    from pytikv.model.catalog.row import MISSING, CatalogRow, marked_version
-    from pytikv.model.description.value import IndexDescription
+    from pytikv.model.schema.catalog.row import MISSING, CatalogRow, marked_version
+    from pytikv.model.schema.definition.description import IndexDescription
     from pytikv.model.storage.table_schema import Part
 
     row, found = CatalogRow.decode(db.snapshot().get(table.rows.layout.catalog_key)), dict(table.description.indexes)
@@ -210,7 +210,7 @@ def _stored_indexes(db: TransactionClient, table: Table[Any]) -> list[dict[str, 
 
 def _checks(db: TransactionClient, table: Table[Any]) -> dict[str, str]:
     """Return the checks of the stored schema, or else the declared ones."""
-    from pytikv.model.catalog.stored_schema import read_schema
+    from pytikv.model.schema.catalog.stored_schema import read_schema
     from pytikv.model.storage.dispatch import in_transaction
 
     schema = in_transaction(db, read_schema, table.schema.place) or table.schema
@@ -219,7 +219,7 @@ def _checks(db: TransactionClient, table: Table[Any]) -> dict[str, str]:
 
 def _references(db: TransactionClient, table: Table[Any]) -> dict[str, list[dict[str, Any]]]:
     """Return the references from a table, declared or stored, and the stored ones to it. Each has its state."""
-    from pytikv.model.catalog.linking import read_links, read_links_to, stored_like
+    from pytikv.model.schema.catalog.linking import read_links, read_links_to, stored_like
     from pytikv.model.storage.dispatch import in_client
 
     async def read(core: AsyncTransactionClient) -> list[list[StoredLink]]:

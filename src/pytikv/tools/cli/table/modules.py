@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from pytikv.files.escape import escape, unescape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.project import modules_of, setting
 from pytikv.tools.cli.session import transaction_client
-from pytikv.transfer.escape import escape, unescape
 
 if TYPE_CHECKING:
     from pytikv import TransactionClient

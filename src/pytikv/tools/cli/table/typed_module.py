@@ -52,7 +52,7 @@ def types(
 
 def _refuse_other_code(homes: Mapping[str, ModuleType], text: str) -> None:
     """Raise Failure unless the text is Python, in which the names of the tables and their modules are only names."""
-    from pytikv.model.schemas.source import is_plain_name
+    from pytikv.model.schema.definition.source import is_plain_name
 
     for variable, home in homes.items():
         if not all(map(is_plain_name, [variable, home.__name__.rpartition(".")[2]])):

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from pytikv.files.escape import escape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import command
@@ -26,7 +27,6 @@ from pytikv.tools.cli.table.modules import (
     reflected_tables,
 )
 from pytikv.tools.cli.workers import WorkerFlags
-from pytikv.transfer.escape import escape
 
 if TYPE_CHECKING:
     from pytikv.model import CheckReport, Problem, Progress, Table

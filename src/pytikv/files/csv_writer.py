@@ -1,0 +1,107 @@
+"""Write CSV that reads back the same, and is safe to open in a spreadsheet.
+
+A cell is quoted if it is blank or contains the separator, a quote or a line end. If a file has nulls, texts that look
+like null are quoted too, so that pytikv and PostgreSQL can distinguish them. With `\\N` as null, so are texts with a
+backslash. A row with the names of the columns has its first cell quoted, which tells it from a second header.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from pytikv.errors import InvalidArgument
+from pytikv.files.csv_head import DELIMITERS
+from pytikv.files.csv_rows import FILE_NULLS, Header
+from pytikv.files.formulas import is_formula, marked
+
+
+class _ByName(str):
+    """A comma that the caller has not chosen."""
+
+    __slots__ = ()
+
+
+BY_NAME: Final[str] = _ByName(",")
+"""The default separator: a tab in a `.tsv` file, otherwise a comma."""
+
+
+def delimiter_for(name: str, delimiter: str) -> str:
+    """Return the separator for the file `name`."""
+    is_tsv = name.lower().removesuffix(".gz").removesuffix(".zip").endswith(".tsv")
+    return "\t" if delimiter is BY_NAME and is_tsv else delimiter
+
+
+class CsvWriter:
+    """Formats records as lines. `null`: how to write None. `spreadsheet`: pass each text through `mark`."""
+
+    def __init__(
+        self,
+        delimiter: str = ",",
+        null: str | None = None,
+        *,
+        spreadsheet: bool = True,
+        mark: Callable[[str], str] = marked,
+    ) -> None:
+        special = delimiter + '"\r\n'
+        if null and not set(special).isdisjoint(null):
+            raise InvalidArgument(f"the text for None must not contain the separator, a quote or a line end: {null!r}")
+        if null == r"\N":
+            special += "\\"
+        if spreadsheet:
+            # A spreadsheet may split cells at the separator of its locale.
+            special += ",;\t"
+        self._must_quote = re.compile(f"[{re.escape(special)}]").search
+        self._delimiter = delimiter
+        self._null = null or ""
+        self._nulls = frozenset[str]() if null is None else FILE_NULLS | {null}
+        self._mark = mark if spreadsheet else None
+        self._header = Header(())
+        # pytikv 0.6 has one apostrophe here, for marks that a load cannot undo.
+        self.variant = delimiter.replace(",", "") + ("''" if spreadsheet else "") + (f" null={null}" if null else "")
+        """Tells apart lines that must not be joined in one file."""
+        self.formulas = 0
+        """Number of written cells that look like formulas. With `spreadsheet`, these cells were escaped."""
+
+    def header(self, names: Sequence[str]) -> str:
+        """Return the first line. Its quotes tell a file with tabs and `\\N` from the text dump of a database."""
+        is_like_dump = (self._delimiter, self._null) == ("\t", r"\N") and len(names) > 1
+        cells = [_quoted(name) if is_like_dump else self._cell(name, len(names) == 1) for name in names]
+        line = self._delimiter.join(cells) + "\n"
+        self._header = Header(names, line.count('"'))
+        return line
+
+    def line(self, cells: Sequence[str | None], key: Sequence[int] = ()) -> str:
+        """Return the line of a record. `key`: the positions of its key, which a load refuses if all are empty."""
+        is_alone = len(cells) == 1
+        written = [self._cell(text, is_alone) for text in cells]
+        if key and not written[key[0]] and not any(written[at] for at in key):
+            written[key[0]] = "NULL"
+        if self._header.is_spelled_by(written):
+            written = self._unlike_header(written)
+        return self._delimiter.join(written) + "\n"
+
+    def _unlike_header(self, written: list[str]) -> list[str]:
+        if '"' in "".join(written):
+            return written
+        at = next((at for at, cell in enumerate(written) if cell != self._null), 0)
+        return [*written[:at], _quoted(written[at]), *written[at + 1 :]]
+
+    def _cell(self, text: str | None, is_alone: bool) -> str:
+        if text is None:
+            return self._null
+        if self._mark is None:
+            self.formulas += is_formula(text)
+        elif (safe := self._mark(text)) != text:
+            text = safe
+            self.formulas += 1
+        # The header of a single column does not show the separator, so a reader may take any.
+        may_be_split = is_alone and any(one in text for one in DELIMITERS)
+        if text in self._nulls or self._must_quote(text) or text.isspace() or may_be_split:
+            return _quoted(text)
+        return text
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace('"', '""') + '"'

@@ -1,0 +1,238 @@
+r"""Decide how the text files of a load write quotes, backslashes and null, from its options and their `Signs`. No I/O.
+
+A dump does not always differ from CSV with backslashes in its texts. Files are taken for dumps only in these cases:
+
+* They have tabs and a bare `\N`. If they also have quoted cells, the user must decide.
+* They fit `INTO OUTFILE` with quotes, and either are no valid CSV, or have `\N`, an escaped line break and no header.
+
+Other files keep their backslashes. If these could be escapes, a note names the options.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from pytikv.errors import InvalidArgument
+from pytikv.files.csv_rows import Note
+from pytikv.files.dump_signs import NULL, Signs
+
+
+class Dialect(NamedTuple):
+    """How a dump is written. `null` None: as in CSV. `is_null_assumed`: no option or cell has shown that word."""
+
+    delimiter: str
+    has_quotes: bool
+    has_escapes: bool
+    null: str | None
+    is_null_assumed: bool = False
+
+
+DUMP: Final = Dialect("\t", has_quotes=False, has_escapes=True, null=NULL)
+_AS_OUTFILE: Final = "; if it is CSV with escapes, pass format='csv' and pass escapes='backslash'"
+_AS_IT_IS: Final = "to keep the backslashes, pass escapes='none'"
+
+
+@dataclasses.dataclass(frozen=True)
+class Given:
+    """The user's options. Those that are None are detected. Raises InvalidArgument."""
+
+    format: str | None = None
+    delimiter: str | None = None
+    escapes: str | None = None
+    null: str | None = None
+    has_header: bool = True
+
+    def __post_init__(self) -> None:
+        if self.escapes not in (None, "backslash", "none"):
+            raise InvalidArgument(f"escapes must be 'backslash' or 'none', not {self.escapes!r}")
+        if self.delimiter and len(self.delimiter) != 1:
+            raise InvalidArgument(f"delimiter must be one character, not {self.delimiter!r}")
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the options decide without a look at the files."""
+        return self.format == "dump" or self.escapes == "none"
+
+
+def choose_dialect(files: Sequence[Signs], given: Given, note: Note) -> Dialect | None:
+    """Return the one dialect of some files with the same separator, or None for plain CSV. Raises InvalidArgument."""
+    if given.format == "dump":
+        return _named_dump(given.delimiter or "\t", given)
+    if given.escapes == "none":
+        return None
+    if given.escapes == "backslash":
+        return _with_escapes(files, given)
+    if found := _detected(files, given, note):
+        return found
+    if doubt := doubt_about(files, given):
+        note(doubt)
+    return None
+
+
+def choose_dialects(files: Sequence[Signs], given: Given, note: Note) -> dict[str, Dialect | None]:
+    """Like `choose_dialect`, by the name of each file. Files that do not fit a dump among them decide without it."""
+    dump = None if given.escapes else next((file for file in files if _evident([file], given)), None)
+    others = {file.name: file for file in files if dump and not _fits(file, dump, given)}
+    alike = [file for file in files if file.name not in others]
+    dialect = choose_dialect(alike, given, note)
+    chosen: dict[str, Dialect | None] = dict.fromkeys([file.name for file in alike], dialect)
+    if dump is None:
+        return chosen
+    if place := _first(alike, lambda file: 0 if _evident([file], given) else file.escape):
+        note(f"{place} is unescaped like {dump.name}: if another program wrote it, load the files separately")
+    if others:
+        advice = "pass escapes='backslash'" if dialect and dialect.has_quotes else "pass format='dump'"
+        more = f" (files that are not: {len(others):,})" if len(others) > 1 else ""
+        note(
+            f"{dump.name} is read as the dump of a database, but {next(iter(others))} is not{more}, because of its "
+            f"quotes or backslashes: if all files are dumps, {advice}"
+        )
+        chosen |= choose_dialects(list(others.values()), given, note)
+    return chosen
+
+
+def refuse_text_dump(stream: Signs, given: Given) -> None:
+    """Raise InvalidArgument if a file with the lines of a stream would be read as a dump with tabs."""
+    if _fit_tabs([stream]) and not stream.quoted and _evident([stream], given):
+        raise InvalidArgument(
+            rf"line {stream.null} has \N, like the text dump of a database, but a stream is not detected as one: "
+            f"pass format='dump'; {_AS_IT_IS}"
+        )
+
+
+def advice_for(dialect: Dialect | None) -> str:
+    """Return the options with which every file is read in a dialect."""
+    if dialect is None:
+        return "pass escapes='none'"
+    if not dialect.has_quotes:
+        return "pass format='dump'"
+    null = r" and pass null='\N'" if dialect.null == NULL else ""
+    return f"pass format='csv' and pass escapes='backslash'{null}"
+
+
+def _evident(files: Sequence[Signs], given: Given) -> Dialect | None:
+    """Return the dialect of files that are dumps beyond doubt."""
+    try:
+        return _detected(files, given, lambda _: None)
+    except InvalidArgument:
+        return None
+
+
+def _fits(file: Signs, dump: Signs, given: Given) -> bool:
+    alone, together = _evident([dump], given), _evident([dump, file], given)
+    if alone is None or together is None or alone.has_quotes != together.has_quotes:
+        return False
+    # `INTO OUTFILE` with quotes encloses every text.
+    return not (alone.has_quotes and file.bare_escape) or _evident([file], given) is not None
+
+
+def _first(files: Sequence[Signs], line_of: Callable[[Signs], int]) -> str:
+    """Return the first place with a sign, or an empty text."""
+    return next((file.place(line_of(file)) for file in files if line_of(file)), "")
+
+
+def _named_dump(delimiter: str, given: Given) -> Dialect:
+    null = NULL if given.null is None else given.null
+    return Dialect(delimiter, False, given.escapes != "none", null, is_null_assumed=given.null is None)
+
+
+def _with_escapes(files: Sequence[Signs], given: Given) -> Dialect:
+    delimiter, quoted = files[0].delimiter, _first(files, lambda file: file.quoted or file.opened)
+    if given.format != "csv":
+        if quoted and (delimiter == "\t" or any(file.bare_escape for file in files)):
+            raise InvalidArgument(
+                f"{quoted} has a cell in quotes: pass format='csv' if they enclose its text, or else pass format='dump'"
+            )
+        if delimiter == "\t":
+            return _named_dump(delimiter, given)
+    return _outfile(files, given)
+
+
+def _outfile(files: Sequence[Signs], given: Given) -> Dialect:
+    null = given.null
+    if null is None and any(file.null for file in files):
+        null = NULL
+    return Dialect(files[0].delimiter, True, True, null)
+
+
+def _fit_outfile(files: Sequence[Signs]) -> bool:
+    return not any(file.foreign or file.unlike_outfile for file in files)
+
+
+def _fit_tabs(files: Sequence[Signs]) -> bool:
+    is_excluded = any(file.foreign or file.escaped_quote or file.has_quoted_header for file in files)
+    return files[0].delimiter == "\t" and not is_excluded
+
+
+def _detected(files: Sequence[Signs], given: Given, note: Note) -> Dialect | None:
+    has_null = given.null in (None, NULL) and any(file.null for file in files)
+    if _fit_tabs(files):
+        return _text_dump(files, given, note) if has_null else None
+    if not _fit_outfile(files):
+        return None
+    if any(file.escaped_quote and not file.is_csv for file in files):
+        return _outfile(files, given)
+    # `INTO OUTFILE` with quotes encloses every text.
+    is_enclosed = not any(file.bare_escape for file in files)
+    if has_null and is_enclosed and not given.has_header and any("\n" in file.escaped for file in files):
+        note(f"backslashes are read as escapes, as INTO OUTFILE writes them: {_AS_IT_IS}")
+        return _outfile(files, given)
+    return None
+
+
+def _text_dump(files: Sequence[Signs], given: Given, note: Note) -> Dialect | None:
+    quoted = _first(files, lambda file: file.quoted)
+    if not quoted:
+        subject = "the file is" if len(files) == 1 else "the files are"
+        note(rf"{subject} read as the text dump of a database: \N is null, and \t, \n and \\ are unescaped")
+        if _fit_outfile(files) and (opened := _first(files, lambda file: file.opened)):
+            note(f"the quote in {opened} is read as text{_AS_OUTFILE}")
+        return DUMP
+    name = next(file.name for file in files if file.null) or "the file"
+    both = rf"{name} has \N, like the text dump of a database, but {quoted} has a cell in quotes, like CSV"
+    if given.delimiter is None:
+        raise InvalidArgument(f"{both}: pass delimiter='tab' if it is CSV, or else pass format='dump'")
+    note(f"{both}: it is read as CSV; if it is a dump, pass format='dump'{_AS_OUTFILE if _fit_outfile(files) else ''}")
+    return None
+
+
+def doubt_about(files: Sequence[Signs], given: Given, *, is_stream: bool = False) -> str | None:
+    """Return a note if files that are read as plain CSV would have other values as dumps."""
+    if any(file.foreign for file in files):
+        return None
+    has_null = given.null in (None, NULL) and any(file.null for file in files)
+    if _fit_tabs(files) and has_null and not is_stream:
+        # `_text_dump` has spoken of these.
+        return None
+    if place := _first(files, lambda file: _unquoted_doubt(file, given)):
+        advice = _advice_for_dump(files, given)
+        doubt = f"{place} is read as CSV, without unescaping"
+        return f"{doubt}: if this is the text dump of a database, {advice}; {_AS_IT_IS}"
+    if _fit_outfile(files) and (place := _first(files, lambda file: file.escape)):
+        return f"{place} is read without unescaping: if INTO OUTFILE wrote it, pass escapes='backslash'; {_AS_IT_IS}"
+    if has_null and given.null is None and (place := _first(files, lambda file: file.empty)):
+        return rf"both \N and the empty cell in {place} are read as null: if that is an empty text, pass null='\N'"
+    return None
+
+
+def _unquoted_doubt(file: Signs, given: Given) -> int:
+    """Return the first line that suggests a dump without quotes."""
+    if _fit_tabs([file]):
+        # Quoted cells are usual in CSV, unless the user expects the null of a dump.
+        if given.null in (NULL, "NULL") and file.quoted:
+            return file.quoted
+        return file.bare_escape or (file.null if given.null in (None, NULL) else 0)
+    # Other separators are rare in dumps, so a path such as `C:\temp` below a header is no reason to ask.
+    is_likely = not given.has_header or not file.escaped.isdisjoint("\\n\n" + file.delimiter)
+    return file.bare_escape if is_likely and not file.escaped_quote and not file.has_quoted_header else 0
+
+
+def _advice_for_dump(files: Sequence[Signs], given: Given) -> str:
+    advice = "pass format='dump'"
+    if files[0].delimiter != "\t":
+        advice += f" and pass delimiter={files[0].delimiter!r}"
+    if given.null is None and any(file.null_word for file in files) and not any(file.null for file in files):
+        advice += ", and for mysql -B also pass null='NULL'"
+    return advice

@@ -1,0 +1,64 @@
+"""Keep the texts of exported CSV from running in a spreadsheet, in a way that a load can undo. No I/O.
+
+A spreadsheet runs a cell that begins with `=`, `+`, `-` or `@` as a formula, whether it is quoted or not. An apostrophe
+before the cell prevents that. Source: OWASP, "CSV Injection".
+
+A text that has apostrophes before a formula gets one more too, so that a load always removes exactly one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from pytikv.files.csv_rows import BadRow, Note, Piece, QuotedText
+
+_FORMULA: Final = re.compile(r"\s*[=+\-@]")
+_NUMBER: Final = re.compile(r"[+-](?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
+_TO_KEEP: Final = "to keep it, pass spreadsheet=False"
+
+
+def is_formula(text: str) -> bool:
+    """Return True if a spreadsheet would run a text."""
+    return _FORMULA.match(text) is not None and _NUMBER.fullmatch(text) is None
+
+
+def marked(text: str) -> str:
+    """Return a text that no spreadsheet runs.
+
+    >>> [marked(text) for text in ("=A1", "'=A1", "'t Hooft", "-5")]
+    ["'=A1", "''=A1", "'t Hooft", '-5']
+    """
+    return "'" + text if is_formula(text.lstrip("'")) else text
+
+
+def escaped(text: str) -> str:
+    r"""Like `marked`, for a result of `escape`. It needs no undoing beyond `unescape`.
+
+    >>> print(escaped("=A1"))
+    \x3dA1
+    """
+    return f"\\x{ord(text[0]):02x}{text[1:]}" if is_formula(text) else text
+
+
+def without_marks(pieces: Iterable[Piece | BadRow], nulls: frozenset[str], note: Note) -> Iterator[Piece | BadRow]:
+    """Undo `marked` in the records of a file, and report the first such line. A marked text is none of the `nulls`."""
+    is_reported = False
+    for piece in pieces:
+        if not isinstance(piece, BadRow) and "'" in "".join(map("".join, piece[1])):
+            for line, cells in zip(*piece, strict=True):
+                plain = [_unmarked(cell, nulls) if cell[:1] == "'" else cell for cell in cells]
+                if not is_reported and plain != cells:
+                    note(f"from line {line} on, an apostrophe before a formula is removed: {_TO_KEEP}")
+                    is_reported = True
+                cells[:] = plain
+        yield piece
+
+
+def _unmarked(cell: str, nulls: frozenset[str]) -> str:
+    is_null = type(cell) is str and cell in nulls
+    if is_null or not is_formula(cell.lstrip("'")):
+        return cell
+    text = cell[1:]
+    return QuotedText(text) if text in nulls else text

@@ -1,0 +1,562 @@
+"""Read rows from CSV and JSON files, plain, `.gz` or `.zip`, as a stream, or from the sheet of a workbook.
+
+`read_rows` yields a `Row` or a `BadRow` for every record, with the line on which it ends. A bad record does not end the
+stream; the loader decides what to do. Only the current record is in memory.
+
+The header of a CSV file names the columns, unless `columns` are given. In JSON, the members of an object are the
+columns. Strings are used as they are, numbers and booleans as the file writes them. Arrays and objects can only be
+values, not keys.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import dataclasses
+import datetime
+import itertools
+import json
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import Any, Final, NamedTuple, TextIO
+
+from pytikv.errors import InvalidArgument
+from pytikv.files.cells import cell_text, check_digits
+from pytikv.files.csv_head import (
+    DELIMITERS,
+    Head,
+    Wanted,
+    find_head,
+    head_of_columns,
+    match_names,
+    noting_stray_quotes,
+    rows_above,
+    some_of,
+    without_separator_lines,
+    without_unexpected_header,
+)
+from pytikv.files.csv_rows import (
+    MAX_ROW_CHARS,
+    BadRow,
+    CsvRecords,
+    Header,
+    Note,
+    Piece,
+    allow_large_cells,
+    bounded_lines,
+    escapes_by_backslash,
+    first_lines,
+    is_blank,
+    refusing,
+    too_long,
+)
+from pytikv.files.formulas import without_marks
+from pytikv.files.opening import Source, guess_format, open_source
+from pytikv.files.template import DECODERS, ENCODED_AS, EXPIRES, compile_spec, json_object, spec_columns
+from pytikv.files.workbooks import Sheet
+
+__all__ = ["BadRow", "Row", "RowSource", "Source", "guess_format", "open_source", "read_rows", "sheet_rows"]
+
+_SAMPLE_LINES: Final = 200
+_UNIX_TIME: Final = re.compile(r"[1-9][0-9]{0,19}")
+EMPTY_KEY: Final = 'the key is empty: give the row a key, or remove it. In CSV, an empty text is written as ""'
+
+
+class Row(NamedTuple):
+    """A record to write, with the line on which it ends. `expires` is a Unix time, or 0 for never."""
+
+    line: int
+    key: bytes
+    value: bytes
+    expires: int = 0
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class RowSource:
+    """How to turn records into rows.
+
+    `key` and `value` are field specs (see `template`). `whole_row` stores the whole row as a JSON object instead of
+    `value`. `encoding` None: ``escaped`` for files written by `export`, with columns ``key`` and ``value``, otherwise
+    ``text``. `delimiter` None: detect it. `with_expiry`: read the column `EXPIRES` of such a file.
+    `spreadsheet`: remove the marks of formulas from CSV, unless it is ``escaped``.
+    """
+
+    format: str = "csv"
+    key: str = "key"
+    value: str = "value"
+    whole_row: bool = False
+    encoding: str | None = None
+    delimiter: str | None = None
+    columns: tuple[str, ...] | None = None
+    with_expiry: bool = True
+    spreadsheet: bool = True
+
+    @property
+    def text_encoding(self) -> str:
+        """The encoding of keys and values."""
+        exported = self.key == "key" and self.value == "value" and not self.whole_row
+        return self.encoding or ("escaped" if exported else "text")
+
+    def wanted(self) -> Wanted:
+        """Return the columns that the field specs use."""
+        specs = [self.key] if self.whole_row else [self.key, self.value]
+        names = tuple({column: None for spec in specs for column in spec_columns(spec)})
+        return Wanted(names, names)
+
+
+def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None) -> Iterator[Row | BadRow]:
+    """Yield a `Row` or a `BadRow` for each record. Raises InvalidArgument immediately if columns are missing.
+
+    `note` receives remarks about how the file is read.
+    """
+    if source.format != "csv":
+        return _json_rows(opened.text, source, note)
+    null = opened.null
+    nulls = frozenset[str]() if null is None else frozenset((null,))
+    head, pieces = read_csv(opened, source.wanted(), note, source.delimiter, source.columns, nulls)
+    if source.spreadsheet and source.text_encoding != "escaped" and opened.delimiter is None:
+        pieces = without_marks(pieces, nulls, note)
+    return _csv_rows(head, pieces, source, null, note)
+
+
+def sheet_rows(sheet: Sheet, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
+    """Like `read_rows`, for a sheet. Its cells become texts; see `cell_text`."""
+    return _csv_rows(sheet.head, _sheet_texts(sheet, source), source, None, note)
+
+
+def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
+    head, in_key = sheet.head, spec_columns(source.key)
+    used = set(filter(None, head.columns) if source.whole_row else (*source.wanted().known, EXPIRES, ENCODED_AS))
+
+    def text_of(name: str, cell: Any) -> str:
+        try:
+            if name in in_key:
+                check_digits(cell)
+            return cell_text(cell) if name in used else ""
+        except ValueError as error:
+            raise ValueError(f"column {name!r}: {error}") from None
+
+    for piece in sheet.pieces():
+        if isinstance(piece, BadRow):
+            yield piece
+            continue
+        for line, cells in zip(*piece, strict=True):
+            try:
+                yield (line,), (list(map(text_of, head.columns, cells)),)
+            except ValueError as error:
+                yield BadRow(line, str(error))
+
+
+class EmptyCells:
+    """Reports columns that are empty in some rows and a part of the key. Such rows are written all the same."""
+
+    def __init__(self, columns: Iterable[str], note: Note) -> None:
+        self.counts = dict.fromkeys(columns, 0)
+        self._note = note
+
+    def found(self, column: str, line: int) -> None:
+        """Count an empty cell, and report the first one of its column."""
+        if not self.counts[column]:
+            self._note(f"line {line}: column {column!r} is empty, but is a part of the key")
+        self.counts[column] += 1
+
+    def finish(self) -> None:
+        """Report the columns that had several empty cells."""
+        for column, count in self.counts.items():
+            if count > 1:
+                self._note(f"column {column!r} of the key is empty in {count:,} rows")
+
+    def watched(self, head: Head, pieces: Iterable[Any]) -> Iterator[Any]:
+        """Yield the records of a file, and report their empty cells."""
+        columns = [(at, name) for at, name in enumerate(head.columns) if name in self.counts]
+        for piece in pieces:
+            if not isinstance(piece, BadRow):
+                for at, name in columns:
+                    for line in [line for line, cells in zip(*piece, strict=True) if cells[at] == ""]:
+                        self.found(name, line)
+            yield piece
+        self.finish()
+
+
+def _expiry(cell: object) -> int:
+    """Return the time in the column `EXPIRES`, or 0 if it is empty. Raises ValueError."""
+    if cell is None or cell == "":
+        return 0
+    if not _UNIX_TIME.fullmatch(str(cell)):
+        raise ValueError(f"{EXPIRES!r} must be a Unix time in whole seconds, or empty. --no-expiry ignores it")
+    return int(str(cell))
+
+
+def _is_export(columns: Collection[str]) -> bool:
+    """Return True if a record has the columns that `export` writes. In other files, no column has a special meaning."""
+    return "key" in columns and "value" in columns
+
+
+def _check_encoding(cell: object, source: RowSource) -> None:
+    """Raise ValueError if the column `ENCODED_AS` names another encoding, unless the cells are wanted as text."""
+    if source.encoding != "text" and cell != source.text_encoding and isinstance(cell, str) and cell in DECODERS:
+        raise ValueError(f"the row was exported with --encoding {cell}: pass that option here too")
+
+
+def _empty_cells(source: RowSource, note: Note) -> EmptyCells:
+    columns = spec_columns(source.key)
+    return EmptyCells([] if columns == [source.key] else columns, note)  # the store refuses an empty key
+
+
+# --- CSV --------------------------------------------------------------------------------------------------------------
+
+
+def read_csv(
+    opened: Source,
+    wanted: Wanted,
+    note: Note,
+    delimiter: str | None,
+    columns: Sequence[str] | None,
+    nulls: frozenset[str],
+    optional: Collection[str] = (),
+    after_line: int = 0,
+) -> tuple[Head, Iterator[Piece | BadRow]]:
+    """Return the header and the records of a CSV file.
+
+    `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
+    `QuotedText` if they are quoted. A row that ends before a required column may have been cut off, so it is bad,
+    unless that column is `optional`. The records begin after `after_line`, on which one must end. Raises
+    InvalidArgument if there are no column names. The caller must pass the header to `rows_above`.
+    """
+    lines = opened.lines()
+    # The sample is small, so that the first rows of a pipe are processed soon.
+    sample = first_lines(lines, _SAMPLE_LINES)
+    head = _head(sample, opened, wanted, opened.delimiter or delimiter, columns)
+    needed = [at for at, name in enumerate(head.columns, 1) if name in wanted.required and name not in optional]
+    opened.may_escape_quotes = opened.may_escape_quotes and _escapes_by_backslash(opened, sample, head)
+    start = max(head.lines, after_line)
+    records = CsvRecords(
+        itertools.islice(itertools.chain(sample, lines), start, None),
+        delimiter=head.delimiter,
+        width=len(head.names),
+        min_width=max(needed, default=0),
+        line=start,
+        by_backslash=opened.may_escape_quotes,
+        is_padded=head.is_padded,
+        nulls=nulls,
+        is_pipe=opened.again is None,
+        header=Header(head.names, head.quotes),
+    )
+    pieces = without_separator_lines(records.pieces(), "".join(sample[:1]))
+    if columns and not after_line:
+        pieces = without_unexpected_header(pieces, columns)
+    # The quotes in a converted dump are our own.
+    if opened.delimiter is None:
+        pieces = noting_stray_quotes(pieces, head.delimiter, note)
+    if opened.is_null_assumed:
+        pieces = _noting_null_word(pieces, note)
+    return head, pieces
+
+
+def _noting_null_word(pieces: Iterator[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
+    r"""Yield the records of a dump, and report the word NULL unless `\N` has shown how the dump writes null."""
+    for piece in pieces:
+        rows = () if isinstance(piece, BadRow) else piece[1]
+        has_null = any(cell == r"\N" and type(cell) is str for cells in rows if r"\N" in cells for cell in cells)
+        has_word = any("NULL" in cells for cells in rows)
+        if has_word and not has_null:
+            note("NULL is read as a text: if it means null, as in the output of mysql -B, pass null='NULL'")
+        yield piece
+        if has_null or has_word:
+            break
+    yield from pieces
+
+
+def _head(
+    sample: list[str], opened: Source, wanted: Wanted, delimiter: str | None, columns: Sequence[str] | None
+) -> Head:
+    delimiters: Sequence[str] = DELIMITERS
+    if delimiter:
+        delimiters = (delimiter,)
+    elif opened.name.lower().removesuffix(".gz").endswith(".tsv"):
+        delimiters = ("\t", *(one for one in DELIMITERS if one != "\t"))
+    allow_large_cells()
+    try:
+        if columns:
+            return head_of_columns(sample, columns, delimiters)
+        return find_head(sample, wanted, delimiters)
+    except csv.Error as error:
+        raise InvalidArgument(f"the first lines cannot be read as CSV: {error}") from None
+
+
+def _escapes_by_backslash(opened: Source, sample: list[str], head: Head) -> bool:
+    if opened.again is None:
+        return escapes_by_backslash(sample[head.lines :], head.delimiter, len(head.names))
+    with contextlib.closing(opened.again()) as other:
+        return escapes_by_backslash(itertools.islice(other.lines(), head.lines, None), head.delimiter, len(head.names))
+
+
+def _csv_rows(
+    head: Head, pieces: Iterable[Piece | BadRow], source: RowSource, null: str | None, note: Note
+) -> Iterator[Row | BadRow]:
+    # This is no generator itself, so that a missing column is refused at once.
+    key_of = compile_spec(source.key, head.columns, null)
+    value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
+    decode = DECODERS[source.text_encoding]
+    special = {name: at for at, name in enumerate(head.columns)} if _is_export(head.columns) else {}
+    expires_at = special.get(EXPIRES) if source.with_expiry else None
+    encoding_at = special.get(ENCODED_AS)
+    pieces = itertools.chain(rows_above(head, note), pieces)
+    in_key = [head.columns.index(name) for name in spec_columns(source.key)]
+
+    def empty_keys(piece: Piece) -> list[int]:
+        doubtful = [at for at, cells in enumerate(piece[1]) if not cells[in_key[0]]] if in_key else []
+        return [at for at in doubtful if all(is_blank(piece[1][at][column]) for column in in_key)]
+
+    def rows() -> Iterator[Row | BadRow]:
+        for piece in _empty_cells(source, note).watched(head, refusing(pieces, empty_keys, EMPTY_KEY)):
+            if isinstance(piece, BadRow):
+                yield piece
+                continue
+            for line, cells in zip(*piece, strict=True):
+                try:
+                    if encoding_at is not None:
+                        _check_encoding(cells[encoding_at], source)
+                    expires = 0 if expires_at is None or cells[expires_at] == null else _expiry(cells[expires_at])
+                    yield Row(line, decode(key_of(cells)), decode(value_of(cells)), expires)
+                except ValueError as error:
+                    yield BadRow(line, str(error))
+
+    return rows()
+
+
+# --- JSON -------------------------------------------------------------------------------------------------------------
+
+
+def _json_rows(text: TextIO, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
+    decode = DECODERS[source.text_encoding]
+    empty = _empty_cells(source, note)
+    key_of = _member_spec(source.key, nested=False)
+    value_of = _member_spec(source.value, nested=True)
+    for found in read_objects(text):
+        if isinstance(found, BadRow):
+            yield found
+            continue
+        line, record = found
+        try:
+            row = read_json(record)
+            if type(row) is not dict:
+                raise ValueError("not a JSON object")
+            for name in empty.counts:
+                if not _member_text(row, name, False):
+                    empty.found(name, line)
+            special = row if _is_export(row) else {}
+            _check_encoding(special.get(ENCODED_AS), source)
+            expires = _expiry(special.get(EXPIRES)) if source.with_expiry else 0
+            key = decode(key_of(row))
+            yield Row(line, key, decode(compact_json(record) if source.whole_row else value_of(row)), expires)
+        except (ValueError, RecursionError) as error:
+            yield BadRow(line, explained(error))
+    empty.finish()
+
+
+def _member_spec(spec: str, *, nested: bool) -> Callable[[dict[str, Any]], str]:
+    """Return a function that applies a field spec to a JSON object. `nested` allows an array or object as the value."""
+    names = spec_columns(spec)
+    compiled = compile_spec(spec, names)
+    alone = nested and names == [spec]
+    return lambda row: compiled([_member_text(row, name, alone) for name in names])
+
+
+def _member_text(row: dict[str, Any], name: str, nested: bool) -> str:
+    if name not in row:
+        (name,) = match_names([name], tuple(row))
+    if name not in row:
+        raise ValueError(f"no member {name!r}; the members are: {some_of(list(row))}")
+    member = plain_member(row[name])
+    if isinstance(member, str):
+        return member
+    if member is None or (not nested and isinstance(member, dict | list)):
+        raise ValueError(f"member {name!r} is {'null' if member is None else 'an array or object'}")
+    return json_text(member)
+
+
+# --- json rows --------------------------------------------------------------------------------------------------------
+# Read the objects of a JSON file: one per line, spread over several lines, or in an array.
+#
+# `read_objects` yields the text of each object with the line on which it ends. Text keeps all digits of numbers. JSON
+# lines are not parsed here. In the other formats, one object at a time is in memory, and a syntax error ends the
+# reading: after it, nothing tells a row from an object within a row.
+
+_PIECE_CHARS: Final = 1 << 16
+_TAIL: Final = 12  # an incomplete literal or escape is reported up to this many characters before the end
+_GAP: Final = re.compile(r"[\s,\]]*(?:\[[\s,\]]*)?")  # between objects, including the brackets of the array
+_SPACE: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")|\s+', re.DOTALL)
+# Only the end of a value is needed, so each object is dropped as soon as it is parsed.
+_DECODER: Final = json.JSONDecoder(object_pairs_hook=lambda pairs: None)
+
+Found = tuple[int, str] | BadRow
+
+
+def read_objects(text: TextIO) -> Iterator[Found]:
+    """Yield the text of each object with its line, or a BadRow. The content of JSON lines is not checked."""
+    line, record = _first_line(text)
+    if not record:
+        return
+    first = record.lstrip()[0]
+    if first == "[" or len(record) > MAX_ROW_CHARS or (first == "{" and not _is_value(record)):
+        yield from _Objects(text, record, line).read()
+        return
+    yield line, record
+    for number, record in enumerate(bounded_lines(text, line + 1), line + 1):
+        if not record.isspace():
+            yield number, record
+
+
+def _first_line(text: TextIO) -> tuple[int, str]:
+    """Return the first line that is not blank, with its number. Of an array or a very long line, only the start."""
+    line = 1
+    while (start := text.readline(_PIECE_CHARS)).isspace():
+        line += start.endswith(("\n", "\r"))
+    if start.endswith(("\n", "\r")) or start.lstrip().startswith("["):
+        return line, start
+    return line, start + text.readline(max(1, MAX_ROW_CHARS + 1 - len(start)))
+
+
+def _is_value(record: str) -> bool:
+    try:
+        _DECODER.decode(record)
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+class _Objects:
+    """Reads objects that are not one per line. `buffer` contains unread text from position `at`."""
+
+    def __init__(self, text: TextIO, buffer: str, line: int) -> None:
+        self._text = text
+        self._buffer = buffer
+        self._at = 0
+        self._line = line  # the line at position `at`
+        self._column = 0  # number of characters of its first line that the buffer no longer has
+        self._in_array = False
+
+    def read(self) -> Iterator[Found]:
+        while self._skip_gap():
+            try:
+                end = self._end_of_value()
+            except InvalidArgument:
+                raise
+            except (ValueError, RecursionError) as error:
+                why = f"line {self._line}: {explained(error)}"
+                raise InvalidArgument(f"{why}; correct it, since the rows after it cannot be found") from None
+            record = self._buffer[self._at : end]
+            self._go_to(end)
+            yield (self._line, record) if record[0] == "{" else BadRow(self._line, "not a JSON object")
+        if self._in_array:
+            yield BadRow(self._line, "the array is not closed, so the file may be incomplete")
+
+    def _go_to(self, at: int) -> None:
+        self._line += self._buffer.count("\n", self._at, at)
+        self._at = at
+
+    def _more(self) -> bool:
+        """Read as much again as is left, so that an object of any size is parsed only a few times."""
+        left = self._buffer[self._at :]
+        if len(left) > MAX_ROW_CHARS:
+            raise too_long(f"the value at line {self._line}")
+        piece = self._text.read(min(max(_PIECE_CHARS, len(left)), MAX_ROW_CHARS + 1 - len(left)))
+        if piece:
+            line_start = self._buffer.rfind("\n", 0, self._at) + 1
+            self._column = self._at - line_start + (0 if line_start else self._column)
+            self._buffer, self._at = left + piece, 0
+        return bool(piece)
+
+    def _skip_gap(self) -> bool:
+        """Go to the next value. Return False at the end of the input."""
+        while True:
+            if gap := _GAP.match(self._buffer, self._at):
+                if "[" in gap[0] or "]" in gap[0]:
+                    self._in_array = gap[0].rfind("[") > gap[0].rfind("]")
+                self._go_to(gap.end())
+            if self._at < len(self._buffer):
+                return True
+            if not self._more():
+                return False
+
+    def _end_of_value(self) -> int:
+        """Return the end of the value at the current position. Raises ValueError if it is not JSON."""
+        while True:
+            try:
+                return _DECODER.raw_decode(self._buffer, self._at)[1]
+            except json.JSONDecodeError as error:
+                is_cut = error.pos >= len(self._buffer) - _TAIL or error.msg.startswith("Unterminated string")
+                if not is_cut or not self._more():
+                    error.colno += self._column if error.lineno == 1 else 0
+                    raise
+
+
+def explained(error: Exception) -> str:
+    """Return why a row cannot be read."""
+    if isinstance(error, json.JSONDecodeError):
+        return f"not JSON: {error.msg} at column {error.colno}"
+    return "nested too deeply" if isinstance(error, RecursionError) else str(error)
+
+
+# --- values -----------------------------------------------------------------------------------------------------------
+
+
+class Digits(str):
+    """A number as it is written in JSON text."""
+
+    __slots__ = ()
+
+
+def _refuse(constant: str) -> Any:
+    raise ValueError(f"{constant} is not valid JSON: write null")
+
+
+def read_json(record: str) -> Any:
+    """Parse JSON. Numbers with a fraction or an exponent become `Digits`. Raises ValueError."""
+    return json.loads(record, parse_float=Digits, parse_constant=_refuse)
+
+
+def compact_json(record: str) -> str:
+    """Remove the spaces between the parts of a JSON text."""
+    return _SPACE.sub(lambda match: match[1] or "", record)
+
+
+def json_text(value: Any) -> str:
+    """Return compact JSON for a result of `read_json`."""
+    if isinstance(value, Digits):
+        return str(value)
+    if isinstance(value, dict):
+        return "{" + ",".join(f"{json_text(name)}:{json_text(member)}" for name, member in value.items()) + "}"
+    if isinstance(value, list):
+        return "[" + ",".join(map(json_text, value)) + "]"
+    return json.dumps(value, ensure_ascii=False)
+
+
+_EXTENDED: Final = frozenset(("$oid", "$date", "$numberLong", "$numberInt", "$numberDouble", "$numberDecimal", "$uuid"))
+
+
+def plain_member(value: Any) -> Any:
+    """Unwrap a value of MongoDB's extended JSON, such as `{"$oid": "..."}` or `{"$date": ...}`.
+
+    MongoDB writes dates before 1970 and after 9999 in milliseconds. They become ISO 8601 text if Python supports them.
+    """
+    if type(value) is not dict or len(value) != 1:
+        return value
+    ((name, inner),) = value.items()
+    if name not in _EXTENDED:
+        return value
+    if name != "$date":
+        return inner
+    inner = plain_member(inner)
+    if isinstance(inner, str) and not inner.lstrip("-").isdigit():
+        return inner
+    try:
+        return _date_of(int(inner))
+    except (OverflowError, TypeError, ValueError):
+        return value
+
+
+def _date_of(milliseconds: int) -> str:
+    epoch = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
+    return (epoch + datetime.timedelta(milliseconds=milliseconds)).isoformat().replace("+00:00", "Z")

@@ -1,0 +1,97 @@
+"""A running checksum of the rows of a source, so that a resumed load skips only rows that it has handled. No I/O.
+
+A progress file keeps the number of acknowledged rows with their checksum. The checksum covers the content of the rows
+and not their lines, so rows after them can be corrected, and the file can be saved with other line ends.
+"""
+
+from __future__ import annotations
+
+import array
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Final, TypeVar
+
+from pytikv.errors import InvalidArgument
+from pytikv.files.csv_rows import BadRow, Piece
+
+T = TypeVar("T")
+
+MAX_PENDING_ROWS: Final = 1 << 24
+"""The most checksums of rows that are read but not acknowledged. Older ones are forgotten."""
+_START_AGAIN: Final = "To load all rows again, delete the progress file"
+
+
+def changed_input() -> InvalidArgument:
+    """Return the error for a progress file without a checksum, if the input is not known to be unchanged."""
+    return InvalidArgument(
+        "the input may have changed since the earlier run, and the progress file does not show which rows that run "
+        f"has written. {_START_AGAIN}"
+    )
+
+
+class RowDigest:
+    """Follows one reader. `expected` is what `at` has returned in an earlier run.
+
+    The reader gets InvalidArgument if the rows up to there differ.
+    """
+
+    def __init__(self, expected: Sequence[int] | None = None) -> None:
+        self.expected_rows, self._expected_sum = expected or (0, 0)
+        self._rows = self._sum = 0
+        self._unread = 0
+        self._sums = array.array("I")
+        self._latest = [self.expected_rows, self._expected_sum]
+
+    def begin(self, columns: Sequence[str], rows: int = 0) -> None:
+        """Note the header. A reader of an unchanged file may begin after some of the expected `rows`."""
+        if rows:
+            self._unread = self.expected_rows - rows
+            self._rows, self._sum = self.expected_rows, self._expected_sum
+        else:
+            self._sum = zlib.crc32(ascii(tuple(columns)).encode())
+
+    def of_rows(self, rows: Iterable[T | BadRow], content: Callable[[T], bytes]) -> Iterator[T | BadRow]:
+        """Yield single rows, each after its `content` was added."""
+        for row in rows:
+            self._add([b"" if isinstance(row, BadRow) else content(row)])
+            yield row
+        self._end()
+
+    def of_pieces(self, pieces: Iterable[Piece | BadRow], text: Callable[[Any], str]) -> Iterator[Piece | BadRow]:
+        """Like `of_rows`, for records by the hundreds. `text` returns the cells of a record as one string."""
+        for piece in pieces:
+            texts = [""] if isinstance(piece, BadRow) else map(text, piece[1])
+            self._add([one.encode("utf-8", "surrogatepass") for one in texts])
+            yield piece
+        self._end()
+
+    def at(self, rows: int) -> list[int] | None:
+        """Return the checksum of the first rows as JSON, or None if it is forgotten. `rows` must not decrease."""
+        later = self._rows - rows
+        if 0 <= later < len(self._sums):
+            self._latest = [rows, self._sums[-later - 1]]
+            del self._sums[: len(self._sums) - later]
+        return self._latest if self._latest[0] == rows else None
+
+    def _add(self, contents: Sequence[bytes]) -> None:
+        known = min(self._unread, len(contents))
+        self._unread -= known
+        for content in contents[known:]:
+            self._sum = zlib.crc32(content + b"\x1e", self._sum)
+            self._rows += 1
+            if self._rows > self.expected_rows:
+                self._sums.append(self._sum)
+            elif self._rows == self.expected_rows and self._sum != self._expected_sum:
+                raise self._differing()
+        if len(self._sums) > MAX_PENDING_ROWS:
+            del self._sums[: MAX_PENDING_ROWS // 2]
+
+    def _end(self) -> None:
+        if self._rows < self.expected_rows:
+            raise self._differing()
+
+    def _differing(self) -> InvalidArgument:
+        return InvalidArgument(
+            f"the earlier run has handled rows up to {self.expected_rows:,}, but the input now has other rows there, "
+            f"which would be skipped. {_START_AGAIN}"
+        )

@@ -1,0 +1,202 @@
+"""Read one sheet of an `.xlsx`, `.xlsb`, `.xls` or `.ods` workbook with python-calamine (extra `excel`).
+
+The header is found as in CSV. Cells keep their types, and a whole number is an int. A number that the sheet shows with
+other digits than it holds is a `Code` or a `LongNumber`. The line of a record is the number of its row in the sheet.
+The whole sheet is held in memory; `misread.values.check_extent` limits that.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from pytikv.errors import ConfigError, InvalidArgument
+from pytikv.files.cells import LongNumber, cell_text, is_exact_integer, significant
+from pytikv.files.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names, without_unexpected_header
+from pytikv.files.csv_rows import REORDERED_HEADER, REPEATED_HEADER, BadRow, Header, Note, Piece
+from pytikv.observe.redaction import quoting
+
+if TYPE_CHECKING:
+    from pytikv.files.misread.values import Corrections
+
+
+_PIECE_ROWS: Final = 256
+_SIXTEEN_DIGITS: Final = 10**15
+_WITHOUT_CENTS: Final = 10**13
+"""From here on, 15 digits do not reach to the second decimal."""
+
+
+def _refusing_headers(pieces: Iterator[Piece | BadRow], header: Header) -> Iterator[Piece | BadRow]:
+    """Yield a `BadRow` for each further header, and the rows below it with the columns in the order of the first."""
+
+    def is_header(cells: Sequence[Any]) -> bool:
+        return all(type(cell) is str for cell in cells) and header.is_spelled_by(cells)
+
+    order = None
+    for piece in pieces:
+        if isinstance(piece, BadRow) or not (order or any(map(is_header, piece[1]))):
+            yield piece
+            continue
+        for line, cells in zip(*piece, strict=True):
+            if is_header(cells):
+                order = header.order_of(cells, line)
+                yield BadRow(line, REORDERED_HEADER if order else REPEATED_HEADER)
+            else:
+                yield (line,), ([cells[at] for at in order] if order else cells,)
+
+
+class Sheet:
+    """The header and the records of a sheet. `size_bytes` is the size of its file."""
+
+    def __init__(self, cells: Any, head: Head, corrections: Corrections, size_bytes: int, note: Note) -> None:
+        self.head = head
+        self.size_bytes = size_bytes
+        self._cells = cells
+        self._corrections = corrections
+        self._note = note
+        self._line = 0
+        self._warned: set[str] = set()
+
+    def position(self) -> int:
+        """Return the share of `size_bytes` that stands for the rows that were read."""
+        return int(self.size_bytes * self._line // (self._cells.end[0] + 1))
+
+    def pieces(self) -> Iterator[Piece | BadRow]:
+        """Yield the records by the hundreds: their lines and their typed cells. Empty rows are left out."""
+        pieces = self._pieces() if self.head.lines else without_unexpected_header(self._pieces(), self.head.names)
+        return _refusing_headers(pieces, Header(self.head.names))
+
+    def _pieces(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
+        rows = (row for row in _rows(self._cells, self._corrections) if row[0] > self.head.lines)
+        missing = [""] * (len(self.head.names) - self._cells.width)
+        while piece := list(itertools.islice(rows, _PIECE_ROWS)):
+            self._line = piece[-1][0]
+            yield [line for line, _ in piece], [[*map(self._value, cells), *missing] for _, cells in piece]
+
+    def _value(self, cell: Any) -> Any:
+        if type(cell) is float:
+            return self._number(cell)
+        if self.head.is_padded and type(cell) is str:
+            return cell.strip()
+        return cell
+
+    def _number(self, number: float) -> int | float | LongNumber:
+        if is_exact_integer(number):
+            if abs(number) >= _SIXTEEN_DIGITS and not number % 10:
+                self._warn(int(number), "may have lost its last digit, because Excel keeps 15: store long IDs as text")
+            return int(number)
+        if significant(number) == number:
+            return number
+        if abs(number) >= _WITHOUT_CENTS:
+            self._warn(number, "is rounded to 15 digits, as in Excel, unless its field is a float: store it as text")
+        return LongNumber(number)
+
+    def _warn(self, number: float, text: str) -> None:
+        """Report the first number that a text applies to."""
+        if text not in self._warned:
+            self._warned.add(text)
+            self._note(quoting(f"{number} {text}", f"a number {text}"))
+
+
+def read_sheet(
+    name: str, format: str, wanted: Wanted, note: Note, *, sheet: str | None, columns: Sequence[str] | None
+) -> Sheet:
+    """Read a sheet, given by its name or its number from 1. None: the only visible sheet with the needed columns.
+
+    `columns`: names for a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
+    """
+    from pytikv.files.misread import ods, xls, xlsb, xlsx
+    from pytikv.files.misread.values import Corrections
+
+    try:
+        import python_calamine as library
+    except ImportError:
+        raise ConfigError(f'{format} workbooks need python-calamine: run pip install "pytikv[excel]"') from None
+    path = Path(name)
+    finder: Any = {"xlsx": xlsx, "xlsb": xlsb, "xls": xls, "ods": ods}[format]
+    # With a name instead of a file, calamine would trust the suffix.
+    with path.open("rb") as file, _refusing_damage(name, format):
+        # calamine reads all sheets of these two formats when it opens the file.
+        if format in ("xls", "ods"):
+            finder.check_extents(file)
+            file.seek(0)
+        book = library.CalamineWorkbook.from_filelike(file)
+        with_cells = (one for one in book.sheets_metadata if one.typ != library.SheetTypeEnum.ChartSheet)
+        visible = [one.name for one in with_cells if one.visible == library.SheetVisibleEnum.Visible]
+        names = visible if sheet is None else [_named(book.sheet_names, str(sheet))]
+        if format in ("xlsx", "xlsb"):
+            finder.check_extents(file, names)
+        cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
+        corrections = Corrections(finder.find(file, cells))
+    if columns:
+        head = Head("", tuple(columns), tuple(columns))
+        if cells.width > len(columns):
+            raise InvalidArgument(f"sheet {cells.name!r} has {cells.width} columns, but {len(columns)} are named")
+    else:
+        head = head_of_rows(_texts(cells), wanted)
+    return Sheet(cells, head, corrections, path.stat().st_size, note)
+
+
+@contextlib.contextmanager
+def _refusing_damage(name: str, format: str) -> Iterator[None]:
+    try:
+        yield
+    except (InvalidArgument, MemoryError):
+        raise
+    except BaseException as error:
+        # A panic of the Rust library is no Exception, and its class cannot be imported.
+        if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+            raise
+        raise InvalidArgument(
+            f"{name} cannot be read as {format}: it is damaged, too large or protected by a password ({error})"
+        ) from None
+
+
+def _named(names: Sequence[str], sheet: str) -> str:
+    (found,) = match_names([sheet], names)
+    if found in names:
+        return found
+    if sheet.isdecimal() and 1 <= int(sheet) <= len(names):
+        return names[int(sheet) - 1]
+    raise InvalidArgument(f"no sheet {sheet!r}; the sheets are: {', '.join(names)}")
+
+
+def _only_sheet(sheets: Iterator[Any], wanted: Wanted, columns: Sequence[str] | None, note: Note) -> Any:
+    """Return the sheet with the needed columns. If none has them, return the first, so that the caller can say so."""
+    filled = [one for one in sheets if one.start is not None]
+    if not filled:
+        raise InvalidArgument("the sheet is empty: its first row must name the columns")
+    if len(filled) == 1:
+        return filled[0]
+    as_spelled, respelled = wanted.searches()
+    fitting = [one for one in filled if columns or _has_header(one, as_spelled)]
+    fitting = fitting or [one for one in filled if _has_header(one, respelled)]
+    if len(fitting) > 1:
+        names = ", ".join(repr(one.name) for one in fitting)
+        raise InvalidArgument(f"the rows may be in any of the sheets {names}: pass sheet=...")
+    chosen = (fitting or filled)[0]
+    others = ", ".join(repr(one.name) for one in filled if one is not chosen)
+    note(f"only the sheet {chosen.name!r} is read, not {others}")
+    return chosen
+
+
+def _has_header(cells: Any, wanted: Wanted) -> bool:
+    return any(wanted.is_met_by(wanted.header_of(row)) for _, row in _texts(cells))
+
+
+def _texts(cells: Any) -> list[tuple[int, list[str]]]:
+    """Return the rows that may be the header."""
+    return [(line, list(map(cell_text, row))) for line, row in itertools.islice(_rows(cells, None), MAX_ABOVE)]
+
+
+def _rows(cells: Any, corrections: Corrections | None) -> Iterator[tuple[int, list[Any]]]:
+    """Yield the rows that are not empty. calamine begins with the first row, but with the first column that is used."""
+    first_column = cells.start[1]
+    for at, row in enumerate(cells.iter_rows()):
+        if corrections is not None:
+            corrections.apply(at, first_column, row)
+        if any(type(cell) is not str or cell.strip() for cell in row):
+            yield at + 1, row

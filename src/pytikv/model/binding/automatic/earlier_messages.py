@@ -1,0 +1,92 @@
+"""Compare the schema that adopts a protobuf table with the table's description and its rows. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator, Sequence
+from typing import Any
+
+from pytikv.model.binding.automatic.earlier_types import without_records
+from pytikv.model.errors import RowError
+from pytikv.model.records import wire
+from pytikv.model.schema.definition.description import Description
+from pytikv.model.schema.definition.fields import Record, records_in
+from pytikv.model.schema.definition.fit import type_conflict
+from pytikv.model.schema.definition.message_types import message_class
+from pytikv.model.schema.definition.messages import message_fields, oneof_conflict
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.subtypes import includes
+from pytikv.model.schema.definition.text import type_text
+
+
+def message_differences(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
+    """Yield why a schema would read the message of the first class in another way, unless a later class does so too.
+
+    A number may have another name. Earlier versions let a class rename a field, and kept the old name in the
+    description.
+    """
+    described, *later = (_differences(schema, one) for one in classes)
+    for subject, difference in described.items():
+        if difference and all(one.get(subject, difference) for one in later):
+            yield difference
+
+
+def narrower_message_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
+    """Name the fields for which a schema allows fewer values than the message of one of the classes."""
+    for described in classes:
+        if described.descriptor and schema.codec == described.codec:
+            yield from _narrower_in(_record_of(described), schema.record, "")
+
+
+def _narrower_in(earlier: Record, record: Record, prefix: str) -> Iterator[str]:
+    by_number = {field.number: field for field in record.fields.values()}
+    for old in earlier.fields.values():
+        if field := by_number.get(old.number):
+            path = prefix + field.name
+            if not includes(without_records(field.type), without_records(old.type)):
+                yield f"the field {path!r} allows fewer values than {type_text(old.type)}, its stored type"
+            for inner in zip(records_in(old.type), records_in(field.type), strict=False):
+                yield from _narrower_in(*inner, f"{path}.")
+
+
+def _record_of(described: Description) -> Record:
+    cls: Any = message_class(described.message, described.descriptor)
+    return Record("", message_fields(cls.DESCRIPTOR))
+
+
+def _differences(schema: StoredSchema, described: Description) -> dict[str, str]:
+    """Return what differs for each subject that was compared, or an empty string."""
+    if not described.descriptor or schema.codec != described.codec:
+        return {}
+    return dict(_of_record(_record_of(described), schema.record, ""))
+
+
+def _of_record(earlier: Record, record: Record, prefix: str) -> Iterator[tuple[str, str]]:
+    for name, field in record.fields.items():
+        if old := earlier.fields.get(name):
+            moved = f"the field {prefix + name!r} has the number {old.number} in the store, and not {field.number}"
+            yield f"number of {prefix}{name}", "" if old.number == field.number else moved
+    by_number = {field.number: field for field in record.fields.values()}
+    pairs = [(by_number[old.number], old) for old in earlier.fields.values() if old.number in by_number]
+    reason = oneof_conflict(pairs)
+    yield f"oneofs of {prefix}", reason and f"the fields {reason}"
+    for field, old in pairs:
+        path = prefix + field.name
+        reason = type_conflict(old, field.type)
+        yield path, reason and f"the field {path!r} has the type {type_text(old.type)} in the store, and {reason}"
+        if not reason:
+            for inner in zip(records_in(old.type), records_in(field.type), strict=False):
+                yield from _of_record(*inner, f"{path}.")
+
+
+def check_numbers(known: Container[str], bodies: Iterable[bytes]) -> None:
+    """Raise RowError if a row has a field whose stored name is not `known`. A later field could get its values."""
+    try:
+        numbers = sorted(number for body in bodies for number in wire.split(body))
+    except ValueError as error:
+        raise RowError(f"it cannot be read: {error}") from error
+    for number in numbers:
+        if f"#{number}" not in known:
+            raise RowError(
+                f"it stores the field number {number}, which the file leaves out. Declare it, or reserve the number "
+                f'with dropped=[("NAME", "#{number}")] in CreateTable'
+            )

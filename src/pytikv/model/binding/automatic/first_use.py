@@ -1,0 +1,262 @@
+"""Store the automatic schema of a table before a write, and bind classes to it."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, TypeVar
+
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import Reader, snapshot_at
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
+from pytikv.model.binding.automatic import additions, earlier
+from pytikv.model.binding.automatic.earlier import Past
+from pytikv.model.binding.binding import bound, rows_of
+from pytikv.model.errors import SchemaError
+from pytikv.model.records.framing import codec_of
+from pytikv.model.references.relations import Relations
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.catalog import groups, link_refusals
+from pytikv.model.schema.catalog.advice import ADOPT
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.leases import Leases
+from pytikv.model.schema.catalog.linking import Linking, read_links_to
+from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
+from pytikv.model.schema.catalog.stored_description import read_stored
+from pytikv.model.schema.catalog.stored_schema import read_schema, write_schema
+from pytikv.model.schema.catalog.transitions import SchemaChanged, Transitions, claim, is_empty
+from pytikv.model.schema.definition.declared import declared_schema, inexpressible
+from pytikv.model.schema.definition.evolution import check_schema
+from pytikv.model.schema.definition.fit import MIGRATE, fit
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.stored_form import digest_of
+from pytikv.observe.redaction import free_of_values
+
+T = TypeVar("T")
+
+_TAKE_OVER: Final = f"run {ADOPT}. After that, schema make NAME writes the migration for the change"
+_AS_STORED: Final = "Declare the table as it is stored"
+
+
+class FirstUse:
+    """The automatic schemas of one declared table, for all stores. `options` are the arguments of its `Table`."""
+
+    def __init__(self, relations: Relations, options: Mapping[str, Any]) -> None:
+        self._relations = relations
+        self._options = options
+        self._rows = relations.rows
+        self._place = relations.rows.schema.place
+        self._declaration = relations.rows.catalog.declaration
+
+    # --- binding ------------------------------------------------------------------------------------------------------
+
+    def bind(self, stored: StoredSchema, row: CatalogRow) -> Rows[Any]:
+        """Return the rows of the class under an automatic schema, or under a provisional one. Raises SchemaError."""
+        table, records = self._rows.schema, self._rows.records
+        options = dict(self._options)
+        if self._declaration.upgrades_to <= stored.version:
+            # No row needs these functions, or the schema would not have been stored.
+            options["upgrade"] = {}
+        coded = [name for name, index in table.indexes.items() if index.runs_code(records.fields)]
+        indexes = {name: index for name, index in table.indexes.items() if name not in coded}
+        own = declared_schema(dataclasses.replace(table, indexes=indexes), records, options)
+        schema = self._extended(stored, own, row)
+        if schema == stored and not self._inexpressible():
+            if stored.indexes.keys() & row.missing():
+                return bound(self._relations, options, stored, has_unbuilt_index=True)
+            return self._rows.bindings.to(digest_of(stored), stored)
+        rows = bound(self._relations, options, schema, unstored_indexes=coded)
+        rows.await_schema(stored)
+        return rows
+
+    def check_validators(self) -> None:
+        """Give the declared rows the read checks that they would have under their own schema."""
+        # An upgrade function changes stored values on purpose.
+        if not self._options["upgrade"]:
+            with contextlib.suppress(SchemaError):
+                rows = bound(self._relations, self._options, self._own_schema())
+                self._rows.catalog.record_checks = rows.catalog.record_checks
+
+    def _extended(self, stored: StoredSchema, own: StoredSchema, row: CatalogRow) -> StoredSchema:
+        # The text keys of these indexes belong to the table of which this one is a copy.
+        self._declaration.refuse_foreign(row)
+        stored = stored.replace(indexes={name: one for name, one in stored.indexes.items() if name not in row.foreign})
+        with contextlib.suppress(SchemaError):
+            fit(own, stored)
+            return stored
+        try:
+            return additions.extended(stored, own, earlier.retired_names(row))
+        except SchemaError as error:
+            raise _with_advice(error) from None
+
+    def _inexpressible(self) -> str:
+        return inexpressible(self._rows.schema, self._rows.records, self._options)
+
+    def _own_schema(self) -> StoredSchema:
+        if reason := self._inexpressible():
+            raise self._refusal(f"no schema can express its declaration, because {reason}")
+        return declared_schema(self._rows.schema, self._rows.records, self._options)
+
+    def _refusal(self, reason: str) -> SchemaError:
+        return free_of_values(SchemaError(f"table {self._place.name!r} cannot be written with this class: {reason}"))
+
+    # --- storing ------------------------------------------------------------------------------------------------------
+
+    async def store(self, backend: TxnBackend, builds: str | None) -> None:
+        """Store the schema of the class, or its additions, unless another program has changed the table meanwhile.
+
+        `builds` names the index that the caller is about to build. Raises SchemaError.
+        """
+        snapshot = snapshot_at(backend, None)
+        value = await snapshot.get(self._place.catalog_key)
+        row = CatalogRow.decode(value)
+        with contextlib.suppress(_Overtaken):
+            if value is None:
+                wiped = Leases.of(backend, self._place.catalog_key).wiped_row()
+                await self._store_first(backend, snapshot, wiped or row)
+            elif not row.schema:
+                await self._store_first(backend, snapshot, row)
+            elif row.is_automatic and (stored := await read_schema(snapshot, self._place)):
+                await self._store_additions(backend, stored, row, builds)
+
+    async def check_first_write(self, reader: Reader, row: CatalogRow) -> None:
+        """Raise the SchemaError that a write would get from a table without a schema. Writes nothing."""
+        await self._first_schema(reader, row)
+
+    async def _store_first(self, backend: TxnBackend, snapshot: Reader, row: CatalogRow) -> None:
+        # A refused class must leave no trace, so it is tried before the steps that prepare the catalog row.
+        is_new = (await self._first_schema(snapshot, row))[1] is None
+        transitions = _Unchanged(self._declaration, backend, "")
+        has_parents = bool(self._relations.outgoing)
+        if has_parents or not is_new:
+            await transitions.introduce()
+        if has_parents:
+            await Linking(self._declaration, backend, transitions).introduce()
+        if not is_new and self._declaration.groups:
+            await transitions.add_groups()
+        await transitions.change(self._write_first)
+
+    async def _write_first(self, txn: AsyncTransaction, row: CatalogRow) -> None:
+        schema, past = await self._first_schema(txn, row)
+        if past is None:
+            await claim(txn, self._declaration.schema, self._declaration.forms.keys() - row.indexes.keys())
+            _start_anew(row, self._declaration)
+        else:
+            row.new_fields = earlier.added_names(schema, past)
+        _note_groups(row, self._declaration)
+        row.is_automatic = True
+        await write_schema(txn, row, schema)
+
+    async def _first_schema(self, reader: Reader, row: CatalogRow) -> tuple[StoredSchema, Past | None]:
+        """Return the schema to store, and the past of the table unless it is new. Raises SchemaError."""
+        if self._rows.schema.expires is not None and row.children:
+            for stored in await read_links_to(reader, self._place):
+                raise link_refusals.expiring_parent(stored.link)
+        described = await read_stored(reader, self._place)
+        first_rows = [value async for _, value in reader.scan(*prefix_range(self._place.rows_head), limit=1)]
+        # All versions but the first store a description before they write, so such a table has no running writer.
+        if described is None and not first_rows and await is_empty(reader, self._place.data_ranges[1:]):
+            schema = self._own_schema()
+            check_schema(schema)
+            return schema, None
+
+        past, declaration = Past(row, described), self._declaration
+        self._rows.catalog.refuse_moved(declaration.moved(row))
+        for reason in earlier.unfinished_conversions(past, self._place):
+            raise self._refusal(reason)
+        own = earlier.with_earlier_defaults(self._own_schema(), past)
+        codecs = () if described or self._place.is_text else filter(None, map(codec_of, first_rows))
+        for reason in itertools.chain(
+            (
+                f"its rows have codec={codec!r}: declare the table as it is stored"
+                for codec in codecs
+                if codec != own.codec
+            ),
+            earlier.misreads(declaration, own, past),
+            earlier.disagreements(declaration, own, past),
+            earlier.unchecked_references(declaration, row) if first_rows else (),
+        ):
+            raise self._refusal(reason)
+        # The schema keeps the indexes of other programs. Nobody has read the rows, so they may have unknown members.
+        indexes = dict(declaration.duty(row).indexes)
+        schema = own.replace(indexes=indexes, has_extras=own.has_extras or bool(first_rows))
+        check_schema(schema)
+        return schema, past
+
+    async def _store_additions(
+        self, backend: TxnBackend, stored: StoredSchema, row: CatalogRow, builds: str | None
+    ) -> None:
+        schema = self._extended(stored, self._own_schema(), row)
+        added = [name for name in schema.indexes if name not in stored.indexes]
+        for name in added:
+            if schema.indexes[name].is_unique and builds is None:
+                raise self._refusal(f"the unique index {name!r} is new: first run table.build_index(db, {name!r})")
+        if schema == stored:
+            return
+        declaration = rows_of(schema).catalog.declaration
+
+        async def write(txn: AsyncTransaction, row: CatalogRow) -> None:
+            if not row.is_automatic:
+                raise _Overtaken
+            await claim(txn, declaration.schema, added)
+            for name in added:
+                row.reset(name, MISSING)
+                row.forms[name] = declaration.forms[name]
+            row.new_fields = sorted({*row.new_fields, *additions.changed_fields(stored, schema)})
+            _note_groups(row, declaration)
+            await write_schema(txn, row, schema)
+
+        await _Unchanged(self._declaration, backend, row.schema).change(write)
+        if added and builds is None and await is_empty(snapshot_at(backend, None), declaration.layout.everything()):
+            transitions = Transitions(declaration, backend)
+            with contextlib.suppress(SchemaChanged):
+                await transitions.finish(await transitions.begin(added), if_empty=True)
+
+
+def _with_advice(error: SchemaError) -> SchemaError:
+    """Replace the advice of `fit`, which assumes that the table has migrations."""
+    text = str(error)
+    if text.endswith(_AS_STORED):
+        return error
+    reason = text.partition(f". If it is new, {MIGRATE}")[0].removesuffix(f": {MIGRATE}")
+    return free_of_values(SchemaError(f"{reason}. This change needs a migration: {_TAKE_OVER}"))
+
+
+def _start_anew(row: CatalogRow, declaration: Declaration) -> None:
+    """Give a new table the indexes and references of a class. Other classes may have noted theirs without writing."""
+    for name in row.indexes.keys() - declaration.forms.keys():
+        row.forget(name)
+    for name in declaration.forms:
+        if declaration.state(row, name) != READY:
+            row.reset(name, READY)
+    row.rows, row.forms, row.renamed = declaration.rows, dict(declaration.forms), dict(declaration.renamed)
+    row.links = [link for link in declaration.declared_links(row) if link.among(row.links)]
+
+
+def _note_groups(row: CatalogRow, declaration: Declaration) -> None:
+    """Note the groups of a new table, or those of new fields. The writers of such fields wait anyway."""
+    if unsettled := groups.unsettled(row.rows, declaration.groups):
+        row.rows = groups.settled(groups.announced(row.rows, declaration.groups), unsettled)
+
+
+class _Overtaken(Exception):
+    """Another program has stored a schema first. The class must be compared with that one."""
+
+
+class _Unchanged(Transitions):
+    """Changes the catalog row only while the table has the schema with a given digest, or with "" none."""
+
+    def __init__(self, declaration: Declaration, backend: TxnBackend, digest: str) -> None:
+        super().__init__(declaration, backend)
+        self._digest = digest
+
+    async def change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
+        async def unless_overtaken(txn: AsyncTransaction, row: CatalogRow) -> T:
+            if row.schema != self._digest:
+                raise _Overtaken
+            return await edit(txn, row)
+
+        return await super().change(unless_overtaken)

@@ -1,0 +1,256 @@
+"""Bind a class to a stored schema, or make rows for a schema that has no class at hand."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import logging
+import weakref
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, TypeVar
+
+from pytikv._support.properties import cached_property
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import Reader, backend_of
+from pytikv.errors import TransactionAborted
+from pytikv.jobs.source_modules import source_of
+from pytikv.model.binding.constraints import Constraints
+from pytikv.model.binding.encoders import indexed_fields
+from pytikv.model.binding.recoding import recoder_of
+from pytikv.model.binding.rows import BoundRows
+from pytikv.model.binding.structs import struct_of
+from pytikv.model.errors import ReferenceViolation, SchemaError, shown
+from pytikv.model.references.declaration import AnyTable
+from pytikv.model.references.parents import Parent, parent_at, violation
+from pytikv.model.references.participant import References
+from pytikv.model.references.relations import Relations, children_of, declared_tables
+from pytikv.model.rows.bindings import Bindings
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.changes import Write
+from pytikv.model.rows.expiry import time_of
+from pytikv.model.rows.participants import Participant, Pending
+from pytikv.model.schema.catalog.leases import Leases
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.definition.declared import declared_schema, schema_of
+from pytikv.model.schema.definition.fields import records_in
+from pytikv.model.schema.definition.fit import Fit, fit, in_names_of, waiting_rules
+from pytikv.model.schema.definition.schema import Reference, StoredSchema
+from pytikv.model.schema.definition.stored_form import decode, digest_of, encode
+from pytikv.model.schema.definition.types import Type, arms_within
+from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.stored_rows import StoredRow
+
+R = TypeVar("R")
+
+logger: Final = logging.getLogger("pytikv")
+
+
+def bound(
+    relations: Relations,
+    options: Mapping[str, Any],
+    schema: StoredSchema,
+    unstored_indexes: Collection[str] = (),
+    *,
+    has_unbuilt_index: bool = False,
+) -> BoundRows[Any]:
+    """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit.
+
+    `unstored_indexes` are declared with code that no adoption has compared with the schema. They are never ready.
+    """
+    declared = relations.rows
+    own, view = _compared(declared, options, schema, unstored_indexes)
+    for rule in waiting_rules(own, schema):
+        logger.warning("table %r: %s has no effect until pytikv schema finish", schema.name, rule)
+    rows = BoundRows(
+        declared.records, own, schema, view, declared.bindings, options["ids"], has_unbuilt_index=has_unbuilt_index
+    )
+    rows.catalog.ignored = declared.catalog.ignored
+    rows.catalog.declaration.children = declared.catalog.declaration.children
+    rows.origin = lambda: (_bound_again, (declared, schema))
+    rows.writer.recoder = recoder_of(declared, rows, view)
+    return _with_references(rows, relations.children)
+
+
+def _compared(
+    declared: Rows[Any], options: Mapping[str, Any], schema: StoredSchema, unstored_indexes: Collection[str]
+) -> tuple[StoredSchema, Fit]:
+    """Return what a table declares, and how that shows a schema.
+
+    The release before an adoption may have indexes with code. The adoption has shown that the schema's index of the
+    same name has the same entries. The catalog admits such a class until `finish`.
+    """
+    table, records = declared.schema, declared.records
+    coded = {
+        name: name for name, one in table.indexes.items() if one.runs_code(records.fields) and name in schema.indexes
+    }
+    coded |= {name: f"~{name}" for name in unstored_indexes}
+    others = {name: index for name, index in table.indexes.items() if name not in coded}
+    own = declared_schema(dataclasses.replace(table, indexes=others), records, options)
+    view = fit(own, schema)
+    return own.replace(indexes=table.indexes), view._replace(indexes={**view.indexes, **coded})
+
+
+def _bound_again(declared: Rows[R], schema: StoredSchema) -> Rows[R]:
+    return declared.bindings.to(digest_of(schema), schema)
+
+
+def _with_references(rows: BoundRows[R], children: Mapping[Place, Relations]) -> BoundRows[R]:
+    rows.catalog.declaration.children_by_name = functools.partial(children_of, rows.schema.place)
+    rows.writer.add(References(rows.catalog, children, indexed_rows))
+    return rows
+
+
+class _StructRows(BoundRows[Any]):
+    """The rows of a generated struct."""
+
+    _has_program_class = False
+
+    @cached_property
+    def _constraints(self) -> Constraints:
+        return Constraints(self.stored_schema, self.records.fields)
+
+    def _unproven_fields(self, fit: Fit) -> list[str]:
+        # The struct declares enumerations, but accepts any value of their class.
+        open_fields = [field.stored.name for field in fit.record.fields if _has_enumeration(field.stored.type)]
+        return list(dict.fromkeys([*super()._unproven_fields(fit), *open_fields]))
+
+    def check_record(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
+        # The struct accepts values that the schema does not, and a check of the table must report them.
+        self._constraints.check_stored(values)
+
+
+def _has_enumeration(type_: Type) -> bool:
+    nested = [field.type for record in records_in(type_) for field in record.fields.values()]
+    return any("enum" in arm for arm in arms_within(type_)) or any(map(_has_enumeration, nested))
+
+
+def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated: bool = False) -> Rows[Any]:
+    """Return rows with all indexes of a schema, whose records are generated structs; see `structs`.
+
+    They have all fields, unless they are those of `indexed_rows`. Like those of any class, their reads and writes
+    follow the schema that the store has at that moment. `keeps_updated` is as in `BoundRows`.
+    """
+    records, declared = struct_of(schema, indexed_fields(schema) if is_for_deletes else schema.fields)
+    again = functools.partial(rows_of, is_for_deletes=is_for_deletes, keeps_updated=keeps_updated)
+
+    def bind(stored: StoredSchema | None) -> Rows[Any]:
+        if stored is None:
+            raise schema.error("it is no longer managed, because it was dropped or restored meanwhile")
+        view = fit(declared, stored)._replace(indexes={name: name for name in schema.indexes})
+        own = declared.replace(indexes=schema.indexes)
+        rows = _StructRows(records, own, stored, view, bindings, keeps_updated=keeps_updated)
+        rows.origin = lambda: (again, (schema,))
+        if is_for_deletes and stored.announced.ending_refs:
+            rows.writer.add(EndingReferences(stored, rows))
+        return _with_references(rows, {})
+
+    def bind_or_abort(stored: StoredSchema | None) -> Rows[Any]:
+        try:
+            return bind(stored)
+        except SchemaError:
+            raise _overtaken(schema.place) from None
+
+    bindings: Bindings[Rows[Any]] = Bindings(schema.place, bind_or_abort if is_for_deletes else bind)
+    return bindings.to(digest_of(schema), schema)
+
+
+def shared_rows(schema: StoredSchema) -> Rows[Any]:
+    """Like `rows_of`, with one object for equal schemas. Rows take milliseconds to make, and form reference cycles."""
+    return _rows_at(schema.place, encode(schema))
+
+
+@functools.lru_cache(256)
+def _rows_at(place: Place, encoded: bytes) -> Rows[Any]:
+    return rows_of(decode(encoded, place))
+
+
+async def indexed_rows(txn: Reader, place: Place) -> Rows[Any]:
+    """Return the rows of a managed table with only its indexed fields, for a cascade, a sweep or a truncation.
+
+    They serve one transaction. If a migration takes one of these fields meanwhile, they raise TransactionAborted.
+    """
+
+    def bind(schema: StoredSchema | None) -> Rows[Any]:
+        if schema is None:
+            raise _overtaken(place)
+        return rows_of(schema, is_for_deletes=True)
+
+    leases = Leases.of(backend_of(txn), place.catalog_key)
+    bindings: Bindings[Rows[Any]] = leases.bindings or Bindings(place, bind)
+    leases.bindings = bindings
+    return await bindings.on(txn)
+
+
+def _overtaken(place: Place) -> TransactionAborted:
+    return TransactionAborted(
+        f"table {place.name!r} was migrated, dropped or restored while the transaction ran: retry it"
+    )
+
+
+# --- ending references ------------------------------------------------------------------------------------------------
+# Keep a release from deleting or changing children by a rule that it has given up.
+#
+# The stored reference stays until `finish`, because the old release relies on it. The new release cannot follow its own
+# rule yet either, since the old one might meet orphans or None. So its delete is refused.
+
+
+def program_tables() -> list[AnyTable]:
+    """Return the declared tables, except those of migration files, which only serve their own step."""
+    return [table for table in declared_tables() if source_of(table.rows.records.cls.__module__) is None]
+
+
+class EndingReferences(Participant):
+    """Refuses the writes of a cascade in a child table that this program declares without the stored rule."""
+
+    sees_records = False
+
+    def __init__(self, schema: StoredSchema, rows: Rows[Any]) -> None:
+        self._schema = schema
+        self._rows = rows
+        self._declared = weakref.WeakKeyDictionary[AnyTable, tuple[Reference, ...]]()
+
+    async def read_more(self, write: Write[Any], pending: Pending) -> None:
+        """See `Participant`. It needs the deletes that the call has decided so far."""
+        for link in self._given_up(write) if pending.writes else ():
+            for parent in _parents(write, link, await self._live_rows(write, pending)):
+                if pending.writes.get(parent.row_key, b"") is None:
+                    raise _refusal(parent)
+
+    async def _live_rows(self, write: Write[Any], pending: Pending) -> list[StoredRow]:
+        # The deletes of a cascade do not set `is_expired`.
+        old = [row.old for row in write.rows if row.old is not None]
+        expired = await self._rows.expired(pending.read, old, await time_of(pending.txn))
+        return [row for row in old if row.row_key not in expired]
+
+    def _given_up(self, write: Write[Any]) -> list[Link]:
+        stored = self._schema
+        views = [table for table in program_tables() if table.schema.place == stored.place]
+        declared = {ref for view in views for ref in self._references_of(view)}
+        # A program without the table has no rule of its own.
+        ending = {(ref.fields, ref.on_delete) for ref in stored.announced.ending_refs if views and ref not in declared}
+        return [link for link in write.duty.links if (link.fields, link.on_delete) in ending]
+
+    def _references_of(self, table: AnyTable) -> tuple[Reference, ...]:
+        if table not in self._declared:
+            self._declared[table] = in_names_of(schema_of(table).replace(indexes={}), self._schema).refs
+        return self._declared[table]
+
+
+def _parents(write: Write[Any], link: Link, rows: Iterable[StoredRow]) -> Iterator[Parent]:
+    """Yield the parent that each row referred to before the write."""
+    decoder = write.encoder.entry_rows
+    key_of = decoder.records.key_picker(link.fields)
+    for row in rows:
+        if parent := parent_at(link, key_of(decoder.codec.decode_one(row.values[0]))):
+            yield parent
+
+
+def _refusal(parent: Parent) -> ReferenceViolation:
+    link = parent.link
+    text = (
+        f"cannot delete the row {shown(given_key(parent.key))} of table {link.target.place.name!r}, because rows of "
+        f"table {link.child.name!r} refer to it in {link.name!r}. This program does not declare their present rule, "
+        f"on_delete={link.on_delete!r}, which ends with pytikv schema finish: wait for that, or change these rows first"
+    )
+    return violation(link, parent.key, text)

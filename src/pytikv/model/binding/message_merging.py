@@ -1,0 +1,225 @@
+"""Keep the fields of a stored protobuf message that a class does not have, and remove the dropped ones. No I/O.
+
+A field is *unknown* to a class if the class lacks its number. The schema may have it, or a program in another language
+may have written it. A write replaces only the known fields: the unknown ones come from the stored message, also if the
+record has an older copy of them. The same holds within nested messages and the values of maps.
+
+An element of a repeated field has no identity. If it was read from the table, it brings its own unknown fields. Any
+other element gets those of the stored element that has the same `id`, or the same known fields.
+"""
+
+from __future__ import annotations
+
+import collections
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+from pytikv.model.records import wire
+from pytikv.model.records.wire import WireField, WireFields
+from pytikv.model.schema.definition.fields import Record, number_in, records_in
+from pytikv.model.schema.definition.fit import RecordFit
+from pytikv.model.schema.definition.types import arms_within, kind_of, record_name
+from pytikv.model.schema.definition.wire_types import value_arm
+
+
+class LostElementError(Exception):
+    """A write changes an element of the repeated `field` whose unknown fields it does not bring."""
+
+    def __init__(self, field: str) -> None:
+        super().__init__(field)
+        self.field = field
+
+
+class _Nested(NamedTuple):
+    name: str
+    kind: str
+    """Whether the field is a record, a list or a dict."""
+    merger: Merger
+
+
+class Merger:
+    """Merges the messages of one class, or of one nested class. Methods raise ValueError for damaged bytes.
+
+    `built` has the mergers of the enclosing messages, because a message may contain itself.
+    """
+
+    def __init__(self, fit: RecordFit, descriptor: Any, built: dict[RecordFit, Merger]) -> None:
+        built[fit] = self
+        self._known = {field.number for field in descriptor.fields}
+        self._extensions = [range(start, end) for start, end in descriptor.extension_ranges]
+        self._dropped = {number_in(one.stored_name) for one in fit.stored.dropped}
+        self._oneofs = {field.number: field.oneof for field in fit.stored.fields.values() if field.oneof}
+        self._id = next((one.stored.number for one in fit.fields if one.stored.name == "id"), 0)
+        self._nested: dict[int, _Nested] = {}
+        for own, stored, records in fit.fields:
+            kind = kind_of(value_arm(stored.type))
+            for record in records:
+                inner = descriptor.fields_by_number[own.number].message_type
+                if kind == "dict":
+                    inner = inner.fields_by_number[2].message_type
+                self._nested[own.number] = _Nested(own.name, kind, built.get(record) or Merger(record, inner, built))
+
+    def merged(self, old: bytes | None, new: bytes) -> WireFields:
+        """Return the fields of a message that replaces `old`, or that is new. Raises LostElementError."""
+        fields = wire.split(new)
+        stored = wire.split(old or b"")
+        if old is not None:
+            own = {number: one for number, one in fields.items() if self._is_own(number)}
+            fields = {number: one for number, one in stored.items() if number not in self._known} | own
+        # Setting one member of a oneof clears the others.
+        chosen = {self._oneofs.get(number) for number in fields if number in self._known} - {None}
+        cleared = {number for number, oneof in self._oneofs.items() if oneof in chosen} - self._known
+        for number in self._dropped | cleared:
+            fields.pop(number, None)
+        for number in fields.keys() & self._nested.keys():
+            fields[number] = self._merged_field(number, stored.get(number, []), fields[number])
+        return fields
+
+    def _is_own(self, number: int) -> bool:
+        return number in self._known or any(number in one for one in self._extensions)
+
+    def body(self, old: bytes | None, new: bytes) -> bytes:
+        """Like `merged`, as a serialized message."""
+        return wire.join(self.merged(old, new))
+
+    def _merged_field(self, number: int, old: Sequence[WireField], new: Sequence[WireField]) -> list[WireField]:
+        name, kind, merger = self._nested[number]
+        # Parsers take a value of another wire type for an unknown field.
+        before, after = ([one.payload for one in each if one.payload is not None] for each in (old, new))
+        others = [one for one in new if one.payload is None]
+        try:
+            if kind == "dict":
+                payloads = merger.entries(before, after)
+            elif kind == "list":
+                payloads = merger.elements(before, after)
+            else:
+                payloads = [merger.body(b"".join(before) if before else None, one) for one in after]
+        except LostElementError:
+            raise LostElementError(name) from None
+        return [*(wire.delimited(number, one) for one in payloads), *others]
+
+    def entries(self, old: Sequence[bytes], new: Sequence[bytes]) -> list[bytes]:
+        """Return the entries of a map whose values are messages of this class."""
+        stored = {_key_of(entry): wire.merged_payload(entry.get(2, ())) for entry in map(wire.split, old)}
+        found = []
+        for entry in map(wire.split, new):
+            value = self.body(stored.get(_key_of(entry)), wire.merged_payload(entry.get(2, ())))
+            found.append(wire.join(entry | {2: [wire.delimited(2, value)]}))
+        return found
+
+    def elements(self, old: Sequence[bytes], new: Sequence[bytes]) -> list[bytes]:
+        """Return the elements of a repeated field of this class. Raises LostElementError."""
+        stored, given = ([self.body(None, one) for one in each] for each in (old, new))
+        sources: dict[int, bytes] = {}
+        left = dict(enumerate(stored))
+        for identity in (bytes, self._id_of, self.known_part):
+            _match(identity, given, left, sources)
+        unmatched = [one for at, one in enumerate(given) if at not in sources]
+        if any(self.known_part(one) == one for one in unmatched):
+            # An edited element accounts for the stored one whose unknown fields it still has.
+            brought = collections.Counter(map(self.unknown_part, unmatched))
+            lost = collections.Counter(map(self.unknown_part, left.values())) - brought
+            if any(lost):
+                raise LostElementError("")
+        return [self.body(sources[at], one) if at in sources else one for at, one in enumerate(given)]
+
+    def _id_of(self, element: bytes) -> bytes:
+        return b"".join(one.raw for one in wire.split(element).get(self._id, ()))
+
+    def known_part(self, element: bytes) -> bytes:
+        """Return a message without unknown fields, at any depth."""
+        fields = {number: one for number, one in wire.split(element).items() if self._is_own(number)}
+        for number in fields.keys() & self._nested.keys():
+            _, kind, merger = self._nested[number]
+            fields[number] = _changed(number, kind, fields[number], merger.known_part)
+        return wire.join(fields)
+
+    def unknown_part(self, element: bytes) -> bytes:
+        """Return the bytes of the unknown fields of a message, at any depth."""
+        found = []
+        for number, occurrences in sorted(wire.split(element).items()):
+            if number in self._nested:
+                _, kind, merger = self._nested[number]
+                found += [merger.unknown_part(_message_in(kind, one)) for one in occurrences]
+            elif not self._is_own(number):
+                found += [one.raw for one in occurrences]
+        return b"".join(found)
+
+
+def _match(
+    identity: Callable[[bytes], bytes], given: Sequence[bytes], left: dict[int, bytes], sources: dict[int, bytes]
+) -> None:
+    """Move stored elements from `left` to `sources`, each to the position of a given one with the same identity."""
+    waiting = collections.defaultdict[bytes, collections.deque[int]](collections.deque)
+    for at, element in left.items():
+        waiting[identity(element)].append(at)
+    for at, element in enumerate(given):
+        if at in sources:
+            continue
+        key = identity(element)
+        # An element without an id has an empty one, which says nothing. An empty element does equal another.
+        if (key or not element) and waiting[key]:
+            sources[at] = left.pop(waiting[key].popleft())
+
+
+def _key_of(entry: WireFields) -> bytes:
+    """Return the key of a map entry. Writers may leave out a key that is zero or empty."""
+    return b"".join(one.raw[1:] for one in entry.get(1, ())[-1:]).rstrip(b"\0")
+
+
+def _message_in(kind: str, occurrence: WireField) -> bytes:
+    payload = occurrence.payload or b""
+    return wire.merged_payload(wire.split(payload).get(2, ())) if kind == "dict" else payload
+
+
+def _changed(
+    number: int, kind: str, occurrences: Sequence[WireField], change: Callable[[bytes], bytes]
+) -> list[WireField]:
+    """Apply a function to each message in a field. One that stays the same keeps its bytes."""
+    found = []
+    for one in occurrences:
+        old = _message_in(kind, one)
+        new = change(old)
+        if new == old:
+            found.append(one)
+        elif kind == "dict":
+            entry = wire.split(one.payload or b"") | {2: [wire.delimited(2, new)]}
+            found.append(wire.delimited(number, wire.join(entry)))
+        else:
+            found.append(wire.delimited(number, new))
+    return found
+
+
+# --- dropped fields ---------------------------------------------------------------------------------------------------
+
+
+def has_dropped(record: Record) -> bool:
+    """Return True if a record has lost a field, at any depth."""
+    nested = (inner for field in record.fields.values() for inner in records_in(field.type))
+    return bool(record.dropped) or any(map(has_dropped, nested))
+
+
+class Purger:
+    """Removes the dropped fields from the messages of a record, at any depth, without a class.
+
+    `around` has the purgers of the enclosing records by their names.
+    """
+
+    def __init__(self, record: Record, around: dict[str, Purger]) -> None:
+        around = {**around, record.name: self}
+        self._dropped = {number_in(one.stored_name) for one in record.dropped}
+        self._nested: dict[int, tuple[str, Purger]] = {}
+        for field in record.fields.values():
+            for arm in arms_within(field.type):
+                if kind_of(arm) == "record":
+                    inner = around[record_name(arm)] if "$ref" in arm else Purger(Record.of(arm), around)
+                    self._nested[field.number] = (kind_of(value_arm(field.type)), inner)
+
+    def __call__(self, body: bytes) -> bytes:
+        """Return a message as it is if it has no dropped field. Raises ValueError for damaged bytes."""
+        stored = wire.split(body)
+        kept = {number: one for number, one in stored.items() if number not in self._dropped}
+        for number in kept.keys() & self._nested.keys():
+            kind, inner = self._nested[number]
+            kept[number] = _changed(number, kind, kept[number], inner)
+        return body if kept == stored else wire.join(kept)

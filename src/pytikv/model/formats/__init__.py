@@ -1,0 +1,1 @@
+"""Records in other formats: `conversion` converts values, `sources` reads them, and `arrow` writes Arrow batches."""

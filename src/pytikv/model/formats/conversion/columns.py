@@ -1,0 +1,330 @@
+"""Convert the cells of CSV rows to records: many rows at once, column by column, or a single row. No I/O."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import json
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+
+from pytikv._support.properties import cached_property
+from pytikv.errors import InvalidArgument
+from pytikv.files.csv_rows import FILE_NULLS, BadRow, Note, ShortRow, is_blank
+from pytikv.model.errors import shown
+from pytikv.model.formats.conversion.members import NestedNames
+from pytikv.model.formats.conversion.releases import Release
+from pytikv.model.formats.conversion.text_values import has_texts
+from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import Field
+
+R = TypeVar("R")
+Numbered = tuple[int, Any]
+"""A line number and its record."""
+Pieces = Iterable[tuple[Sequence[int], Sequence[Sequence[Any]]] | BadRow]
+"""Rows by the hundreds: their lines and their cells."""
+
+DEFAULT: Final = object()
+"""Stands for the default of a field that cannot be None."""
+EXTRAS: Final = "model_extra"
+"""Stands for the extra fields of a pydantic model in CSV. pydantic reserves the name."""
+_UNUSUAL: Final = (ValueError, TypeError, LookupError, ArithmeticError)
+"""Raised by the readers of columns for a cell that must be read on its own."""
+
+
+class Keyless(NamedTuple):
+    """A `Numbered` record whose key the source has left empty. It is bad unless the load gives all rows their ids."""
+
+    line: int
+    record: Any
+
+
+class UnclearColumn(InvalidArgument):
+    """The format of a column is ambiguous. This ends the load, unlike the error of one row."""
+
+
+class Cells:
+    """Converts the cells of one field.
+
+    `read` converts a text. `read_many` converts many texts in their most common form, and raises one of `_UNUSUAL` for
+    others. `nulls` are the unquoted texts that mean null. `note` is told of each that is not empty and could have
+    been the text of the field. `has_own_null`: the file is known to write null so, and it is never a value.
+    """
+
+    def __init__(
+        self,
+        field: Field,
+        read: Callable[[str], Any],
+        read_many: Callable[[Sequence[str]], Iterable[Any]] | None,
+        nulls: frozenset[str],
+        *,
+        has_own_null: bool,
+        note: Note | None = None,
+    ) -> None:
+        classes = field.classes or ()
+        self._read = read
+        self._read_many = read_many
+        self._nulls = nulls
+        self._null: Any = None if type(None) in classes else DEFAULT
+        self._field = field
+        self._is_needed = self._null is DEFAULT and field.is_required
+        self._note = note if str in classes and nulls is FILE_NULLS else None
+        if self._is_needed and tuple(classes) == (bytes,) and nulls is FILE_NULLS and not has_own_null:
+            # An empty cell is the empty value. The word NULL is valid base64 too, but means null.
+            self._nulls = nulls - {""}
+        elif self._null is DEFAULT and (str in classes or self._is_needed) and not (has_own_null and classes):
+            self._nulls = frozenset()
+        # Some programs quote every cell, so quotes make a text only of what the field can hold.
+        takes_texts = str in classes or has_texts(field)
+        self._quoted_nulls = {text for text in nulls if not takes_texts and not self._is_value(text)}
+
+    def _is_value(self, text: str) -> bool:
+        with contextlib.suppress(*_UNUSUAL):
+            return text not in FILE_NULLS and self._read(text) is not None
+        return False
+
+    def _is_null(self, text: str) -> bool:
+        is_null = text in self._nulls and (type(text) is str or text in self._quoted_nulls)
+        if is_null and self._is_needed:
+            raise ValueError("the field allows no null and has no default")
+        if is_null and text and self._note is not None:
+            self._note(f"{text} in column {self._field.name!r} is read as None: to keep it as text, pass null=''")
+        return is_null
+
+    def one(self, text: str) -> Any:
+        """Return the value of a cell, or `DEFAULT`. Raises ValueError or TypeError."""
+        if text in self._nulls and self._is_null(text):
+            return self._null
+        return self._read(text)
+
+    def many(self, texts: Sequence[str]) -> Iterable[Any]:
+        """Return the values of several cells, with the field's defaults. Raises one of `_UNUSUAL`."""
+        if self._nulls.isdisjoint(texts):
+            return self._all(texts)
+        marks = [self._is_null(text) for text in texts]
+        values = iter(self._all([text for text, is_null in zip(texts, marks, strict=True) if not is_null]))
+        instead = self._field.default if self._null is DEFAULT and self._field.default else lambda: self._null
+        return [instead() if is_null else next(values) for is_null in marks]
+
+    def _all(self, texts: Sequence[str]) -> Iterable[Any]:
+        if self._read_many is not None:
+            with contextlib.suppress(*_UNUSUAL):
+                return self._read_many(texts)
+        return list(map(self._read, texts))
+
+
+class _CellReader(Protocol):
+    """Converts the cells of one field, as `Cells` does for texts."""
+
+    def one(self, cell: Any, /) -> Any: ...
+    def many(self, cells: Sequence[Any], /) -> Iterable[Any]: ...
+
+
+class Column(NamedTuple):
+    """A column of a file that is a field of the class."""
+
+    at: int
+    name: str
+    cells: _CellReader
+
+
+class GivenCells:
+    """Tells a load which fields each row gives: not those after its end, or whose cells stand for their defaults."""
+
+    def __init__(self, release: Release, columns: Sequence[Column], nulls: frozenset[str]) -> None:
+        self._release = release
+        self._nulls = nulls
+        self._all: dict[str, Any] = dict.fromkeys(column.name for column in columns)
+        records = release.records
+        # A default of None is what an empty cell means anyway. Protobuf has no other way to write its defaults.
+        optional = [one for one in records.fields.values() if not one.is_required and records.kind != "protobuf"]
+        self._doubtful = {one.name for one in optional if not one.constant or one.constant[0] is not None}
+        self._looked_at = {*self._doubtful, *release.nested, EXTRAS}
+
+    def followed(
+        self, columns: Sequence[Column], rows: Sequence[Sequence[Any]], found: Iterable[Numbered | BadRow]
+    ) -> Iterator[Numbered | BadRow]:
+        """Yield what was `found` in some rows, and set `Release.given` before each record."""
+        some = [column for column in columns if column.name in self._looked_at]
+        for cells, row in zip(rows, found, strict=True):
+            if not isinstance(row, BadRow):
+                given = self._given(some, cells)
+                if isinstance(cells, ShortRow):
+                    absent = {column.name for column in columns if column.at >= cells.width}
+                    given = {name: value for name, value in given.items() if name not in absent}
+                self._release.given = given
+            yield row
+
+    def _given(self, columns: Sequence[Column], cells: Sequence[Any]) -> dict[str, Any]:
+        changes: dict[str, Any] = {}
+        defaults: list[str] = []
+        extras: dict[str, Any] = {}
+        for at, name, reader in columns:
+            cell = cells[at]
+            is_empty = self._is_empty(cell)
+            if is_empty and name in self._doubtful and reader.one(cell) is DEFAULT:
+                defaults.append(name)
+            elif name in self._release.nested:
+                changes[name] = cell
+            elif name == EXTRAS and not is_empty:
+                extras = json.loads(cell)
+        if not changes and not defaults and not extras:
+            return self._all
+        given = self._all | changes
+        for name in defaults:
+            given.pop(name, None)
+        return extras | given
+
+    def _is_empty(self, cell: object) -> bool:
+        return cell is None or (isinstance(cell, str) and cell in self._nulls)
+
+
+class KeyCells(NamedTuple):
+    """Finds the rows without a key. `nulls`: the cells that may mean a default. `has_blanks`: "" is no text."""
+
+    names: Collection[str]
+    nulls: frozenset[str]
+    has_blanks: bool = True
+
+    def marked(
+        self, columns: Sequence[Column], rows: Sequence[Sequence[Any]], found: Iterator[Numbered | BadRow]
+    ) -> Iterator[Numbered | BadRow]:
+        """Return what was `found` in some rows, with `Keyless` for each record whose key has only empty cells."""
+        key = [column for column in columns if column.name in self.names]
+        if not key:
+            return found
+        at = key[0].at
+        # A typed cell may be a list, which has no hash.
+        with contextlib.suppress(TypeError):
+            if {None, "", *self.nulls}.isdisjoint([cells[at] for cells in rows]):
+                return found
+        return (self._marked(key, cells, row) for cells, row in zip(rows, found, strict=True))
+
+    def _marked(self, key: Sequence[Column], cells: Sequence[Any], row: Numbered | BadRow) -> Numbered | BadRow:
+        if isinstance(row, BadRow) or not all(self._is_missing(column, cells[column.at]) for column in key):
+            return row
+        return Keyless(*row)
+
+    def _is_missing(self, column: Column, cell: object) -> bool:
+        if self.has_blanks and is_blank(cell):
+            return True
+        is_null = cell is None or (isinstance(cell, str) and cell in self.nulls)
+        return is_null and column.cells.one(cell) is DEFAULT
+
+
+class RowReader(Generic[R]):
+    """Converts rows with known columns. `make` returns the record of some values."""
+
+    def __init__(
+        self,
+        records: Records[R],
+        columns: Sequence[Column],
+        make: Callable[[dict[str, Any]], R],
+        nested: NestedNames | None,
+        given: GivenCells | None,
+        key: KeyCells,
+    ) -> None:
+        self._key = key
+        self._records = records
+        self.columns = columns
+        self._make = make
+        self._nested = nested
+        self._given = given
+
+    def with_cells(self, cells: Callable[[Column], _CellReader], *, has_blanks: bool) -> RowReader[R]:
+        """Return a reader of the same columns that converts their cells in another way."""
+        columns = [one._replace(cells=cells(one)) for one in self.columns]
+        return RowReader(
+            self._records, columns, self._make, self._nested, self._given, self._key._replace(has_blanks=has_blanks)
+        )
+
+    def one(self, cells: Sequence[Any]) -> R:
+        """Return the record of a row. Raises RowError."""
+        values = {}
+        for at, name, column in self.columns:
+            try:
+                value = column.one(cells[at])
+            except (ValueError, TypeError) as error:
+                raise self._records.error(f"cannot be {shown(cells[at])}: {error}", name) from None
+            if value is not DEFAULT:
+                values[name] = value
+        record = self._make(values)
+        self._note_dropped([cells])
+        return record
+
+    def _note_dropped(self, rows: Sequence[Sequence[Any]]) -> None:
+        if self._nested is None:
+            return
+        for at, name, _ in self.columns:
+            if name in self._nested.known:
+                for cells in rows:
+                    self._nested.in_cell(name, cells[at])
+
+    def numbered(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
+        """Return the records of rows with their lines. They are converted at once unless they have an unusual cell."""
+        found = self._key.marked(self.columns, rows, self._converted(lines, rows))
+        return found if self._given is None else self._given.followed(self.columns, rows, found)
+
+    def _converted(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
+        found = self.many(rows)
+        if found is None:
+            return read_each(zip(lines, rows, strict=True), self.one)
+        self._note_dropped(rows)
+        return zip(lines, found, strict=True)
+
+    def many(self, rows: Sequence[Sequence[Any]]) -> Sequence[R] | None:
+        """Convert rows to records. Return None if the caller must convert them one by one, as when a row is bad."""
+        create = self._create_many
+        if create is None or len(rows) == 1:
+            return None
+        try:
+            texts = list(zip(*rows, strict=True))
+            return create([column.many(texts[at]) for at, _, column in self.columns])
+        except _UNUSUAL:
+            return None
+
+    @cached_property
+    def _create_many(self) -> Callable[[Sequence[Iterable[Any]]], Sequence[R]] | None:
+        """A function that creates records from their columns, or None if only `make` can create them."""
+        cls: Any = self._records.cls
+        if self._records.kind not in ("dataclass", "struct"):
+            return None
+        names = [column.name for column in self.columns]
+        fields = self._records.fields
+        if not all(name in fields and fields[name].is_argument for name in names):
+            return None
+        parameters = [
+            name for name, one in inspect.signature(cls).parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD
+        ][: len(names)]
+        if set(parameters) != set(names):
+            return lambda columns: [cls(**dict(zip(names, row, strict=True))) for row in zip(*columns, strict=True)]
+        positions = {name: at for at, name in reversed(list(enumerate(names)))}
+        order = [positions[name] for name in parameters]
+        return lambda columns: list(map(cls, *[columns[at] for at in order]))
+
+
+def read_by_pieces(pieces: Pieces, reader: RowReader[Any]) -> Iterator[Numbered | BadRow]:
+    """Yield the records of all pieces."""
+    for piece in pieces:
+        if isinstance(piece, BadRow):
+            yield piece
+        else:
+            yield from reader.numbered(*piece)
+
+
+def read_each(
+    rows: Iterable[Any], convert: Callable[[Any], Any], lacks_key: Callable[[Any, Any], bool] | None = None
+) -> Iterator[Numbered | BadRow]:
+    """Convert rows, which are pairs of a line and its content, one by one. `lacks_key` gets content and record."""
+    for row in rows:
+        if isinstance(row, BadRow):
+            yield row
+            continue
+        line, content = row
+        try:
+            record = convert(content)
+            yield Keyless(line, record) if lacks_key and lacks_key(content, record) else (line, record)
+        except UnclearColumn as error:
+            raise InvalidArgument(str(error)) from None
+        except InvalidArgument as error:
+            yield BadRow(line, str(error))

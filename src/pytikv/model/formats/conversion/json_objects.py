@@ -1,0 +1,337 @@
+"""Create records from the JSON objects of a file.
+
+An object that matches the class is decoded directly. If names differ in case, or values are written in another form
+(`"yes"`, `"5"`), its members are converted one by one, like cells of CSV. MongoDB's wrappers are removed before that;
+see `extended_json`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import decimal
+import functools
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, Generic, TypeVar
+
+from pytikv._support.dates import datetime
+from pytikv.errors import InvalidArgument
+from pytikv.files.csv_head import Wanted, match_names, refuse_rivals, some_of
+from pytikv.files.csv_rows import Note, QuotedText
+from pytikv.files.readers import json_text, plain_member, read_json
+from pytikv.model.errors import RowError
+from pytikv.model.formats.conversion.columns import EXTRAS
+from pytikv.model.formats.conversion.extended_json import WRAPPER_START, ExtendedJson
+from pytikv.model.formats.conversion.notations import Form, orders_of
+from pytikv.model.formats.conversion.spellings import Spellings, dataclass_aliases, without_aliases
+from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows, has_decimals
+from pytikv.model.formats.conversion.text_values import has_dates, has_numbers
+from pytikv.model.records.hints import aliases_of, input_names
+from pytikv.model.records.pydantic_schemas import code_gets_record
+
+R = TypeVar("R")
+
+_MAX_CACHED: Final = 1000
+_COMPACT_DATE: Final = re.compile(rb'"\d{8}(?:\d{6})?"')
+_LONG_NUMBER: Final = re.compile(r"[\d.]{17}")
+_AFTER_COMMA: Final = re.compile(r',\d+[-) ]*"')
+_AFTER_POINT: Final = re.compile(r'\.\d{3}(?<!:\d\d\.\d{3})[-) ]*"')
+
+
+def _has_marked_number(line: str) -> bool:
+    """Tell whether a text has a decimal comma, or a mark that may separate thousands. Milliseconds do not count."""
+    # Two patterns that each begin with a fixed character are much quicker than one for both.
+    return bool(_AFTER_COMMA.search(line) or _AFTER_POINT.search(line))
+
+
+def _ignored_note(names: Sequence[str], table: str) -> str:
+    if len(names) == 1:
+        return f"{names[0]!r} is not a field of table {table!r} and is ignored"
+    return f"{some_of(list(map(repr, names)))} are not fields of table {table!r} and are ignored"
+
+
+def _spellings_of(texts: TextRows[Any]) -> Spellings | None:
+    """Return None if a validator or the path of an alias may fill a field from members with other names."""
+    cls = texts.records.cls
+    if texts.records.model is not None and (texts.may_reshape or code_gets_record(cls)):
+        return None
+    if "" in input_names(cls).values():
+        return None
+    return texts.spellings(Wanted(texts.fields, aliases=texts.wanted.aliases), keeps_any=texts.takes_any_member)
+
+
+class ObjectReader(Generic[R]):
+    """Reads the objects of one file.
+
+    Outside a load, `note` is told once of the members that match no field. `forms` returns the formats of the texts in
+    an object, by field. It is called only if a date or a number needs it, since it reads the whole file.
+    `constants` has the values of the fields that an object need not have, by name.
+    """
+
+    def __init__(
+        self,
+        texts: TextRows[R],
+        note: Note,
+        forms: Callable[[str], Mapping[str, Form]] = lambda _: {},
+        constants: Mapping[str, str | None] | None = None,
+    ) -> None:
+        import msgspec
+
+        self._constants = {name: msgspec.Raw(json.dumps(text)) for name, text in (constants or {}).items()}
+        self._latest: Mapping[str, Any] = {}
+        self._texts = texts
+        self._records = records = texts.records
+        self._note = note
+        self._ignored: set[str] = set()
+        self._forms = forms
+        self._aliases = aliases_of(records.cls)
+        self._known = frozenset((*records.fields, *self._aliases))
+        self._release = texts.release
+        self._join = msgspec.json.Encoder().encode
+        self._raw = msgspec.Raw
+        self._extended = ExtendedJson(records, takes_any_member=texts.takes_any_member)
+        self._dates = [name for name, field in records.fields.items() if has_dates(field)]
+        classes = {one for field in records.fields.values() for one in field.classes or ()}
+        is_model = records.kind == "pydantic"
+        # pydantic reads the JSON number 1.50 as a float, even for a Decimal field, and loses the last digit.
+        loses_digits = is_model and decimal.Decimal in classes
+        self._has_decimals = is_model and any(map(has_decimals, records.fields.values()))
+        adds_zones = texts.form.zone is not None and datetime.datetime in classes
+        self._needs_members = loses_digits or adds_zones
+        # pydantic reads the text 20260325 as seconds since 1970.
+        dated = {*self._dates, *(alias for alias, name in self._aliases.items() if name in self._dates)}
+        self._misread_dates = dated if is_model else set()
+        # The decoder of other classes refuses a text for an int or a float, so these are read by members anyway.
+        has_strict_decoder = records.kind in ("dataclass", "struct")
+        self._may_have_comma = not has_strict_decoder or any(map(has_decimals, records.fields.values()))
+        self._given: set[str] = set()
+        is_wanted = self._release is not None and self._release.follows_rows
+        self._follows_rows = is_wanted and records.kind != "protobuf"
+        self._last_names: tuple[str, ...] | None = None
+        self._last_fields: dict[str, Any] = {}
+        self._last_nested: list[tuple[str, str]] = []
+        self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
+        """Combinations of names that match the class, each with the names that its decoder needs instead."""
+        self._dataclass_aliases = dataclass_aliases(records.cls)
+        self._spellings = _spellings_of(texts)
+        self._is_matched: dict[str, bool] = {}
+        """Whether another spelling stands for its field. That is the same in all objects of a file."""
+        self._respelled = functools.lru_cache(_MAX_CACHED)(self._respell)
+
+    def __call__(self, text: str) -> R:
+        """Return the record of a JSON object. Raises RowError."""
+        try:
+            members = self._texts.raw_members(text)
+        except (ValueError, RecursionError):
+            self._refuse_nan(text)
+            return self._texts.from_json(text)  # raises the RowError
+        if self._release and not self._release.names.isdisjoint(members):
+            members = self._release.members(members)
+            text = self._join(members).decode()
+        names = tuple(members)
+        if (respelled := self._respelled(names)) != names:
+            names, members = respelled, dict(zip(respelled, members.values(), strict=True))
+            text = self._join(members).decode()
+        if self._constants:
+            given = self.fields_of(names)
+            members = {**members, **{name: raw for name, raw in self._constants.items() if name not in given}}
+            names, text = tuple(members), self._join(members).decode()
+        self._latest = members
+        if WRAPPER_START in text and (unwrapped := self._extended.unwrapped(members, self.fields_of(names))):
+            plain = members | {name: self._raw(content) for name, content in unwrapped.items()}
+            return self._decoded_extended(text, names, members, plain)
+        return self._decoded(text, names, members)
+
+    def lacks_key(self, text: str, record: R) -> bool:
+        """Return True if the latest object has no key, so that its `record` has got the default."""
+        if self._release is None or self._texts.may_reshape or not self._release.has_key_defaults(record):
+            return False
+        members = dict(zip(self.fields_of(tuple(self._latest)), map(bytes, self._latest.values()), strict=True))
+        return not any(
+            name in members and (members[name] != b'""' or self._records.get(record, name) in ("", b""))
+            for name in self._release.identifying
+        )
+
+    def _decoded_extended(
+        self, text: str, names: tuple[str, ...], written: Mapping[str, Any], plain: Mapping[str, Any]
+    ) -> R:
+        """Like `_decoded`, for an object with wrappers. `plain` has its members without them."""
+        if self._extended.is_protobuf:
+            # A `Struct` field holds any JSON, so in the export of a table these objects are data.
+            with contextlib.suppress(RowError):
+                return self._decoded(text, names, written)
+        try:
+            return self._decoded(self._join(plain).decode(), names, plain)
+        except Exception as error:
+            # That a validator accepts a wrapper does not show that it understands one, so this form comes second.
+            if not self._extended.has_raw_validators:
+                raise
+            # A validator may raise any error for the form that it does not expect. A RowError describes the row.
+            if not isinstance(error, RowError):
+                return self._decoded(text, names, written)
+            with contextlib.suppress(Exception):
+                return self._decoded(text, names, written)
+            raise
+
+    def _decoded(self, text: str, names: tuple[str, ...], members: Mapping[str, Any]) -> R:
+        """Return the record of an object whose `names` are those that the class reads. Raises RowError."""
+        if self._follows_rows:
+            self._note_given(names, members)
+        if names not in self._plain and not self._look(names):
+            return self._by_members(text)
+        if (self._has_decimals and _LONG_NUMBER.search(text)) or self._needs_comma(text) or self._needs_names(members):
+            return self._by_members(text)
+        for name in self._misread_dates:
+            if name in members and _COMPACT_DATE.match(members[name]):
+                return self._by_members(text)
+        wires = self._plain[names]
+        body = self._join(dict(zip(wires, members.values(), strict=True))) if wires else text
+        try:
+            record = self._texts.from_json(body)
+        except RowError as error:
+            return self._by_members(text, error)
+        if self._texts.nested:
+            self._texts.nested.in_object(members)
+        return record
+
+    def _respell(self, names: tuple[str, ...]) -> tuple[str, ...]:
+        """Replace the names that only `spellings` can match. Raises InvalidArgument if a field then has two members."""
+        plain = without_aliases(names, self._dataclass_aliases)
+        if self._spellings is None:
+            return plain
+        fields = self.fields_of(plain)
+        columns = self._spellings.columns(fields)
+        if columns == fields:
+            self._keep_apart(self._spellings.beside_their_fields(fields))
+            return plain
+        refuse_rivals(names, columns)
+        # The suffix `:json` means nothing in the name of a member.
+        matched = {old: new for old, new in zip(fields, columns, strict=True) if new != old and AS_JSON not in old}
+        matched = {old: new for old, new in matched.items() if self._is_matched.setdefault(old, True)}
+        self._texts.note_respelled(list(matched), list(matched.values()))
+        return tuple(matched.get(field, name) for name, field in zip(plain, fields, strict=True))
+
+    def _keep_apart(self, fields: Mapping[str, str]) -> None:
+        """Note that some names are not their `fields`. Raises InvalidArgument if an earlier object had one for it."""
+        for name, field in fields.items():
+            if self._is_matched.setdefault(name, False):
+                refuse_rivals((name, field), (field, field))
+
+    def _note_given(self, names: tuple[str, ...], members: Mapping[str, Any]) -> None:
+        assert self._release is not None
+        if names != self._last_names:
+            fields = self.fields_of(names)
+            self._last_names, self._last_fields = names, dict.fromkeys(fields)
+            self._last_nested = [pair for pair in zip(names, fields, strict=True) if pair[1] in self._release.nested]
+        nested = {field: bytes(members[name]) for name, field in self._last_nested}
+        self._release.given = self._last_fields | nested if nested else self._last_fields
+
+    def note_missing(self) -> None:
+        """Report the fields that no object had. Protobuf leaves defaults out, and a validator may fill any field."""
+        if self._given and self._records.kind != "protobuf" and not self._texts.may_reshape:
+            self._texts.note_missing(self._given)
+
+    def _needs_names(self, members: Mapping[str, Any]) -> bool:
+        """Tell whether a nested struct has the names of its fields, where the decoder needs the stored ones."""
+        for name, rename in self._texts.renamers.items():
+            raw = members.get(name) or members.get(self._records.wire_names.get(name, name), b"")
+            if rename(text := bytes(raw).decode()) != text:
+                return True
+        return False
+
+    def _needs_comma(self, text: str) -> bool:
+        """Tell whether the decoder would take a point that separates thousands for a decimal mark."""
+        if not self._may_have_comma or not _has_marked_number(text):
+            return False
+        return any(form.decimal == "," for form in self._forms(text).values())
+
+    def _refuse_nan(self, text: str) -> None:
+        """Raise RowError if an object is not JSON because of NaN or Infinity, which some programs write."""
+        try:
+            row = json.loads(text)
+        except (ValueError, RecursionError):
+            return
+        for name, value in row.items() if isinstance(row, dict) else ():
+            try:
+                json.dumps(value, allow_nan=False)
+            except ValueError:
+                word = json.dumps(value) if isinstance(value, float) else "NaN or Infinity"
+                raise self._records.error(f"has {word}, which is not valid JSON: write null", name) from None
+
+    def _look(self, names: tuple[str, ...]) -> bool:
+        """Tell whether the names match the class exactly, except for unknown ones."""
+        records = self._records
+        columns = match_names(names, tuple(records.fields))
+        if self._release:
+            self._release.refuse_loading_dropped(names, columns)
+        self._given.update(self.fields_of(names))
+        if not self._texts.takes_any_member:
+            unknown = [name for name, column in zip(names, columns, strict=True) if column not in self._known]
+            self._note_ignored(unknown)
+        if columns != names or self._needs_members:
+            return False
+        if self._known.isdisjoint(names):
+            raise InvalidArgument(f"no member is a field of table {records.table!r}: {some_of(names)}")
+        if records.kind == "pydantic" and not self._aliases.keys().isdisjoint(records.fields):
+            return False  # the name of one field is the alias of another, so the names of an object must decide
+        wires = tuple(records.wire_names.get(name, name) for name in self.fields_of(names))
+        self._plain[names] = wires if records.kind == "struct" and wires != names else None
+        return True
+
+    def _note_ignored(self, names: Sequence[str]) -> None:
+        if self._release:
+            self._texts.note_dropped(names)
+        elif new := [name for name in names if name not in self._ignored]:
+            self._ignored.update(new)
+            self._note(_ignored_note(new, self._records.table))
+
+    def fields_of(self, names: tuple[str, ...]) -> tuple[str, ...]:
+        """Return the fields that the members of an object stand for. Other names are returned as they are."""
+        fields = self._records.fields
+        if fields.keys() >= set(names) or (self._records.has_extras and fields.keys() <= set(names)):
+            return names
+        return match_names([self._aliases.get(name, name) for name in names], tuple(fields))
+
+    def texts_in(self, text: str) -> list[str]:
+        """Return the text of each field in an object. It is empty for other values, and in an invalid object."""
+        try:
+            row = read_json(text)
+            names = self._respelled(tuple(row)) if type(row) is dict else ()
+            members = dict(zip(self.fields_of(names), row.values(), strict=True)) if names else {}
+        except (ValueError, RecursionError):
+            members = {}
+        return [one if type(one) is str else "" for one in map(members.get, self._records.fields)]
+
+    def _by_members(self, text: str, first: RowError | None = None) -> R:
+        """Convert the members one by one. If that finds no other error, raise `first`."""
+        try:
+            row = read_json(text)
+        except ValueError as error:
+            raise first or self._records.error(f"cannot read the row: {error}") from None
+        members = dict(zip(self.fields_of(tuple(row)), row.values(), strict=True))
+        cells = dict(self._cell(name, value, first) for name, value in members.items())
+        if self._records.has_extras:
+            extras = {name: value for name, value in members.items() if name not in self._records.fields}
+            cells[EXTRAS + AS_JSON] = json_text(extras)
+        has_order = any(orders_of(cells[name]) for name in self._dates if name in cells)
+        forms = self._forms(text) if has_order or _has_marked_number(text) else {}
+        # The numbers of JSON have a decimal point, whatever the texts have.
+        forms = {name: form for name, form in forms.items() if type(members.get(name)) is str}
+        return self._texts.columns(tuple(cells), forms).one(list(cells.values()))
+
+    def _cell(self, name: str, member: Any, first: RowError | None) -> tuple[str, str]:
+        """Return a member as the name of a CSV column and its cell."""
+        field = self._records.fields.get(name)
+        if field is None:
+            return name, ""
+        value = member if dict in (field.classes or ()) else plain_member(member)
+        if value is None and field.classes and type(None) not in field.classes:
+            raise first or self._records.error("cannot be null", name)
+        is_number = type(value) is str and has_numbers(field) and self._records.kind != "pydantic"
+        is_unset = value is None and self._records.kind == "protobuf"
+        if name in self._texts.ambiguous and not is_number and not is_unset:
+            return name + AS_JSON, json_text(value)
+        if value is None:
+            return name, self._texts.null
+        return name, QuotedText(value if type(value) is str else json_text(value))

@@ -1,0 +1,100 @@
+"""Match columns such as `Date added`, `orderID` or `_id` to their fields. No I/O.
+
+This is the second step, after names and aliases have been matched. It only acts on a source that lacks a required
+field, or of which the load would otherwise leave out a column. A match is a guess, so it does not override a name in
+`drop_columns`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, Final
+
+from pytikv.files.csv_head import Wanted, letters_of
+from pytikv.introspection.libraries import is_pydantic_dataclass, pydantic_fields
+from pytikv.model.records.hints import input_names
+
+AS_JSON: Final = ":json"
+"""Ends the name of a column whose cells are JSON."""
+GIVE_ALIAS: Final = "give its field an alias in pydantic"
+"""The advice for a column that matches no field. In msgspec, an alias would also change the name in stored rows."""
+
+
+class Spellings:
+    """The other spellings of the fields of one load.
+
+    `keeps_any` says that the class takes columns that match no field. `may_drop` tells whether the load may leave out a
+    column, and `is_listed` whether the caller has named it as one to drop.
+    """
+
+    def __init__(
+        self,
+        wanted: Wanted,
+        required: Collection[str],
+        *,
+        keeps_any: bool,
+        may_drop: Callable[[str], bool],
+        is_listed: Callable[[str], bool],
+    ) -> None:
+        self._known = frozenset(wanted.known)
+        self._required = frozenset(required)
+        self._keeps_any = keeps_any
+        self._may_drop = may_drop
+        self._is_listed = is_listed
+        self._fields: dict[str, set[str]] = {}
+        for name, field in (*zip(wanted.known, wanted.known, strict=True), *wanted.aliases):
+            if not field.endswith(AS_JSON) and (letters := letters_of(name)):
+                self._fields.setdefault(letters, set()).add(field)
+
+    def columns(self, columns: Sequence[str]) -> tuple[str, ...]:
+        """Return the columns with the names of their fields. Two columns of one field get the same name."""
+        if not self._needs_matching(columns):
+            return tuple(columns)
+        taken = {name.removesuffix(AS_JSON): name for name in columns if name in self._known}
+        exact = frozenset(taken)
+        found = []
+        for name in columns:
+            field = self._field_of(name)
+            # A column that may be dropped does not compete with the field's own column.
+            if field is None or (field in exact and self._may_drop(name)):
+                found.append(name)
+            else:
+                suffix = AS_JSON if name.endswith(AS_JSON) else ""
+                found.append(taken.setdefault(field, field + suffix))
+        return tuple(found)
+
+    def beside_their_fields(self, columns: Sequence[str]) -> dict[str, str]:
+        """Return the columns that spell a field which has its own column too, each with that field."""
+        given = set(columns)
+        return {name: field for name in columns if (field := self._field_of(name)) and field in given}
+
+    def _needs_matching(self, columns: Sequence[str]) -> bool:
+        given = {name.removesuffix(AS_JSON) for name in columns if name in self._known}
+        if not given or not given >= self._required:
+            return True
+        if self._keeps_any:
+            return False
+        return not all(self._is_listed(name) for name in columns if name and name not in self._known)
+
+    def _field_of(self, name: str) -> str | None:
+        if name in self._known or self._is_listed(name):
+            return None
+        fields = self._fields.get(letters_of(name.removesuffix(AS_JSON)), ())
+        return next(iter(fields)) if len(fields) == 1 else None
+
+
+def dataclass_aliases(cls: Any) -> dict[str, str]:
+    """Return the fields of a pydantic dataclass by their aliases. Its decoder knows only the names of the fields."""
+    if not is_pydantic_dataclass(cls):
+        return {}
+    return {alias: name for alias, name in input_names(cls).items() if name and alias not in pydantic_fields(cls)}
+
+
+def without_aliases(names: Sequence[str], aliases: Mapping[str, str]) -> tuple[str, ...]:
+    """Replace the first alias of each field that does not appear under its own name."""
+    found, taken = list(names), set(names)
+    for at, name in enumerate(names):
+        if name in aliases and aliases[name] not in taken:
+            found[at] = aliases[name]
+            taken.add(aliases[name])
+    return tuple(found)

@@ -1,0 +1,566 @@
+"""Convert records to JSON objects and CSV cells, and back. No I/O.
+
+JSON: an object by field name, with values as the codec JSON stores them (times ISO 8601, UUIDs and Decimals text, bytes
+base64). NaN and infinite numbers are texts. Protobuf messages use protobuf's JSON format with the original field names.
+
+CSV: one cell per field, see `text_values`. An empty cell, `NULL` or `\\N` means None, or only the text `null` if it is
+given. Quoted, all of these are text. If a field cannot be None, they mean its default, but a `str` keeps them unless
+they are `null`. In a column named `field:json`, every cell is JSON. It is written for fields whose plain text would be
+ambiguous, and read for any field. The members of `model_extra:json` fill the fields that have no column.
+
+Values are converted to the declared types. Names may be aliases, or differ from the fields in case; `spellings` may
+match further ones. Unknown names are ignored and reported to `note`. Missing fields get their defaults. A value that
+does not fit raises RowError with the name of its field.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import decimal
+import functools
+import itertools
+import json
+import re
+import typing
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, Generic, TypeVar
+
+from pytikv._support.properties import cached_property
+from pytikv.errors import InvalidArgument
+from pytikv.files.csv_head import Wanted, some_of
+from pytikv.files.csv_rows import BadRow, Note, Piece, QuotedText, null_texts
+from pytikv.model.errors import RowError, explained, shown
+from pytikv.model.formats.conversion.columns import DEFAULT, EXTRAS, Cells, Column, GivenCells, KeyCells, RowReader
+from pytikv.model.formats.conversion.members import NestedNames, renamer
+from pytikv.model.formats.conversion.notations import ANY_FORM, Form, for_one_value
+from pytikv.model.formats.conversion.releases import Release
+from pytikv.model.formats.conversion.spellings import AS_JSON as AS_JSON
+from pytikv.model.formats.conversion.spellings import GIVE_ALIAS, Spellings, dataclass_aliases
+from pytikv.model.formats.conversion.text_values import (
+    Reader,
+    Translate,
+    chosen,
+    column_reader,
+    is_ambiguous,
+    is_nested,
+    is_wrapper,
+    message_part,
+    message_reader,
+    plain_reader,
+    translator,
+)
+from pytikv.model.formats.conversion.zones import has_aware_times, is_naive, read_in_zone, with_needed_zones
+from pytikv.model.records.classes import Records, require_msgspec
+from pytikv.model.records.fields import Field
+from pytikv.model.records.framing import VERSION
+from pytikv.model.records.hints import aliases_of, arms, class_of, reachable
+
+R = TypeVar("R")
+
+_NAN: Final = re.compile(r'"(?:NaN|-?Infinity)"')
+_EXTRAS_FIELD: Final = Field(EXTRAS, Any, None, dict)
+
+
+class TextRows(Generic[R]):
+    """Converts the records of one class. Thread-safe, except for the readers of a file.
+
+    `null` is the text for None. By default an empty cell, `NULL` and `\\N` are read as None, and None is written empty.
+    `form` is the format of numbers and dates that the caller has `given`, if any. A load passes its `release`.
+    """
+
+    def __init__(
+        self, records: Records[R], *, null: str | None = None, form: Form = ANY_FORM, release: Release | None = None
+    ) -> None:
+        require_msgspec("files of rows")
+        import msgspec
+
+        from pytikv.model.records.plain import Plain
+
+        self.records = records
+        self.null = null or ""
+        self.nulls = null_texts(null)
+        self.fields = tuple(records.fields)
+        self._derived = {name for name, one in records.fields.items() if not one.is_argument and one.default is None}
+        self.given = form
+        # Numbers in JSON have a decimal point, whatever the caller has said about texts.
+        self.form = form._replace(decimal=None)
+        self.release = release
+        self.note: Note = release.note if release else lambda text: None
+        """Receives remarks about how a source is read."""
+        self._plain = Plain("json", records.cls)
+        self.raw_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+        self._unset, self._encode_error = msgspec.UNSET, msgspec.EncodeError
+        self._model = records.model
+        self.may_reshape = self._model is not None and self._model.may_reshape
+        """Whether a validator may fill any field from other members."""
+        self.takes_any_member = records.has_extras or self.may_reshape
+        self._is_misread = self._model is not None and bool(self._model.revivers(True))
+        may_have_nan = any(class_of(arm) in (float, None) for arm in reachable(records.cls))
+        self._encoded = self._plain.encode_with_nan if may_have_nan else self._plain.encode_unsorted
+        self.ambiguous = frozenset(filter(self._is_ambiguous, self.fields))
+        """The fields whose cells are written as JSON."""
+        names = [name + AS_JSON if name in self.ambiguous else name for name in self.fields]
+        self.header = (*names, EXTRAS + AS_JSON) if records.has_extras else tuple(names)
+        self.renamers = {name: found for name, field in records.fields.items() if (found := renamer(field.hint))}
+        self.nested: NestedNames | None = None
+        """Reports the names within fields that a load drops. None if there can be none."""
+        if release and (nested := NestedNames(release, self.renamers, self.json_of)).known:
+            self.nested = nested
+        self._aware = {name for name, one in records.fields.items() if form.zone and has_aware_times(one.hint)}
+        self._any_form = {name: self.cells(name, self.form) for name in self.fields}
+        self._from_json = self._object_reader()
+
+    def _is_ambiguous(self, name: str) -> bool:
+        if name in self.records.plain_cells:
+            return False
+        if self.records.kind == "protobuf":
+            return is_wrapper(self.records.cls, name)
+        return is_ambiguous(self.records.fields[name]) or (self._model is not None and name in self._model.encoded)
+
+    # --- reading ------------------------------------------------------------------------------------------------------
+
+    @cached_property
+    def wanted(self) -> Wanted:
+        """The possible and the required columns of a file."""
+        fields = self.records.fields
+        required = [name for name, field in fields.items() if field.is_required and name not in self.ambiguous]
+        aliases = [pair for pair in aliases_of(self.records.cls).items() if pair[0] not in fields]
+        aliases += dataclass_aliases(self.records.cls).items()
+        for old, new in self.release.renamed.items() if self.release else ():
+            aliases += [(old, new), (old + AS_JSON, new + AS_JSON)]
+        known = (*fields, *(name + AS_JSON for name in (*fields, EXTRAS)))
+        wanted = Wanted(known, tuple(required), tuple(aliases))
+        return wanted._replace(respell=self.spellings(wanted).columns)
+
+    def spellings(self, wanted: Wanted, *, keeps_any: bool = False) -> Spellings:
+        """Return the other spellings of the `wanted` columns. `keeps_any`: the class takes names that are no fields."""
+        release = self.release
+        required = [name for name, field in self.records.fields.items() if field.is_required]
+        return Spellings(
+            wanted,
+            required,
+            keeps_any=keeps_any or release is None,
+            may_drop=lambda name: release is not None and release.may_drop(name),
+            is_listed=lambda name: release is not None and release.lists_to_drop(name),
+        )
+
+    def _object_reader(self) -> Callable[[Any], R]:
+        if self.records.kind == "protobuf":
+            return self._protobuf_json
+        cls: Any = self.records.cls
+        if self._model is None:
+            return self._plain.decoder(cls)
+        decode, revived, validate = self._plain.decoder(Any), self._model.revived, self.records.create
+        if self._is_misread:
+            return lambda line: validate(revived(decode(line), True))
+        return lambda line: validate(decode(line))
+
+    def from_json(self, line: str | bytes) -> R:
+        """Return the record of a JSON object. A struct needs its stored names. Raises RowError."""
+        try:
+            return self._from_json(line)
+        except (ValueError, TypeError, LookupError, RecursionError) as error:
+            raise self._refused(error) from None
+
+    def from_mapping(self, row: Mapping[str, Any]) -> R:
+        """Return the record of a mapping by field name. Values may be in their JSON form. Raises RowError."""
+        if self.release and not self.release.names.isdisjoint(row):
+            row = self.release.members(row)
+        # msgspec would ask for a field with `init=False`, which the class sets itself.
+        if self._derived and not self._derived.issubset(row):
+            return self._make({name: self._converted(name, row[name]) for name in self.fields if name in row})
+        try:
+            if self._aware and self.form.zone is not None:
+                row = self._with_zones(row, self.form.zone)
+            if self._model is not None:
+                return self.records.create(dict(row))
+            if self.records.kind == "protobuf":
+                return self._protobuf_json(json.dumps(dict(row)))
+            wires = self.records.wire_names
+            if wires and not row.keys() <= self.records.fields.keys():
+                wires = {name: wire for name, wire in wires.items() if name not in wires.values()}
+            named = {wires.get(name, name): value for name, value in row.items()} if wires else dict(row)
+            return self._plain.convert(named, self.records.cls)  # type: ignore[no-any-return]  # it is a `cls`
+        except (ValueError, TypeError) as error:
+            raise self._refused(error) from None
+
+    def _converted(self, name: str, value: object) -> Any:
+        try:
+            return self._plain.convert(value, self.records.fields[name].hint)
+        except (ValueError, TypeError) as error:
+            raise self.records.error(f"cannot be {shown(value)}: {error}", name) from None
+
+    def columns(
+        self, names: Sequence[str], forms: Mapping[str, Form] | None = None, *, key: Sequence[str] | None = None
+    ) -> RowReader[R]:
+        """Return a reader for rows with these columns.
+
+        `forms`: the number and date formats of columns. `key`: a row in which these are all empty is `Keyless`; by
+        default they are the whole key. Raises InvalidArgument if a required column is missing or no column matches a
+        field.
+        """
+        taken = []
+        for at, name in enumerate(names):
+            if name in self._any_form:
+                form = (forms or {}).get(name)
+                taken.append(Column(at, name, self._any_form[name] if form is None else self.cells(name, form)))
+            elif name.endswith(AS_JSON) and (field := name.removesuffix(AS_JSON)) in self._json_columns:
+                taken.append(Column(at, field, self._json_columns[field]))
+        found = {column.name for column in taken}
+        missing = [name for name, field in self.records.fields.items() if field.is_required and name not in found]
+        if missing or not taken:
+            need = f"the column {missing[0]!r}" if missing else f"one of the columns {some_of(self.fields)}"
+            advice = f"rename the column, or {GIVE_ALIAS}"
+            # A line with the name of a field is a header, and `columns` would load it as a row.
+            if not taken:
+                advice += ". Only if the file has no header, pass columns=... with their names"
+            shown_names = some_of(list(filter(None, names)))
+            table = self.records.table
+            raise InvalidArgument(f"table {table!r} needs {need}, but the columns are {shown_names}: {advice}")
+        if key is None:
+            key = self.release.identifying if self.release else ()
+        key_cells = KeyCells(key, self.nulls)
+        return RowReader(self.records, taken, self._make, self.nested, self._follower(taken), key_cells)
+
+    def _follower(self, columns: Sequence[Column]) -> GivenCells | None:
+        if self.release is None or not self.release.follows_rows:
+            return None
+        return GivenCells(self.release, columns, self.nulls)
+
+    def note_respelled(self, names: Sequence[str], columns: Sequence[str]) -> None:
+        """Tell `note` of each name that only `spellings` has matched to its column, because that is a guess.
+
+        Raises InvalidArgument if a name in `drop_columns` fills a field.
+        """
+        if self.release:
+            self.release.refuse_loading_dropped(names, columns)
+        for name, plain, column in zip(names, self.wanted.columns_of(names), columns, strict=True):
+            if column not in (name, plain):
+                self.note(f"{name!r} is read as the field {column.removesuffix(AS_JSON)!r}")
+
+    def note_ignored(self, columns: Sequence[str]) -> None:
+        """Tell the load of the columns that are no fields."""
+        known = set(self.wanted.known)
+        self.note_dropped(name for name in columns if name not in known)
+
+    def noting_ignored(self, columns: Sequence[str], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
+        """Like `note_ignored`, for a file or sheet. A column without a name is only dropped if it has a value."""
+        unnamed = [at for at, name in enumerate(columns) if not name]
+        self.note_ignored(list(filter(None, columns)))
+        return self._noting_values(unnamed, pieces) if unnamed else pieces
+
+    def _noting_values(self, unnamed: Sequence[int], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
+        for piece in pieces:
+            rows = () if isinstance(piece, BadRow) else piece[1]
+            if any(_has_value(cells[at]) for cells in rows for at in unnamed):
+                self.note_dropped([""])
+            yield piece
+
+    def note_dropped(self, names: Iterable[str]) -> None:
+        """Tell the load of columns or members that are no fields."""
+        if self.release:
+            self.release.note_dropped(names)
+
+    def note_missing(self, columns: Collection[str]) -> None:
+        """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
+        if self.release and EXTRAS + AS_JSON not in columns:
+            self.release.note_missing([name.removesuffix(AS_JSON) for name in columns])
+
+    def value(self, name: str, text: str) -> Any:
+        """Convert the text of a field, as in CSV. Raises RowError."""
+        if self.records.part(name) is None:
+            raise self.records.no_field(name)
+        cells = self._any_form.get(name) or self.cells(name, self.form)
+        try:
+            value = cells.one(text if text == self.null else QuotedText(text))
+            if type(value) is str and (choices := self.records.type_of(name).choices):
+                value = chosen(value, choices)
+        except (ValueError, TypeError) as error:
+            raise self.records.error(f"cannot be {shown(text)}: {for_one_value(str(error))}", name) from None
+        return None if value is DEFAULT else value
+
+    def compared(self, name: str, text: str) -> Any:
+        """Like `value`, for a condition, which no validation of a record follows. Raises RowError."""
+        value, field = self.value(name, text), self.records.part(name)
+        assert field is not None
+        if self._model is None or str in (field.classes or (str,)) or plain_reader(field, self.form):
+            return value
+        # The condition itself refuses a value of another type.
+        with contextlib.suppress(ValueError, TypeError):
+            if name in self.records.fields:
+                return self._model.read_field(name, value, is_json=True)
+            return self._plain.convert(value, field.hint, strict=False)
+        return value
+
+    def element(self, name: str, text: str) -> Any:
+        """Convert the text of one element of a field that holds a collection. Raises RowError."""
+        inner = [typing.get_args(arm) for arm in arms(self.records.fields[name].hint)]
+        hint = next((one[0] for one in inner if one), str)
+        try:
+            return text if hint is str else self._plain.convert(text, hint, strict=False)
+        except (ValueError, TypeError) as error:
+            raise self.records.error(f"cannot contain {shown(text)}: {error}", name) from None
+
+    def _make(self, values: dict[str, Any]) -> R:
+        if EXTRAS in values:
+            values = self._extra_values(values.pop(EXTRAS)) | values
+        try:
+            if self._model is not None and self._is_misread:
+                values = self._model.revived(values, True)
+            return self.records.create(values)
+        except (ValueError, TypeError, LookupError) as error:  # a validator may look for a member that is not there
+            raise self._refused(error) from None
+
+    def _extra_values(self, members: dict[str, Any]) -> dict[str, Any]:
+        """Convert the members of the column `model_extra:json`. Those of a newer release have their stored names."""
+        records = self.records
+        values: dict[str, Any] = {}
+        by_stored_name: dict[str, str] = {stored: name for name, stored in records.wire_names.items()}
+        config: Any = getattr(records.cls, "model_config", {})
+        # A validator may read a member that is no field.
+        takes_any = self._model is not None and config.get("extra") != "forbid"
+        members = self.release.members(members) if self.release else members
+        if not records.has_extras:
+            self.note_dropped(name for name in members if by_stored_name.get(name, name) not in records.fields)
+        for stored, raw in members.items():
+            name, text = by_stored_name.get(stored, stored), bytes(raw).decode()
+            if self.nested:
+                self.nested.in_object({name: raw})
+            try:
+                if name in records.fields or takes_any:
+                    values[name] = self._json_readers.get(name, json.loads)(text)
+            except (ValueError, TypeError) as error:
+                raise records.error(f"cannot be {shown(text)}: {error}", name) from None
+        return values
+
+    def _refused(self, error: Exception) -> RowError:
+        name, why = self.records.field_of(error), " ".join(explained(error).split())
+        return self.records.error(f"is invalid: {why}" if name else f"cannot read the row: {why}", name)
+
+    def _protobuf_json(self, line: str | bytes) -> R:
+        from google.protobuf import json_format
+
+        try:
+            message: Any = self.records.cls()
+            json_format.Parse(line, message, ignore_unknown_fields=True)
+            return message  # type: ignore[no-any-return]  # it is a `cls`
+        except json_format.ParseError as error:
+            raise ValueError(str(error)) from None
+
+    # --- single fields ------------------------------------------------------------------------------------------------
+
+    def cells(self, name: str, form: Form) -> Cells:
+        """Return the reader of a field's texts."""
+        field = self.records.part(name)
+        assert field is not None
+        if form.zone is not None and is_naive(field.hint):
+            form = form._replace(zone=None)
+        read = self._in_zone(field, self._reader(field, form))
+        if translate := translator(field, self.json_of):
+            read = functools.partial(_translated, read, translate)
+        is_checked = typing.get_origin(field.hint) is typing.Annotated  # cell by cell
+        read_many = None if is_checked else column_reader(field, form)
+        needs_changes = name in self.renamers or name in self._aware
+        if self.records.kind in ("dataclass", "struct") and is_nested(field) and not needs_changes:
+            read_many = functools.partial(_each, self._plain.decoder(field.hint))
+        return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), note=self.note)
+
+    def _in_zone(self, field: Field, read: Reader) -> Reader:
+        if self.form.zone is None or field.name not in self._aware:
+            return read
+        return functools.partial(read_in_zone, read, field.hint, self.form.zone)
+
+    def _with_zones(self, row: Mapping[str, Any], zone: datetime.tzinfo) -> Mapping[str, Any]:
+        aliases, changed = aliases_of(self.records.cls), dict(row)
+        for name, value in row.items():
+            if (field := name if name in self.records.fields else aliases.get(name, "")) in self._aware:
+                changed[name] = with_needed_zones(value, self.records.fields[field].hint, zone)
+        return changed
+
+    def _reader(self, field: Field, form: Form) -> Reader:
+        if self.records.kind == "protobuf":
+            return message_reader(self.records.cls, field, form)
+        if str in (field.classes or ()):
+            return str
+        plain, hint, convert = plain_reader(field, form), field.hint, self._plain.convert
+        if self._model is not None:
+            is_loose = field.classes is None or is_nested(field) or is_ambiguous(field)
+            return plain or (functools.partial(_loosely, _json_parser(field)) if is_loose else str)
+        if self.records.kind == "reflected" and field.classes is None:
+            return functools.partial(_json_or_text, self.json_reader(field))
+        if plain is None:
+            is_json = field.classes is None or is_nested(field)
+            if is_json:
+                return self.json_reader(field)
+            return functools.partial(self._scalar, field)
+        if typing.get_origin(hint) is not typing.Annotated:
+            return plain
+        return lambda text: convert(plain(text), hint)  # checks the constraints of the annotated type
+
+    def _scalar(self, field: Field, text: str) -> Any:
+        if text[:1] in ("[", "{"):
+            with contextlib.suppress(ValueError):
+                return (self._json_readers.get(field.name) or self.json_reader(field))(text)
+        try:
+            return self._plain.convert(str(text), field.hint, strict=False)
+        except ValueError as error:
+            if datetime.timedelta not in (field.classes or ()):
+                raise
+            raise ValueError(f"{error}; write a duration as PT1H30M or P21D, or as a number of seconds") from None
+
+    def json_reader(self, field: Field) -> Reader:
+        """Return a function that reads the JSON of a field. pydantic converts the value later."""
+        if self._model is not None:
+            return _json_parser(field)
+        if self.records.kind == "protobuf":
+            return functools.partial(message_part, self.records.cls, field.name)
+        exact, loose = (self._plain.decoder(field.hint, strict=strict) for strict in (True, False))
+        rename = self.renamers.get(field.name, str)
+        # msgspec refuses a subclass of str, such as QuotedText.
+        return lambda text: (loose if _NAN.search(text) else exact)(rename(str(text)))
+
+    @cached_property
+    def _json_readers(self) -> dict[str, Reader]:
+        return {name: self.json_reader(field) for name, field in self.records.fields.items()}
+
+    @cached_property
+    def _json_columns(self) -> dict[str, Cells]:
+        readers = [
+            (field, self._in_zone(field, self._json_readers[name])) for name, field in self.records.fields.items()
+        ]
+        readers.append((_EXTRAS_FIELD, lambda text: self.raw_members(str(text))))
+        # JSON has its own null, so a cell without a value stands for the default.
+        return {
+            field.name: Cells(field._replace(classes=()), read, None, self.nulls, has_own_null=False)
+            for field, read in readers
+        }
+
+    # --- writing ------------------------------------------------------------------------------------------------------
+
+    def to_json(self, record: R) -> bytes:
+        """Return a record as one line of JSON, without the line end. Raises RowError."""
+        if self.records.kind == "protobuf":
+            from google.protobuf import json_format
+
+            found = json_format.MessageToDict(record, preserving_proto_field_name=True)  # type: ignore[arg-type]  # this record is a message
+            return json.dumps(found or self._first_default(record), ensure_ascii=False).encode()
+        reshaped = self._model.reshaped(record) if self._model is not None else None
+        if reshaped is None:
+            return self._by_field(record)
+        return self._encoded(reshaped)
+
+    def _by_field(self, record: R) -> bytes:
+        values = self.records.values(record, self.fields) | dict(self.records.extras(record))
+        values = {name: value for name, value in values.items() if value is not self._unset}
+        try:
+            return self._encoded(values)
+        except (ValueError, TypeError, self._encode_error) as error:
+            name = next((name for name, value in values.items() if not self._is_encodable(value)), "")
+            raise self.records.error(f"cannot be written as JSON: {error}", name) from None
+
+    def _first_default(self, message: R) -> dict[str, Any]:
+        """Return one field of a message that has only defaults, since a row without any value would not be loaded."""
+        return dict(itertools.islice(self._scalars(message, self.fields).items(), 1))
+
+    def _scalars(self, message: R, names: Iterable[str]) -> dict[str, Any]:
+        """Return some fields of a message, in a form that is JSON for those that have their defaults."""
+        values = {name: self.records.get(message, name) for name in names if self.records.fields[name].classes}
+        return {name: "" if value == b"" else value for name, value in values.items() if value is not None}
+
+    def json_of(self, value: Any) -> str:
+        """Return any value as JSON. Raises ValueError or TypeError."""
+        try:
+            return self._plain.encode_with_nan(value).decode()
+        except self._encode_error as error:
+            raise ValueError(str(error)) from None
+
+    def _is_encodable(self, value: Any) -> bool:
+        try:
+            return bool(self._encoded(value))
+        except (ValueError, TypeError, self._encode_error):
+            return False
+
+    def to_builtins(self, record: R) -> dict[str, Any]:
+        """Return a record as a dict of JSON values by field name."""
+        found: dict[str, Any] = json.loads(self.to_json(record) if self._model is None else self._by_field(record))
+        return found
+
+    def refuse_extras(self, record: R) -> None:
+        """Raise RowError if a reflected row has a member for which the `header` has no place."""
+        if self.records.has_extras:
+            return
+        # Reflection adds the version to a row of another release. It is no stored field.
+        if names := [name for name in self.records.extras(record) if name != VERSION]:
+            raise self.records.error(
+                f"has a stored field {names[0]!r} that its description lacks, so it has no column: export with the "
+                "newest classes in --tables, or use the format jsonl"
+            )
+
+    def to_cells(self, record: R, *, is_whole: bool = True, key: Sequence[str] = ()) -> list[str | None]:
+        """Return the CSV cells of a record, in the order of `header`. `is_whole`: none of its members may be lost.
+
+        The fields of the `key` get a value even where protobuf leaves out a default, because a load needs it.
+        """
+        if is_whole:
+            self.refuse_extras(record)
+        held = self.to_builtins(record)
+        if self.records.kind == "protobuf":
+            held = self._scalars(record, [name for name in key if name not in held]) | held
+        cells = [
+            _json(held[name]) if name in self.ambiguous and name in held else _cell(held.get(name))
+            for name in self.fields
+        ]
+        if self.records.has_extras:
+            cells.append(_json({name: held[name] for name in self.records.extras(record)}))
+        return cells
+
+
+def _translated(read: Reader, translate: Translate, text: str) -> Any:
+    return read(translate(text))
+
+
+def _each(read: Reader, texts: Sequence[str]) -> list[Any]:
+    return list(map(read, texts))
+
+
+def _cell(value: Any) -> str | None:
+    return value if value is None or isinstance(value, str) else _json(value)
+
+
+def _json(value: Any) -> str:
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+
+
+def has_decimals(field: Field) -> bool:
+    """Tell whether a field has Decimals at any depth."""
+    return any(arm is decimal.Decimal for arm in reachable(field.hint))
+
+
+def _json_parser(field: Field) -> Reader:
+    """Return a JSON parser for a field of a pydantic model, which would take a Decimal's digits from a float."""
+    if has_decimals(field):
+        return json.JSONDecoder(parse_float=_exact_number).decode
+    return json.loads
+
+
+def _exact_number(text: str) -> float | decimal.Decimal:
+    number, exact = float(text), decimal.Decimal(text)
+    return number if decimal.Decimal(repr(number)) == exact else exact
+
+
+def _json_or_text(parse: Reader, text: str) -> Any:
+    """Read a value whose type the description does not state, such as a URL."""
+    try:
+        return parse(text)
+    except ValueError:
+        return str(text)
+
+
+def _loosely(parse: Reader, text: str) -> Any:
+    """Return a value that pydantic converts itself: the text, or its parsed JSON."""
+    return parse(text) if text[:1] in ("[", "{") else str(text)
+
+
+def _has_value(cell: object) -> bool:
+    return cell is not None and (not isinstance(cell, str) or bool(cell.strip()))

@@ -1,0 +1,192 @@
+"""Convert cells that have a type, those of workbooks and Arrow, to the values of fields. No I/O.
+
+A value of the field's own class is taken as it is. A text is read as in CSV, and a list or a map like its JSON. Any
+other value is read from its exact text, so 5.0 fits an int and 0.1 a Decimal, but nothing is rounded to fit an int.
+A number of a workbook counts with the 15 digits that a spreadsheet shows, except in a float.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import decimal
+import enum
+import uuid
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, Literal, TypeVar, get_origin
+
+from pytikv._support.dates import datetime
+from pytikv.files.cells import Code, LongNumber, Unreadable, cell_text, check_digits, is_exact_integer, significant
+from pytikv.files.csv_rows import QuotedText
+from pytikv.model.formats.conversion.columns import DEFAULT, Column, RowReader
+from pytikv.model.formats.conversion.notations import Form, in_zone
+from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows
+from pytikv.model.records.classes import Records
+from pytikv.model.records.fields import Field
+from pytikv.model.records.hints import arms, class_of, reachable
+from pytikv.model.records.scalars import BY_CLASS
+from pytikv.model.records.values import fits
+
+R = TypeVar("R")
+
+_PLAIN: Final = BY_CLASS.keys() - {str, datetime.datetime}
+"""The classes whose values no option of a load changes."""
+_NESTED: Final = (list, tuple, set, frozenset, dict)
+_DAY: Final = datetime.timedelta(days=1)
+
+
+def allows_none(field: Field) -> bool:
+    """Tell whether a field may be None."""
+    if field.classes is not None:
+        return type(None) in field.classes
+    return any(class_of(arm) in (None, type(None)) for arm in arms(field.hint))
+
+
+def null_is_none(records: Records[Any], name: str) -> bool:
+    """Tell whether null in a column `field:json` means None. Otherwise it means that the field is not set."""
+    field = records.fields.get(name)
+    if field is None or records.kind == "protobuf":
+        return False
+    return allows_none(field) and not any(getattr(arm, "__name__", "") == "UnsetType" for arm in arms(field.hint))
+
+
+def typed_reader(
+    texts: TextRows[R], names: Sequence[str], forms: Mapping[str, Form], *, has_null_texts: bool
+) -> RowReader[R]:
+    """Return a reader for rows of typed cells. Takes and raises what `TextRows.columns` does.
+
+    `has_null_texts`: texts such as the empty one mean None, as in CSV.
+    """
+
+    def typed(column: Column) -> _JsonCells | _TypedCells:
+        if names[column.at].endswith(AS_JSON):
+            return _JsonCells(column, "null" if null_is_none(texts.records, column.name) else texts.null)
+        return _TypedCells(texts, column, has_null_texts)
+
+    return texts.columns(names, forms).with_cells(typed, has_blanks=has_null_texts)
+
+
+def _are_pairs(items: list[Any]) -> bool:
+    """Tell whether a list is a map, as pandas gets it from Arrow."""
+    return all(type(item) is tuple for item in items) and len(dict(items)) == len(items)
+
+
+class _JsonCells:
+    """The cells of a column named `field:json`."""
+
+    def __init__(self, column: Column, null: str) -> None:
+        self._cells = column.cells
+        self._null = null
+
+    def _text(self, value: Any) -> str:
+        return self._null if value is None else cell_text(value)
+
+    def one(self, value: Any, /) -> Any:
+        return self._cells.one(self._text(value))
+
+    def many(self, values: Sequence[Any], /) -> Any:
+        return self._cells.many(list(map(self._text, values)))
+
+
+class _TypedCells:
+    """The cells of any other column. The methods are those of `Cells`."""
+
+    def __init__(self, texts: TextRows[Any], column: Column, has_null_texts: bool) -> None:
+        self._field = field = texts.records.fields[column.name]
+        self._classes = classes = field.classes or ()
+        self._texts = texts
+        self._text_cells = column.cells
+        self._exact_cells = texts.cells(field.name, texts.form._replace(decimal="."))
+        self._read_json = texts.json_reader(field)
+        self._has_null_texts = has_null_texts
+        self._allows_none = allows_none(field)
+        is_message = texts.records.kind == "protobuf"
+        self._is_open = field.classes is None and field.name in texts.ambiguous and not is_message
+        self._has_open_parts = not is_message and any(arm in (Any, list, dict) for arm in reachable(field.hint))
+        self._only_floats = float in classes and int not in arms(field.hint)
+        self._takes_texts = str in classes or any(arm in (str, Any) for arm in arms(field.hint))
+        self._has_members = any(
+            isinstance(arm, enum.EnumType) or get_origin(arm) is Literal for arm in arms(field.hint)
+        )
+        self._as_they_are: set[type] = {one for one in classes if one in _PLAIN or one is type(None)}
+        if self._only_floats:
+            self._as_they_are.discard(int)
+        if str in classes and not has_null_texts:
+            self._as_they_are.add(str)
+        if datetime.datetime in classes and texts.form.zone is None:
+            self._as_they_are.add(datetime.datetime)
+
+    def many(self, values: Sequence[Any], /) -> Sequence[Any]:
+        if self._as_they_are.issuperset(map(type, values)):
+            return values
+        # Columns are read only for arguments of the constructor, and `one` refuses a null if that has no default.
+        default: Any = self._field.default
+        return [default() if value is DEFAULT else value for value in map(self.one, values)]
+
+    def one(self, value: Any, /) -> Any:
+        if type(value) in self._as_they_are:
+            return value
+        if value is None:
+            if not self._allows_none and self._field.is_required:
+                raise ValueError("the field allows no null and has no default")
+            return None if self._allows_none else DEFAULT
+        if isinstance(value, Unreadable):
+            raise ValueError(value.reason)
+        if type(value) is str:
+            return self._of_text(value)
+        if type(value) is Code:
+            return self._of_code(value)
+        if type(value) is LongNumber:
+            return self._of_sheet_number(value.number)
+        if isinstance(value, datetime.datetime):
+            value = in_zone(value, self._texts.form.zone)
+        if self._is_open:
+            return value
+        if type(value) is list and dict in self._classes and list not in self._classes and _are_pairs(value):
+            value = dict(value)
+        if isinstance(value, _NESTED):
+            # JSON would turn a date into text where the type allows any value.
+            is_whole = self._has_open_parts and type(value) in self._classes
+            if is_whole:
+                return value
+            return self._read_json(self._texts.json_of(value))
+        return self._of_scalar(value)
+
+    def _of_text(self, text: str) -> Any:
+        is_null = self._has_null_texts and text in self._texts.nulls
+        if self._is_open:
+            return None if is_null else text
+        return self._text_cells.one(text if is_null or text not in self._texts.nulls else QuotedText(text))
+
+    def _of_code(self, code: Code) -> Any:
+        if self._takes_texts:
+            return code.text
+        if self._has_members:
+            with contextlib.suppress(ValueError):
+                return self._exact_cells.one(QuotedText(code.text))
+        return self._of_sheet_number(code.number)
+
+    def _of_sheet_number(self, number: float) -> Any:
+        if not self._is_open and float not in self._classes:
+            number = significant(number)
+        return self.one(int(number) if is_exact_integer(number) else number)
+
+    def _of_scalar(self, value: Any) -> Any:
+        classes = self._classes
+        if type(value) is int and self._only_floats:
+            if abs(value) >= 2**1023 or float(value) != value:
+                raise ValueError("a float cannot hold all its digits")
+            return float(value)
+        if fits(value, classes):
+            return value
+        if isinstance(value, bytes):
+            if uuid.UUID in classes and len(value) == 16:
+                return uuid.UUID(bytes=value)
+            return self._exact_cells.one(QuotedText(value.decode()))
+        # A spreadsheet tells a time of day from a duration only by the format of the cell.
+        if isinstance(value, datetime.time) and datetime.timedelta in classes and value.tzinfo is None:
+            return datetime.datetime.combine(datetime.date.min, value) - datetime.datetime.min
+        if isinstance(value, datetime.timedelta) and datetime.time in classes and not value // _DAY:
+            return (datetime.datetime.min + value).time()
+        if decimal.Decimal not in classes:
+            check_digits(value)
+        return self._exact_cells.one(QuotedText(cell_text(value)))

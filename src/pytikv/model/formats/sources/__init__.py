@@ -1,0 +1,1 @@
+"""The sources of a load: files, folders, data frames and iterables."""

@@ -1,0 +1,314 @@
+"""The files of a load as the parts of a job: a folder, or a single file for workers.
+
+A text file is one part. A Parquet file is cut at its row groups. The position of a part is its count of rows, bad ones
+included. Its `notes` have the row of its file at which it begins (`first`), the rows of all earlier Parquet files
+(`before`), its share of the file's size (`bytes`), the size and time of the file (`stamp`), and the
+`bookmark` of a text file. In a folder, the first bookmark has what `folder_survey` has decided for the file. A single
+file with a progress file also has the `digest` of its rows.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+import os
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any, Final
+
+from pytikv.errors import InvalidArgument
+from pytikv.files.csv_rows import BadRow, Note
+from pytikv.files.row_digest import RowDigest
+from pytikv.jobs.cutting import MAX_PARTS
+from pytikv.jobs.parts import JobPart
+from pytikv.model.formats.conversion.columns import Keyless
+from pytikv.model.formats.conversion.releases import Release
+from pytikv.model.formats.conversion.zones import zoned_rows
+from pytikv.model.formats.sources.arrow_input import ParquetRows
+from pytikv.model.formats.sources.bookmarks import differing_options
+from pytikv.model.formats.sources.folder_survey import Comparison, Look, Survey, first_change, take_look
+from pytikv.model.formats.sources.parquet_folders import (
+    SourceFile,
+    check_parquet,
+    fingerprint,
+    folder_files,
+    is_text_folder,
+    partitions_above,
+    source_file,
+)
+from pytikv.model.formats.sources.row_source import (
+    FileStart,
+    Numbered,
+    OpenedRows,
+    Reading,
+    checked_format,
+    file_texts,
+    open_file,
+)
+
+PART_ROWS = 50_000
+"""Small row groups are joined until a part has this many rows."""
+
+_LINES: Final = 10**12
+"""In a folder of text files, a row's internal line is (number of its part + 1) * `_LINES` + its line in the file."""
+_LINE_IN_TEXT: Final = re.compile(r"(?<=in line )\d{13,}")
+
+
+def rows_of(part: JobPart) -> int:
+    """Return the number of rows that a part has done, which is its position."""
+    return part.counts.get("rows", 0)
+
+
+def extent_of(part: JobPart) -> tuple[str, int, int]:
+    """Return what identifies a part in all runs of a load."""
+    return part.name, part.notes.get("first", 0), part.size
+
+
+def advanced(part: JobPart, opened: OpenedRows, rows: int, *, is_done: bool, **counts: int) -> JobPart:
+    """Return a part after some more of its `opened` rows."""
+    part = part.moved(None, is_done=is_done, rows=rows, **counts)
+    if opened.digest is not None:
+        part = part._replace(notes={**part.notes, "digest": opened.digest.at(rows_of(part))})
+    if opened.bookmark is None:
+        return part
+    return part._replace(notes={**part.notes, "bookmark": opened.bookmark.at(rows_of(part))})
+
+
+def digest_of(part: JobPart) -> list[int] | None:
+    """Return the digest of the rows that a part has done. Workers and pytikv 0.6 move on without renewing it."""
+    digest: list[int] | None = part.notes.get("digest")
+    return digest if digest and digest[0] == rows_of(part) else None
+
+
+def with_left_out(part: JobPart, names: Collection[str]) -> JobPart:
+    """Note in a part that its rows were written without some names of the source."""
+    if not names:
+        return part
+    return part._replace(notes={**part.notes, "left_out": sorted({*left_out_of(part), *names})})
+
+
+def left_out_of(part: JobPart) -> list[str]:
+    """Return what `with_left_out` has noted."""
+    return list(part.notes.get("left_out", ()))
+
+
+def acknowledged_rows(parts: Sequence[JobPart]) -> int:
+    """Return the number of rows from the start of the source that need not be read again."""
+    finished = list(itertools.takewhile(lambda part: part.is_done, parts))
+    return sum(map(rows_of, parts[: len(finished) + 1]))
+
+
+@dataclasses.dataclass(frozen=True)
+class FileSet:
+    """Where the files are, and how they are read. It stays small, because each task of a worker carries it."""
+
+    top: Path
+    reading: Reading
+    is_folder: bool
+    is_parquet: bool
+    is_many: bool
+    name: str
+    """Identifies the source in a progress file."""
+
+    @property
+    def has_own_lines(self) -> bool:
+        """Whether each file counts its lines anew. The rows of Parquet files are numbered through all of them."""
+        return self.is_folder and not self.is_parquet
+
+    @property
+    def is_continued_by_number(self) -> bool:
+        """Whether a progress file continues after a change, if the rows that it skips are the same."""
+        return not self.is_folder and not self.is_parquet
+
+    def file(self, name: str) -> SourceFile:
+        """Return the file of a part. Raises OSError."""
+        return source_file(self.top, self.top / name if self.is_folder else self.top)
+
+    def first_line(self, part: JobPart) -> int:
+        """Return what is added to the lines of a part's file."""
+        return (part.number + 1) * _LINES if self.has_own_lines else 0
+
+    def locator(self, parts: Iterable[JobPart]) -> Callable[[BadRow], BadRow] | None:
+        """Return `RowStream.locate` for the rows of some parts."""
+        names = {part.number + 1: part.name for part in parts}
+
+        def shown(found: re.Match[str]) -> str:
+            number, line = divmod(int(found[0]), _LINES)
+            return f"{line} of {names[number]}"
+
+        def locate(row: BadRow) -> BadRow:
+            number, line = divmod(row.line, _LINES)
+            return BadRow(line, f"{names[number]}: {_LINE_IN_TEXT.sub(shown, row.reason)}")
+
+        return locate if self.has_own_lines else None
+
+
+def find_files(name: str, reading: Reading, release: Release) -> tuple[FileSet, list[SourceFile]]:
+    """Return the files of a folder, or a single file. Raises InvalidArgument, OSError."""
+    top = Path(os.path.abspath(name))
+    is_folder = top.is_dir()
+    if not is_folder:
+        files = [source_file(top, top)]
+        is_parquet = checked_format(name, reading, release.note) == "parquet"
+        place = str(top) if reading.sheet is None else f"sheet {reading.sheet!r} of {top}"
+        return FileSet(top, reading, is_folder, is_parquet, False, place), files
+
+    if reading.sheet is not None:
+        raise InvalidArgument(f"{name} is not a workbook, so it has no sheet {reading.sheet!r}")
+    files = folder_files(Path(name), release.note)
+    is_parquet = not is_text_folder(files, reading.format)
+    if is_parquet:
+        check_parquet(name, files)
+    # A text file is corrected in place, so only its name counts. Its `stamp` shows the change.
+    known = files if is_parquet else [file._replace(size_bytes=0) for file in files]
+    is_many, place = len(files) > 1, f"{top} (files {fingerprint(known)})"
+    return FileSet(top, reading, is_folder, is_parquet, is_many, place), files
+
+
+class PartReader:
+    """Reads the parts of a `FileSet` for one release, in one task at a time."""
+
+    def __init__(self, files: FileSet, release: Release) -> None:
+        self._files = files
+        self._texts = file_texts(release, files.reading)
+        self._parquet = ParquetRows(self._texts, partitions_above(str(files.top)), names_files=files.is_many)
+
+    def parts(self, files: Sequence[SourceFile]) -> list[JobPart]:
+        """Return the parts of a new load. Raises InvalidArgument if the columns of a Parquet file do not fit."""
+        if not self._files.is_parquet:
+            return [_part(number, file, 0, file.size_bytes) for number, file in enumerate(files)]
+        groups = self._parquet.check(files)
+        least = max(PART_ROWS, sum(map(sum, groups)) // MAX_PARTS)
+        parts: list[JobPart] = []
+        before = 0
+        for file, sizes in zip(files, groups, strict=True):
+            rows = sum(sizes)
+            for first, end in itertools.pairwise(_borders(sizes, least)):
+                share = file.size_bytes * end // rows - file.size_bytes * first // rows
+                parts.append(_part(len(parts), file, end - first, share, first=first, before=before))
+            before += rows
+        return parts
+
+    def surveyed(self, parts: list[JobPart], earlier: Sequence[JobPart]) -> list[JobPart]:
+        """Return new parts with the decisions of a `Survey`, if they need one. Raises InvalidArgument, OSError.
+
+        The decisions in the parts of an `earlier` run hold as long as the files and the options are the same.
+        """
+        if self._files.is_parquet or not self._files.is_many:
+            return parts
+        if self.must_survey(parts, earlier):
+            return self._surveyed_here(parts, self._texts.note)
+        return self.with_facts(parts, {part.name: part.notes["bookmark"]["facts"] for part in earlier})
+
+    def must_survey(self, parts: Sequence[JobPart], earlier: Sequence[JobPart]) -> bool:
+        """Tell whether `surveyed` reads the files."""
+        if self._files.is_parquet or not self._files.is_many:
+            return False
+        bookmark = self._files.reading.bookmark()
+        decided = {part.name: part.notes["stamp"] for part in earlier if bookmark.fits(part.notes.get("bookmark"))}
+        return decided != {part.name: part.notes["stamp"] for part in parts} or len(earlier) != len(parts)
+
+    def survey(self, parts: Sequence[JobPart], note: Note) -> Survey:
+        """Begin the survey of some parts."""
+        return Survey([part.name for part in parts], self._texts, self._files.reading, note)
+
+    def take(self, look: Look | Comparison) -> Any:
+        """Return the result of a look. Raises OSError."""
+        path = str(self._files.file(look.name).path)
+        if isinstance(look, Comparison):
+            return first_change(look, path, self._texts, self._files.reading)
+        return take_look(look, path, self._texts, self._files.reading)
+
+    def _surveyed_here(self, parts: Sequence[JobPart], note: Note) -> list[JobPart]:
+        survey = self.survey(parts, note)
+        survey.decide_dialects(map(self.take, survey.looks_for_signs()))
+        survey.decide_forms(map(self.take, survey.looks_for_columns()))
+        survey.refuse_changes(map(self.take, survey.comparisons))
+        return self.with_facts(parts, survey.facts)
+
+    def with_facts(self, parts: Sequence[JobPart], facts: Mapping[str, Mapping[str, Any]]) -> list[JobPart]:
+        """Return new parts whose bookmarks have the facts of their files."""
+        surveyed = []
+        for part in parts:
+            bookmark = self._files.reading.bookmark()
+            bookmark.facts.update(facts[part.name])
+            surveyed.append(part._replace(notes={**part.notes, "bookmark": bookmark.at(0)}))
+        return surveyed
+
+    def redetected(self, earlier: JobPart, new: JobPart) -> set[str]:
+        """Return the options for which a file now gets other values than an earlier run has detected."""
+        if "bookmark" not in earlier.notes:
+            return set()
+        if not self._files.is_many and earlier.notes["stamp"] != new.notes["stamp"]:
+            # The load makes the remarks and raises the errors when it opens the file.
+            with contextlib.suppress(InvalidArgument):
+                (new,) = self._surveyed_here([new], lambda _: None)
+        return differing_options(earlier.notes["bookmark"], new.notes["bookmark"]) if "bookmark" in new.notes else set()
+
+    @contextlib.contextmanager
+    def open(
+        self, part: JobPart, start: int, stop: int | None = None, digest: RowDigest | None = None
+    ) -> Iterator[OpenedRows]:
+        """Open the rows of a part from `start` to before `stop`. Raises InvalidArgument, OSError."""
+        file = self._files.file(part.name)
+        if _stamp(file) != part.notes["stamp"]:
+            raise InvalidArgument(f"{file.path} has changed during the load, or is another file for a worker")
+        if self._files.is_parquet:
+            first, end = part.notes["first"], part.size if stop is None else stop
+            with contextlib.closing(self._parquet.rows(file, part.notes["before"], first + start, first + end)) as rows:
+                zoned = zoned_rows(rows, self._texts.records, self._texts.given.zone)
+                yield OpenedRows(zoned, None, lambda: part.notes["bytes"] * (self._parquet.done - first) // part.size)
+            return
+        with contextlib.ExitStack() as stack:
+            with self._naming(file):
+                begin = FileStart(start, part.notes.get("bookmark"), digest, file.partitions)
+                opened = stack.enter_context(open_file(self._texts, str(file.path), self._files.reading, begin))
+            found = opened.rows if stop is None else itertools.islice(opened.rows, stop - start)
+            if self._files.is_folder:
+                found = self._numbered(file, found, self._files.first_line(part))
+            yield opened._replace(rows=found)
+
+    def open_with_digest(self, part: JobPart, start: int) -> AbstractContextManager[OpenedRows]:
+        """Like `open`, for a file that a later run continues even if it has changed."""
+        return self.open(part, start, digest=RowDigest(digest_of(part)))
+
+    def check_digest(self, part: JobPart) -> None:
+        """Raise InvalidArgument if the rows that a part has done differ from its digest."""
+        with self.open_with_digest(part, rows_of(part)) as opened:
+            next(opened.rows, None)
+
+    def _numbered(self, file: SourceFile, rows: Iterator[Numbered | BadRow], add: int) -> Iterator[Numbered | BadRow]:
+        with self._naming(file):
+            for row in rows:
+                yield row._replace(line=row[0] + add) if isinstance(row, (BadRow, Keyless)) else (row[0] + add, row[1])
+
+    @contextlib.contextmanager
+    def _naming(self, file: SourceFile) -> Iterator[None]:
+        try:
+            yield
+        except InvalidArgument as error:
+            if not self._files.is_folder:
+                raise
+            raise InvalidArgument(f"{file.name}: {error}") from None
+
+
+def _borders(sizes: Sequence[int], least: int) -> list[int]:
+    """Return the rows at which the parts of a file begin, and then its end. An empty file has no part."""
+    borders = [0]
+    total = sum(sizes)
+    for end in itertools.accumulate(sizes):
+        if end - borders[-1] >= least or (end == total and end > borders[-1]):
+            borders.append(end)
+    return borders
+
+
+def _part(number: int, file: SourceFile, rows: int, size_bytes: int, **notes: Any) -> JobPart:
+    return JobPart(number, name=file.name, size=rows, notes={"bytes": size_bytes, "stamp": _stamp(file), **notes})
+
+
+def _stamp(file: SourceFile) -> list[int]:
+    # Machines that share a file may see its time with another precision.
+    return [file.size_bytes, file.changed_ns // 1000]

@@ -1,0 +1,77 @@
+"""Add the columns in the names of folders, such as `country=NO`, to the rows of text files and sheets. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from pytikv.files.csv_head import Wanted
+from pytikv.files.csv_rows import BadRow, QuotedText, ShortRow
+from pytikv.model.formats.conversion.columns import Pieces
+from pytikv.model.formats.conversion.notations import Form
+from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows
+from pytikv.model.formats.conversion.typed_cells import allows_none
+from pytikv.model.formats.sources.parquet_folders import Partitions
+from pytikv.observe.redaction import with_values
+
+
+def wanted_beside(wanted: Wanted, partitions: Partitions) -> Wanted:
+    """Return the columns to look for in a file whose folders have some."""
+    given = _columns(wanted, partitions)
+    return wanted._replace(required=tuple(name for name in wanted.required if name not in given))
+
+
+def _columns(wanted: Wanted, partitions: Partitions) -> list[str]:
+    return [wanted.columns_of([name])[0] for name in partitions]
+
+
+class FolderColumns:
+    """The columns that the folders of one file give, unless the file has them among its own `columns`.
+
+    `in_path` has all folders, and `within` those below the folder that is loaded. The latter must match fields.
+    """
+
+    def __init__(
+        self, texts: TextRows[Any], in_path: Partitions, within: Partitions, columns: Sequence[str] = ()
+    ) -> None:
+        self._texts = texts
+        self.values: Partitions = {}
+        """The texts by the names of their fields."""
+        own = {name.removesuffix(AS_JSON) for name in columns}
+        for (name, text), column in zip(in_path.items(), _columns(texts.wanted, in_path), strict=True):
+            field = texts.records.fields.get(column)
+            if column in own:
+                continue
+            if field is None:
+                texts.note_dropped([name] if name in within else [])
+            elif text is not None or allows_none(field):
+                self.values[column] = text
+                if name not in within:
+                    note = f"column {name!r} is {text!r} in all rows, from the name of their folder"
+                    texts.note(with_values(note, repr(text)))
+
+    def forms(self) -> dict[str, Form]:
+        """Return the format of each partition value. Partition folder names always use a decimal point."""
+        return dict.fromkeys(self.values, self._texts.given._replace(decimal="."))
+
+    def added_to(self, pieces: Pieces) -> Pieces:
+        """Return records that begin with the cells of the `values`."""
+        return self._added(pieces) if self.values else pieces
+
+    def _added(self, pieces: Pieces) -> Iterator[Any]:
+        texts = self._texts
+        cells = [texts.null if text is None else _cell(text, texts.nulls) for text in self.values.values()]
+        for piece in pieces:
+            yield piece if isinstance(piece, BadRow) else (piece[0], [_joined(cells, row) for row in piece[1]])
+
+
+def _cell(text: str, nulls: frozenset[str]) -> str:
+    return QuotedText(text) if text in nulls else text
+
+
+def _joined(first: list[str], rest: Sequence[Any]) -> list[Any]:
+    if not isinstance(rest, ShortRow):
+        return [*first, *rest]
+    short = ShortRow([*first, *rest])
+    short.width = len(first) + rest.width
+    return short

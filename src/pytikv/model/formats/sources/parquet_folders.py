@@ -1,0 +1,140 @@
+"""Find the files in the folder of a load, and the columns that the names of the folders hold.
+
+Hive, Spark, pandas, Polars and DuckDB write the rows of each value of a column into a folder `column=value`, and most
+of them leave the column out of the files. Names and values are percent-encoded.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import urllib.parse
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pytikv.errors import InvalidArgument
+from pytikv.files.csv_rows import Note
+from pytikv.files.formats import is_parquet
+from pytikv.files.opening import guess_format
+
+Partitions = dict[str, str | None]
+"""The texts of some columns. None is null."""
+
+_TEXTS: Final = ("csv", "dump", "jsonl")
+_NULL: Final = "__HIVE_DEFAULT_PARTITION__"
+_LOGS: Final = {"_delta_log": "Delta Lake", ".hoodie": "Hudi", "metadata/*.metadata.json": "Iceberg"}
+"""A folder with such a log also has the files of deleted and replaced rows."""
+_BOOKKEEPING: Final = re.compile(
+    r"_SUCCESS|_temporary|_(common_)?metadata|_(started|committed)_\d+|\.DS_Store|\..*\.crc|.*_\$folder\$"
+)
+"""The names that other programs give to files without finished rows. All other skipped names are reported."""
+_SKIPPED_SHOWN: Final = 20
+
+
+class SourceFile(NamedTuple):
+    """A file of a load. `name` and `partitions` begin below the folder that is loaded."""
+
+    path: Path
+    name: str
+    size_bytes: int
+    changed_ns: int
+    partitions: Partitions
+
+
+def source_file(top: Path, path: Path) -> SourceFile:
+    """Return a file in the folder `top`, or the file `top` itself. Raises OSError."""
+    below, found = Path(path.name) if path == top else path.relative_to(top), path.stat()
+    return SourceFile(path, below.as_posix(), found.st_size, found.st_mtime_ns, _partitions(below.parent.parts))
+
+
+def folder_files(top: Path, note: Note = lambda _: None) -> list[SourceFile]:
+    """Return all files in a folder in the order of their paths. Raises InvalidArgument, OSError."""
+    files = []
+    skipped: list[Path] = []
+    for path in _walk(top, set(), skipped):
+        if not path.is_file():
+            raise _no_parquet(path)
+        files.append(source_file(top, path))
+    if skipped:
+        names = ", ".join(path.relative_to(top).as_posix() for path in skipped[:_SKIPPED_SHOWN])
+        more = f" and {len(skipped) - _SKIPPED_SHOWN:,} more" if len(skipped) > _SKIPPED_SHOWN else ""
+        note(f"names that begin with . or _ are skipped: {names}{more}. To load such a file, rename it")
+    return files
+
+
+def is_text_folder(files: Sequence[SourceFile], format: str | None) -> bool:
+    """Tell whether a folder has only CSV and JSON, by the given format or else by the names of its files."""
+    if format is not None and format not in ("parquet", *_TEXTS):
+        raise InvalidArgument(f"the format of a folder must be csv, dump, jsonl or parquet, not {format!r}")
+    if not files or format == "parquet":
+        return False
+    return all(not is_parquet(file.path) and (format is not None or _has_text_name(file)) for file in files)
+
+
+def _has_text_name(file: SourceFile) -> bool:
+    try:
+        return guess_format(str(file.path)) in _TEXTS
+    except InvalidArgument:
+        return False
+
+
+def check_parquet(folder: str, files: Sequence[SourceFile]) -> None:
+    """Raise InvalidArgument unless a folder has Parquet files, and no others."""
+    for file in files:
+        if not is_parquet(file.path):
+            raise _no_parquet(file.path)
+    if not files:
+        raise InvalidArgument(f"the folder {folder} has no Parquet files, and none of CSV or JSON")
+
+
+def _no_parquet(path: Path) -> InvalidArgument:
+    return InvalidArgument(
+        f"{path} is no complete Parquet file: a folder can be loaded only if all its files are, or if all are named "
+        "as CSV or JSON"
+    )
+
+
+def partitions_above(source: str) -> Partitions:
+    """Return the columns in the path of a file or a folder, the folder's own name included."""
+    path = Path(os.path.abspath(source))
+    return _partitions((path if path.is_dir() else path.parent).parts)
+
+
+def fingerprint(files: Sequence[SourceFile]) -> str:
+    """Return a short text that changes with the names and sizes of the files."""
+    return hashlib.sha256(ascii([(file.name, file.size_bytes) for file in files]).encode()).hexdigest()[:12]
+
+
+def _walk(folder: Path, seen: set[Path], skipped: list[Path]) -> Iterator[Path]:
+    if folder.resolve() in seen:
+        raise InvalidArgument(f"a link leads to the folder {folder.resolve()} twice, the second time as {folder}")
+    seen.add(folder.resolve())
+    for pattern, kind in _LOGS.items():
+        if any(folder.glob(pattern)):
+            raise InvalidArgument(
+                f"{folder} is a table of {kind}, whose files also have deleted rows: "
+                "read it with a library for that format, and load its Arrow stream"
+            )
+    for path in sorted(folder.iterdir()):
+        if not _is_marker(path.name):
+            yield from _walk(path, seen, skipped) if path.is_dir() else (path,)
+        elif not _BOOKKEEPING.fullmatch(path.name):
+            skipped.append(path)
+
+
+def _is_marker(name: str) -> bool:
+    """Tell whether a name is that of a checksum, of `_SUCCESS` or of something else that holds no finished rows."""
+    return name.startswith(".") or (name.startswith("_") and "=" not in name) or name.endswith("_$folder$")
+
+
+def _partitions(folders: Iterable[str]) -> Partitions:
+    found: Partitions = {}
+    for folder in folders:
+        name, _, value = folder.partition("=")
+        if name and name != folder:
+            # An invalid byte stays in the text, so that the row is refused only if the column is used.
+            name, text = (urllib.parse.unquote(one, errors="surrogateescape") for one in (name, value))
+            found[name] = None if text == _NULL else text
+    return found

@@ -1,1 +1,0 @@
-"""Loads and exports of many rows."""

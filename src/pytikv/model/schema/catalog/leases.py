@@ -1,0 +1,388 @@
+"""Cached copies of a catalog row, and how long they may be trusted.
+
+A `View` is the row as of one timestamp. Readers use it for snapshots, and writers for commits, up to `LEASE_S` later.
+Whoever changes the state of an index calls `outwait` before the next step, which returns when all older views have run
+out. Both sides measure with PD's timestamps, so their own clocks do not matter. Source: Rae et al., "Online,
+Asynchronous Schema Change in F1" (2013).
+
+Nothing renews a view in the background. A call that finds it run out, or about to, reads the row beside its own first
+read (`renewing`), and at its own timestamp if PD has just given that. So a pause costs no round trip.
+
+All clients of an embedded store are in one process and share one `Leases`. There `outwait` revokes the views at once,
+and waits only for commits that are already running.
+"""
+
+# ruff: noqa: SLF001 (the functions of this module renew several `Leases` at once)
+
+from __future__ import annotations
+
+import contextlib
+import math
+import weakref
+from collections.abc import Callable, Coroutine, Hashable, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, TypeVar
+
+from pytikv.calls.current import end_of_call, seconds_of_call
+from pytikv.client.connections.shared_loads import SharedLoads
+from pytikv.client.resilience.admission import gather_parts
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import (
+    Reader,
+    backend_of,
+    now_ts,
+    own_store,
+    read_ts,
+    reads_newest,
+    shared_service,
+    snapshot_at,
+    timestamp_from_pd,
+)
+from pytikv.errors import DeadlineExceeded, TikvError, TransactionAborted
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.rt.locks import mutex
+from pytikv.types import Timestamp
+
+T = TypeVar("T")
+
+LEASE_S = 2.0
+"""Part of the table format: all programs that use a table must agree on it."""
+
+_POLL_S: Final = 0.001
+_SHORT_SHARE: Final = 0.25
+"""The share of a lease that an ordinary transaction takes at most.
+
+A view is renewed this early, so that the commit need not do it. A timestamp counts as just given for as long.
+"""
+
+
+def lease() -> int:
+    """Return the length of a lease as a difference of timestamps."""
+    return Timestamp.compose(int(LEASE_S * 1000))
+
+
+class View(NamedTuple):
+    """A catalog row, stored (None: there is none) and decoded, that may be trusted below the timestamp `until`."""
+
+    value: bytes | None
+    row: CatalogRow
+    until: int
+    generation: int
+
+    @property
+    def due(self) -> int:
+        """The timestamp from which calls renew the view beside their reads."""
+        return self.until - int(lease() * _SHORT_SHARE)
+
+
+class _Connection:
+    """What the tables of one connection share."""
+
+    def __init__(self, backend: TxnBackend) -> None:
+        store = own_store(backend)
+        self.is_alone = store is not None
+        self.tables: dict[bytes, Leases] = {} if store is None else _of_stores.setdefault(store, {})
+        """By the wire key of the catalog row. The connections to one embedded store share it."""
+        self.by_key: dict[bytes, Leases] = {}
+        """The same by the row's key, which saves encoding it for each transaction."""
+        self.loads = SharedLoads(backend.rt, "reading a table's catalog")
+
+
+_of_stores: Final[weakref.WeakKeyDictionary[object, dict[bytes, Leases]]] = weakref.WeakKeyDictionary()
+
+
+def is_alone(backend: TxnBackend) -> bool:
+    """Tell whether no other process can use the store."""
+    return shared_service(backend, _Connection, _Connection).is_alone
+
+
+def has_ending_cascades(backend: TxnBackend) -> bool:
+    """Return True if any table has `Leases.ending_cascades` on this connection."""
+    tables = list(shared_service(backend, _Connection, _Connection).tables.values())
+    return any(one.ending_cascades for one in tables)
+
+
+async def share(backend: TxnBackend, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], calls: int = 1) -> T:
+    """Return the result of `load`. Concurrent callers with the same key share one run of it.
+
+    `load` may take as long as this number of `calls` may.
+    """
+    loads = shared_service(backend, _Connection, _Connection).loads
+    more_s = (calls - 1) * seconds_of_call(backend.config)
+    return await loads.run(key, load, end_of_call(backend.rt.now(), backend.config, more_s))
+
+
+class Leases:
+    """The view of one catalog row. Threads and tasks may share it."""
+
+    def __init__(self, key: bytes) -> None:
+        self._key = key
+        self.latest = View(None, CatalogRow({}, {}), 0, 0)
+        """The view that was read last. This first one never holds."""
+        self._read_at_s = -math.inf
+        self._lock = mutex()
+        self._waited: tuple[Hashable, int] | None = None
+        self.last_value: bytes | None = None
+        """The stored row when it was last found."""
+        self.generation = 0
+        """Views of other generations are revoked."""
+        self.committing: set[object] = set()
+        """The commits that are running and rely on a view."""
+        self.introduced: set[str] = set()
+        """The declarations that were compared with the row."""
+        self.doubted: set[str] = set()
+        """The indexes with a wrong entry of which a client has warned."""
+        self.read_beside: Sequence[bytes] = ()
+        """Further keys for the first read of the row, which saves a new process a round trip; see `value_at`."""
+        self._beside: tuple[int, Mapping[bytes, bytes | None]] = (0, {})
+        """`until` of the view with which these keys were read, and their values."""
+        self.last_schema: tuple[str, object] = ("", None)
+        """The digest and the value of the stored schema that was read last. Other classes and cascades need it too."""
+        self.bindings: Any = None
+        """The rows of a stored schema for those who have no class; see `binding.binding`."""
+        self.ending_cascades: list[tuple[str, ...]] = []
+        """The fields of the references whose `on_delete` must not change rows, once for each running `Run` step."""
+        self.waits_for_others = True
+        """False while a migration works on a new store's table, which it checks after one wait at its end."""
+
+    @staticmethod
+    def of(backend: TxnBackend, key: bytes) -> Leases:
+        """Return the leases on the catalog row at `key`."""
+        connection = shared_service(backend, _Connection, _Connection)
+        found = connection.by_key.get(key)
+        if found is None:
+            found = connection.tables.setdefault(backend.codec.encode_key(key), Leases(key))
+            connection.by_key[key] = found
+        return found
+
+    def cached(self, moment: int) -> View | None:
+        """Return the view if it holds at a timestamp."""
+        view = self.latest
+        return view if moment < view.until and view.generation == self.generation else None
+
+    def recent(self, backend: TxnBackend) -> View | None:
+        """Return the view if it is younger than a lease by the program's own clock."""
+        return self.cached(0) if 0 <= backend.rt.now() - self._read_at_s < LEASE_S else None
+
+    async def view(self, backend: TxnBackend, moment: int, own: tuple[int, float] | None = None) -> View:
+        """Return a view that holds at a timestamp of the past. Concurrent callers share one read.
+
+        `own` is the caller's `timestamp_from_pd`, at which the row may be read.
+        """
+        if (view := self.cached(moment)) is not None:
+            return view
+        await share(backend, (self._key,), lambda: _read(backend, [self], own))
+        # A read that was joined may have begun too early.
+        return self.cached(moment) or await self.read(backend)
+
+    async def read(self, backend: TxnBackend) -> View:
+        """Read the row as it is now."""
+        return (await _read(backend, [self], None))[0]
+
+    async def view_for(self, txn: Reader) -> View:
+        """Like `view`, for the timestamp of a transaction or snapshot, which may also serve to read the row."""
+        backend = backend_of(txn)
+        # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
+        if reads_newest(txn) and (view := self.recent(backend)) is not None:
+            return view
+        moment = await read_ts(txn)
+        return self.cached(moment) or await self.view(backend, moment, timestamp_from_pd(txn))
+
+    async def value_at(self, backend: TxnBackend, view: View, key: bytes) -> bytes | None:
+        """Return the value that a key had when a view was read. Concurrent callers share one read."""
+        until, values = self._beside
+        if until == view.until and key in values:
+            return values[key]
+        snapshot = snapshot_at(backend, view.until - lease())
+        return await share(backend, (key, view.value), lambda: snapshot.get(key))
+
+    def is_due(self, moment: int) -> bool:
+        """Tell whether a call with this timestamp should renew the view."""
+        view = self.latest
+        return moment >= view.due or view.generation != self.generation
+
+    def _has_aged(self, ts: int) -> bool:
+        """Tell whether the view is due at `ts` because of its age, and was not revoked.
+
+        PD has then issued `ts` after the last `revoke`, so a read at `ts` sees the change behind that call.
+        """
+        view = self.latest
+        return 0 < view.due <= ts and view.generation == self.generation
+
+    def _note(self, view: View, began_s: float, replaced: View) -> View:
+        """Keep a view whose read began when `replaced` was the latest, unless another read has found a newer one."""
+        with self._lock:
+            latest = self.latest
+            if latest is not replaced and (latest.generation, latest.until) >= (view.generation, view.until):
+                return latest
+            self.last_value = view.value or self.last_value
+            self.latest, self._read_at_s = view, began_s
+        return view
+
+    def wiped_row(self) -> CatalogRow | None:
+        """Return the last known catalog row. Call this for a table that has data but no catalog row.
+
+        That happens if a test suite deletes all keys, and the client writes new rows before its lease ends.
+        """
+        return None if self.last_value is None else CatalogRow.decode(self.last_value)
+
+    def revoke(self) -> None:
+        """Distrust the views that were read so far."""
+        self.generation += 1
+
+    async def outwait(self, backend: TxnBackend, step: Hashable = None) -> None:
+        """Return when no program trusts a view that is older than this call. Raises DeadlineExceeded.
+
+        A call that names the same `step` as the previous one continues its wait, so callers with short deadlines get
+        through in the end.
+        """
+        self.revoke()
+        rt = backend.rt
+        deadline = end_of_call(rt.now(), backend.config, 2 * LEASE_S)
+        if is_alone(backend) or not self.waits_for_others:
+            running = set(self.committing)
+            while running & self.committing:
+                await self._sleep(backend, _POLL_S, deadline)
+            return
+        now, waited = await now_ts(backend), self._waited
+        if step is None or waited is None or waited[0] != step:
+            waited = self._waited = (step, now + lease())
+        while now < waited[1]:
+            await self._sleep(backend, Timestamp(waited[1] - now).physical_ms / 1000 + _POLL_S, deadline)
+            now = await now_ts(backend)
+
+    @staticmethod
+    async def _sleep(backend: TxnBackend, seconds: float, deadline: float) -> None:
+        left_s = deadline - backend.rt.now()
+        if left_s <= 0:
+            raise DeadlineExceeded(
+                f"timed out while giving other programs {LEASE_S:g} s to notice a change of a table's catalog: "
+                "no row was written, try again"
+            )
+        await backend.rt.sleep(min(seconds, left_s))
+
+
+class _FoundNothing(Exception):
+    """Ends the renewal of views that only the rows of a read would have needed."""
+
+
+def due_among(tables: Iterable[Leases], moment: int) -> list[Leases]:
+    """Return those tables whose views a call with this timestamp should renew, each once."""
+    return [leases for leases in dict.fromkeys(tables) if leases.is_due(moment)]
+
+
+async def renewing(
+    txn: Reader, tables: Sequence[Leases], read: Coroutine[Any, Any, object], if_found: Sequence[Leases] = ()
+) -> None:
+    """Await a read, and renew the views of some tables at the same time.
+
+    The read is a guess from the earlier views, so ask the catalog before using its result. If that result is empty,
+    this does not wait for the tables in `if_found`.
+    """
+    rt = backend_of(txn).rt
+
+    async def read_and_renew() -> None:
+        found, error = await gather_parts(rt, read, _error_of_renewal(txn, tables))
+        if isinstance(error, TikvError):
+            raise error
+        if if_found and not found:
+            raise _FoundNothing
+
+    if not if_found:
+        await (read_and_renew() if tables else read)
+        return
+    with contextlib.suppress(_FoundNothing):
+        _, error = await gather_parts(rt, read_and_renew(), _error_of_renewal(txn, if_found))
+        if error is not None:
+            raise error
+
+
+async def _error_of_renewal(txn: Reader, tables: Sequence[Leases]) -> TikvError | None:
+    """Like `renew`, but return the error. Raising it would cancel a read that may be taking locks."""
+    try:
+        await renew(txn, tables)
+    except TikvError as error:
+        return error
+    return None
+
+
+async def renew(txn: Reader, tables: Sequence[Leases]) -> None:
+    """Read the catalog rows of some tables together. Concurrent callers with the same tables share one read."""
+    if tables:
+        backend, keys = backend_of(txn), tuple(leases._key for leases in tables)
+        await share(backend, keys, lambda: _read(backend, tables, timestamp_from_pd(txn)))
+
+
+async def _read(backend: TxnBackend, tables: Sequence[Leases], own: tuple[int, float] | None) -> list[View]:
+    """Read catalog rows in one request. `own` is the result of the caller's `timestamp_from_pd`."""
+    before = [(leases.latest, leases.generation) for leases in tables]
+    ts, began_s = own or (0, -math.inf)
+    is_fresh = backend.rt.now() - began_s < LEASE_S * _SHORT_SHARE
+    if not is_fresh or not all(leases._has_aged(ts) for leases in tables):
+        began_s = backend.rt.now()
+        ts = await now_ts(backend)
+    beside = {leases: leases.read_beside for leases in tables if not leases.latest.until}
+    keys = [*(leases._key for leases in tables), *(key for further in beside.values() for key in further)]
+    found = await snapshot_at(backend, ts).batch_get(keys)
+    for leases, further in beside.items():
+        leases._beside = (ts + lease(), {key: found.get(key) for key in further})
+    views = []
+    for leases, (replaced, generation) in zip(tables, before, strict=True):
+        value = found.get(leases._key)
+        views.append(leases._note(View(value, CatalogRow.decode(value), ts + lease(), generation), began_s, replaced))
+    return views
+
+
+class LeasedCondition:
+    """A commit's condition (`client.txn.state.conditions`) that holds while a view does. A subclass adds `renew`."""
+
+    __slots__ = ("_leases", "_view")
+
+    _leases: Leases
+    _view: View
+
+    def begin_commit(self) -> bool:
+        """Note that the commit begins. Return False if the view is revoked."""
+        # In this order, a concurrent `outwait` either sees this commit or has already revoked the view.
+        self._leases.committing.add(self)
+        return self._view.generation == self._leases.generation
+
+    def holds_until(self) -> int:
+        """Return the timestamp below which the view holds."""
+        return self._view.until if self._view.generation == self._leases.generation else 0
+
+    def end_commit(self) -> None:
+        """Note that the commit has ended."""
+        self._leases.committing.discard(self)
+
+
+class RowCondition(LeasedCondition):
+    """Allows a commit only while the catalog row at `key` passes `test`. Call `look` or `trust` first.
+
+    `failure` is the message of the TransactionAborted that is raised if the row does not pass.
+    """
+
+    __slots__ = ("_backend", "_failure", "_test")
+
+    def __init__(self, backend: TxnBackend, key: bytes, test: Callable[[View], bool], failure: str) -> None:
+        self._backend = backend
+        self._leases = Leases.of(backend, key)
+        self._test = test
+        self._failure = failure
+
+    def trust(self, view: View) -> None:
+        """Use a view that the caller has already tested, until its lease ends."""
+        self._view = view
+
+    async def look(self, moment: int) -> None:
+        """Test a view that holds at a timestamp."""
+        view = await self._leases.view(self._backend, moment)
+        if not self._test(view):
+            # The cached view may be older than the change that the test asks for.
+            view = await self._leases.read(self._backend)
+            if not self._test(view):
+                raise TransactionAborted(self._failure)
+        self.trust(view)
+
+    async def renew(self) -> None:
+        """Test a later view."""
+        await self.look(self.holds_until())

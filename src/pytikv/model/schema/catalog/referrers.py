@@ -1,0 +1,179 @@
+"""What a delete needs to know about the tables that refer to its table: their links, and where the children are.
+
+It comes from the catalog rows of the children, so it needs no class. These rows are leased like the table's own, and
+the delete commits only while they show no other link, and still have the indexes that it has searched.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import backend_of, conditions_of, snapshot_at
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.codec.tuples import prefix_range
+from pytikv.errors import TransactionAborted
+from pytikv.model.schema.catalog import link_refusals
+from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.index_forms import IndexForm
+from pytikv.model.schema.catalog.leases import LeasedCondition, Leases, View, due_among, is_alone, lease, renew
+from pytikv.model.schema.catalog.links import UNDATED, Link, encode_parts
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.catalog.table_catalog import Catalog
+from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.storage.key_encoding import Range
+from pytikv.model.storage.layout import shard_parts
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.registry import is_registered
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Referrer:
+    """A link to a table, with the key or index of the child that begins with its fields."""
+
+    link: Link
+    is_declared: bool
+    """Whether this program declares the link. Then `link.on_delete` is its own, and otherwise the stored one."""
+    index: str | None
+    """None is the key."""
+    descending: tuple[bool, ...]
+    shards: int
+    is_managed: bool = False
+    """Whether the child has a stored schema. A delete then needs no class for it."""
+
+    @staticmethod
+    def of(link: Link, index: str | None, form: IndexForm, rows: IndexForm, *, is_declared: bool) -> Referrer:
+        """Make one from the forms of the index and of the rows."""
+        descending = tuple(field.startswith("-") for field in form["fields"])
+        return Referrer(link, is_declared, index, descending, rows.get("shards", 0))
+
+    def ranges(self, key: Sequence[Any]) -> list[Range]:
+        """Return the entries or rows of the children of the parent with these key values, in one range per shard."""
+        child, parts = self.link.child, encode_parts(key, self.descending)
+        head = child.rows_head if self.index is None else child.index_head(self.index)
+        return [prefix_range(head + shard + parts) for shard in shard_parts(self.shards)]
+
+
+async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
+    """Return the links that a delete in this table must keep. The transaction commits only if there are no others.
+
+    Raises SchemaError if the children cannot be found, and TransactionAborted if the transaction is too old for that.
+    """
+    conditions, duty, found = conditions_of(txn), await catalog.duty(txn), list[Referrer]()
+    unknown = [child for child in duty.children if (catalog, child) not in conditions]
+    await renew(txn, due_children(txn, unknown))
+    for child in sorted(duty.children):
+        known = conditions.get((catalog, child))
+        if not isinstance(known, _NoOtherLinks):
+            known = _NoOtherLinks(backend_of(txn), catalog.declaration, duty.is_copy, child, txn.start_ts)
+            await known.look()
+            conditions[catalog, child] = known
+        found += known.referrers
+    return found
+
+
+def due_children(txn: AsyncTransaction, children: Iterable[Place]) -> list[Leases]:
+    """Return the leases that a delete should renew before it searches these tables."""
+    return due_among([Leases.of(backend_of(txn), child.catalog_key) for child in sorted(children)], txn.start_ts)
+
+
+def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: bool) -> dict[Link, bool]:
+    """Return the links from a child with this catalog row to a parent, and for each whether it is declared.
+
+    `is_copy`: the parent was restored under another name.
+    """
+    if row.schema:
+        # The links of a managed child need no declaration.
+        return {link: True for link in row.links_of(child) if link.target.place == parent.schema.place}
+    declaration = parent.child_at(child)
+    declared = [] if declaration is None else declaration.declared_links(row)
+    if child not in parent.children:
+        # The child names another object, which may be meant for another store. A stored link shows that it is not.
+        declared = [link for link in declared if link.among(row.links_of(child))]
+    declared = [link for link in declared if not row.is_detached(link, is_parent_copy=is_copy)]
+    links = {link: False for link in row.links_of(child) if not link.among(declared)} | dict.fromkeys(declared, True)
+    return {link: is_declared for link, is_declared in links.items() if link.target.place == parent.schema.place}
+
+
+def _has_lost_path(referrer: Referrer, old: View, new: View) -> bool:
+    """Tell whether the index of a referrer was dropped or rebuilt, so that a search may have missed children."""
+    since = old.row.paths(referrer.link).get(referrer.index)
+    return since is not None and new.value is not None and since != new.row.paths(referrer.link).get(referrer.index)
+
+
+class _NoOtherLinks(LeasedCondition):
+    """The condition of a delete's commit, for one child table."""
+
+    def __init__(self, backend: TxnBackend, parent: Declaration, is_copy: bool, child: Place, start_ts: int) -> None:
+        self._backend = backend
+        self._leases = Leases.of(backend, child.catalog_key)
+        self._parent = parent
+        self._is_copy = is_copy
+        self._child = child
+        self._declared = parent.child_at(child)
+        self._start_ts = start_ts
+        self.referrers: list[Referrer] = []
+
+    async def look(self) -> None:
+        """Find the links. Raises like `referrers`."""
+        view = await self._leases.view(self._backend, self._start_ts)
+        # The view may be older than the build of an index.
+        if not all(view.row.paths(link) for link in self._links(view)):
+            view = await self._leases.read(self._backend)
+        self.referrers, self._view = await self._find(view), view
+
+    async def renew(self) -> None:
+        view = await self._leases.view(self._backend, self.holds_until())
+        kept = [one.link for one in self.referrers if not _has_lost_path(one, self._view, view)]
+        if not all(one.link.among(kept) for one in await self._find(view)):
+            raise self._too_old()
+        self._view = view
+
+    def _links(self, view: View) -> dict[Link, bool]:
+        return links_between(self._child, view.row, self._parent, self._is_copy)
+
+    async def _find(self, view: View) -> list[Referrer]:
+        links = self._links(view)
+        found = [await self._referrer(view, link, is_declared) for link, is_declared in links.items()]
+        return [one for one in found if one is not None]
+
+    async def _referrer(self, view: View, link: Link, is_declared: bool) -> Referrer | None:
+        row, declared = view.row, self._declared
+        if view.value is None and await self._has_rows(self._start_ts):
+            row = self._leases.wiped_row() or row
+        paths = row.paths(link)
+        if not paths:
+            return await self._without_index(link, is_declared, is_managed=bool(row.schema))
+        usable = [name for name, since in paths.items() if since <= self._start_ts]
+        if not usable and await self._has_rows(self._start_ts):
+            raise self._too_old()
+        # Until a link is known, children are written that conflict with no delete. The search for orphans comes later.
+        is_known = link.known != UNDATED and (is_alone(self._backend) or link.known + lease() <= view.until)
+        if is_known and link.is_young(self._start_ts) and await self._has_rows(link.known):
+            raise self._too_old()
+        own = {None, *(declared.forms if declared else ())}
+        index = min(usable or paths, key=lambda name: name not in own)
+        found = Referrer.of(link, index, row.form_of(index), row.rows, is_declared=is_declared)
+        return dataclasses.replace(found, is_managed=True) if row.schema else found
+
+    async def _without_index(self, link: Link, is_declared: bool, *, is_managed: bool) -> Referrer | None:
+        if not is_declared and is_registered(self._child):
+            return None  # this release has taken the index out of use, and with it the link, as after a rollback
+        if await self._has_rows(self._start_ts):
+            raise link_refusals.no_index(link)
+        if is_managed or not is_declared or (declared := self._declared) is None:
+            return None
+        forms = [(None, declared.rows), *declared.forms.items()]
+        index, form = next(pair for pair in forms if link.is_served_by(pair[1]))
+        return Referrer.of(link, index, form, declared.rows, is_declared=True)
+
+    async def _has_rows(self, moment: int) -> bool:
+        return not await is_empty(snapshot_at(self._backend, moment), [prefix_range(self._child.rows_head)])
+
+    def _too_old(self) -> TransactionAborted:
+        return TransactionAborted(
+            f"the references of table {self._child.name!r} changed while the transaction ran, so it cannot delete rows "
+            f"of table {self._parent.schema.name!r}: retry it"
+        )

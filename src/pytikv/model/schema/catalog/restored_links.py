@@ -1,0 +1,81 @@
+"""What a restore or a copy does to the links of its tables. No I/O.
+
+A link keeps its state only if both its tables come back whole, from one moment and under their own names. The tables of
+any other link are a *torn pair*: the child may have rows whose parents are missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import NamedTuple
+
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.row import CatalogRow, is_catalog
+from pytikv.model.storage.place import Place
+
+Values = Mapping[bytes, bytes | None]
+"""Catalog rows by their keys."""
+
+
+class Pair(NamedTuple):
+    """Two tables with links between them."""
+
+    child: Place
+    parent: Place
+
+
+def torn_pairs(tables: Iterable[tuple[Place, bytes | None]], is_whole: Callable[[Place], bool]) -> set[Pair]:
+    """Return the torn pairs that some restored tables belong to, according to their catalog rows."""
+    pairs: set[Pair] = set()
+    for place, value in tables:
+        row = CatalogRow.decode(value)
+        pairs.update(Pair(place, link.target.place) for link in row.links_of(place))
+        pairs.update(Pair(child, place) for child in row.children)
+    return {pair for pair in pairs if not all(map(is_whole, pair))}
+
+
+def removed_links(place: Place, before: bytes | None, after: bytes | None) -> list[Link]:
+    """Return the links that a table loses if one catalog row replaces another."""
+    kept = CatalogRow.decode(after).links_of(place)
+    return [link for link in CatalogRow.decode(before).links_of(place) if not link.among(kept)]
+
+
+def before_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[bytes, bytes]:
+    """Return the changes after which no link of the pairs is ready. `values` has the rows that may be changed."""
+    rows = _decoded(pairs, values)
+    for child, parent in pairs:
+        if child in rows:
+            _distrust(rows[child], parent, now, is_new=False)
+        elif parent in rows:
+            rows[parent].children.discard(child)
+    return _changed(rows, values)
+
+
+def after_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[bytes, bytes]:
+    """Return the changes that make the links of the pairs unchecked, and known to the writers of their parents."""
+    rows = _decoded(pairs, values)
+    for child, parent in pairs:
+        if child not in rows:
+            continue
+        # A parent without a catalog row has no writers yet. The child's next writer creates that row.
+        children = rows[parent].children if parent in rows else set()
+        _distrust(rows[child], parent, now, is_new=child not in children)
+        if any(link.target.place == parent for link in rows[child].links_of(child)):
+            children.add(child)
+        else:
+            children.discard(child)
+    return _changed(rows, values)
+
+
+def _distrust(row: CatalogRow, parent: Place, now: int, *, is_new: bool) -> None:
+    row.distrust(now, lambda link: link.target.place == parent, is_new=is_new)
+
+
+def _decoded(pairs: Collection[Pair], values: Values) -> dict[Place, CatalogRow]:
+    stored = {place: values.get(place.catalog_key) for pair in pairs for place in pair}
+    return {place: CatalogRow.decode(value) for place, value in stored.items() if is_catalog(value)}
+
+
+def _changed(rows: Mapping[Place, CatalogRow], values: Values) -> dict[bytes, bytes]:
+    by_key = {place.catalog_key: row for place, row in rows.items()}
+    return {key: row.encode() for key, row in by_key.items() if row != CatalogRow.decode(values[key])}

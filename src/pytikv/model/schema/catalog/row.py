@@ -1,0 +1,302 @@
+"""The catalog row of a table as data: the states of its indexes, and the progress of maintenance work. No I/O.
+
+    missing --build_index--> building --all rows seen--> ready
+       ^                        |                          |
+       +------- leaving <-------+--------------------------+    drop_index, or a failed build
+
+Readers use only indexes that are `ready`. Writers maintain all that are *live*: building, ready or leaving. Whoever
+makes a step waits for a lease (see `leases`) before the next one, so no two programs are ever two steps apart.
+
+The fact that no row is older than a version of the class is kept like an index, under the name `version_mark(n)`.
+pytikv 0.6 and earlier build such marks. They also write `outdated`, `upgraded`, `noted`, `description`, `memory` and
+`facts`. This version reads these members (`automatic.earlier`), and carries them until the table's first migration is
+finished, because a process of an earlier version may still rely on them.
+
+docs/reference/table-format.md describes the stored JSON.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from collections.abc import Callable
+from typing import Any, Final
+
+from pytikv.model.schema.catalog.index_forms import IndexForm
+from pytikv.model.schema.catalog.links import Link, place_in, place_text
+from pytikv.model.schema.definition.stored_description import without_empty
+from pytikv.model.storage.place import Place
+
+READY: Final = "ready"
+BUILDING: Final = "building"
+LEAVING: Final = "leaving"
+MISSING: Final = "missing"
+_OPTIONAL: Final = ("began", "outdated", "upgraded", "renamed", "noted", "foreign")
+"""The dicts of a row that are stored as they are, unless they are empty."""
+MAX_WRITERS: Final = 8
+"""The most programs that `memory` lists. A further one would write without a trace."""
+_OF_ALL_ROWS: Final = frozenset({"lacking", "filling"})
+"""The facts that hold only while all writers keep them."""
+_PROTOBUF_SCHEMA: Final = "protobuf_schema"
+"""The member that has the digest of a protobuf table's schema, until the first `finish` shuts earlier versions out.
+
+pytikv 0.5 and 0.6 refuse a protobuf class if the member `schema` is set. They ignore this one, and keep it.
+"""
+_SEAL: Final = "sealed"
+"""A member of `memory` with the digest of the description that the facts refer to.
+
+Earlier versions of pytikv do not update the facts. They drop this member when they record a writer, so its absence
+shows that the facts may be incomplete.
+"""
+
+
+def version_mark(version: int) -> str:
+    """Return the name for the fact that no row is older than `version`. No index can have this name."""
+    return f"@{version}"
+
+
+def marked_version(name: str) -> int:
+    """Return the version of a mark, or 0 for the name of an index."""
+    return int(name[1:]) if name.startswith("@") else 0
+
+
+@dataclasses.dataclass(slots=True)
+class CatalogRow:
+    """The decoded row.
+
+    Attributes:
+        indexes: The states of indexes and version marks.
+        work: The positions of unfinished walks.
+        since: A timestamp at which an index was complete. Older snapshots cannot use the index.
+        rows: The form of the rows, or empty if unknown.
+        forms: The form of each index's entries.
+        began: When an index began building or leaving. It tells one such period from the next.
+        outdated: Why a writer could not maintain an index.
+        upgraded: The version whose upgrade was seen to change the entries of an index.
+        renamed: The old names that a release has declared, each with the stored name that replaced it.
+        noted: The versions below which writers of earlier versions leave notes, each with the timestamp from which on
+            all of them do, or 0 if that is not known yet.
+        foreign: The indexes whose text keys belong to the table that this one is a copy of, each with its name.
+        description: The digest of the stored description (see `stored_description`), or empty.
+        stored_memory: What earlier versions have recorded of the table's classes, as JSON.
+        links: The references to parents. In a copy that an earlier version has made, they are the original's.
+        children: The tables that have links to this one.
+        original: The name of the table that this one was restored from, until a migration stores a link for it.
+        unknown: Members that a later release wrote.
+        stored_facts: What earlier versions knew of the contents of the rows, as JSON.
+        schema: The digest of the stored schema (see `stored_schema`). Empty until the first write.
+        lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lock_out`.
+        is_protobuf: Whether that schema is of protobuf messages; see `_PROTOBUF_SCHEMA`.
+        is_automatic: Whether a write has stored the schema, and no migration owns the table yet.
+        new_fields: The stored names of fields that programs with an older lease may not know. Their `put` would erase
+            these fields, so a writer of one first waits for a lease, and then empties the list.
+        closed: Why programs must refuse the table; see `closed_tables`.
+    """
+
+    indexes: dict[str, str]
+    work: dict[str, bytes]
+    since: dict[str, int] = dataclasses.field(default_factory=dict)
+    rows: IndexForm = dataclasses.field(default_factory=dict)
+    forms: dict[str, IndexForm] = dataclasses.field(default_factory=dict)
+    began: dict[str, int] = dataclasses.field(default_factory=dict)
+    outdated: dict[str, str] = dataclasses.field(default_factory=dict)
+    upgraded: dict[str, int] = dataclasses.field(default_factory=dict)
+    renamed: dict[str, str] = dataclasses.field(default_factory=dict)
+    noted: dict[str, int] = dataclasses.field(default_factory=dict)
+    foreign: dict[str, str] = dataclasses.field(default_factory=dict)
+    description: str = ""
+    stored_memory: dict[str, Any] = dataclasses.field(default_factory=dict)
+    links: list[Link] = dataclasses.field(default_factory=list)
+    children: set[Place] = dataclasses.field(default_factory=set)
+    original: str = ""
+    unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
+    stored_facts: dict[str, Any] = dataclasses.field(default_factory=dict)
+    schema: str = ""
+    lockout: str = ""
+    closed: str = ""
+    is_protobuf: bool = dataclasses.field(default=False, compare=False)
+    is_automatic: bool = False
+    new_fields: list[str] = dataclasses.field(default_factory=list)
+
+    @staticmethod
+    def decode(value: bytes | None) -> CatalogRow:
+        """Decode a stored value. None gives an empty row."""
+        held = json.loads(value) if value else {}
+        lockout = unlock(held)
+        marks = {version_mark(int(version)): state for version, state in held.pop("versions", {}).items()}
+        indexes = held.pop("indexes", {}) | marks
+        work = {name: bytes.fromhex(at) for name, at in held.pop("work", {}).items()}
+        others = {name: held.pop(name, {}) for name in ("since", "rows", "forms", *_OPTIONAL)}
+        description, memory, facts = held.pop("description", ""), held.pop("memory", {}), held.pop("facts", {})
+        # An earlier version may have written rows without updating the facts. Any row may lack any field then.
+        if memory.pop(_SEAL, None) != description or len(memory.get("writers", ())) >= MAX_WRITERS:
+            facts = {name: fact for name, fact in facts.items() if name not in _OF_ALL_ROWS}
+        others.update(stored_memory=memory, stored_facts=facts)
+        others["links"] = list(map(Link.decode, held.pop("links", ())))
+        others["children"] = set(map(place_in, held.pop("children", ())))
+        others["closed"] = held.pop("closed", "")
+        others["is_automatic"] = held.pop("automatic", False)
+        others["new_fields"] = held.pop("new_fields", [])
+        others["original"] = held.pop("original", "")
+        others["is_protobuf"] = _PROTOBUF_SCHEMA in held and "schema" not in held
+        others["schema"] = held.pop("schema", held.pop(_PROTOBUF_SCHEMA, ""))
+        return CatalogRow(indexes, work, **others, description=description, lockout=lockout, unknown=held)
+
+    def encode(self) -> bytes:
+        """Return the value to store."""
+        states = sorted(self.indexes.items())
+        held: dict[str, Any] = {
+            "indexes": dict(sorted(self.index_states.items())),
+            "since": dict(sorted(self.since.items())),
+            "work": {name: at.hex() for name, at in sorted(self.work.items())},
+            "rows": self.rows,
+            "forms": self.forms,
+        }
+        optional: dict[str, Any] = {
+            "versions": {str(marked_version(name)): state for name, state in states if marked_version(name)},
+            **{name: getattr(self, name) for name in _OPTIONAL},
+            "description": self.description,
+            "memory": self.stored_memory
+            | ({_SEAL: self.description} if self.stored_facts.keys() & _OF_ALL_ROWS else {}),
+            "facts": self.stored_facts,
+            "links": [link.encode() for link in self.links],
+            "children": sorted(map(place_text, self.children)),
+            "original": self.original,
+            "closed": self.closed,
+            _PROTOBUF_SCHEMA if self.is_protobuf and not self.lockout else "schema": self.schema,
+            "automatic": self.is_automatic,
+            "new_fields": self.new_fields,
+        }
+        held |= without_empty(optional) | self.unknown
+        if self.lockout:
+            lock_out(held, self.lockout)
+        return json.dumps(held, default=sorted).encode()
+
+    @property
+    def index_states(self) -> dict[str, str]:
+        """Like `indexes`, without the version marks."""
+        return {name: state for name, state in self.indexes.items() if not marked_version(name)}
+
+    def live(self) -> list[str]:
+        """Return the indexes and marks that every writer must maintain."""
+        return [name for name, state in self.indexes.items() if state != MISSING]
+
+    def missing(self) -> list[str]:
+        """Return the listed indexes and marks that no writer maintains."""
+        return [name for name, state in self.indexes.items() if state == MISSING]
+
+    def oldest_version(self, moment: int) -> int:
+        """Return a version that all rows had reached at a timestamp, or 0."""
+        ready = [name for name, state in self.indexes.items() if state == READY and self.since.get(name, 0) <= moment]
+        return max(map(marked_version, ready), default=0)
+
+    def is_in(self, name: str, state: str, began: int) -> bool:
+        """Tell whether an index is still in the state that it entered at `began`."""
+        return self.indexes.get(name) == state and self.began.get(name) == began
+
+    def enter(self, name: str, state: str, now: int) -> int:
+        """Let an index begin building or leaving, unless it has. Return when it began."""
+        if self.indexes.get(name) != state:
+            self.reset(name, state)
+        return self.began.setdefault(name, now)
+
+    def reset(self, name: str, state: str) -> None:
+        """Set the state of an index, and remove what belongs to its former state."""
+        self.indexes[name] = state
+        self.since.pop(name, None)
+        self.began.pop(name, None)
+        self.work.pop(f"build {name}", None)
+        if state in (BUILDING, READY):
+            self.outdated.pop(name, None)
+
+    def forget(self, name: str) -> None:
+        """Remove an index from the row."""
+        self.reset(name, MISSING)
+        for held in (self.indexes, self.forms, self.outdated, self.upgraded):
+            held.pop(name, None)
+
+    def links_of(self, place: Place) -> list[Link]:
+        """Return the links, if this is the row of the table for which they were stored."""
+        return [link for link in self.links if link.child == place]
+
+    def is_detached(self, declared: Link, *, is_parent_copy: bool) -> bool:
+        """Tell whether this is a copy, and a link that only a program declares leads from it to a live table.
+
+        A delete ignores such a link, or it would take the rows from the copy that are there to undo it.
+        """
+        if declared.among(self.links) or declared.child == declared.target.place:
+            return False
+        is_copied = any(one.child != declared.child and one.target == declared.target for one in self.links)
+        return is_copied or (bool(self.original) and not is_parent_copy)
+
+    def paths(self, link: Link) -> dict[str | None, int]:
+        """Return the key (None) and the ready indexes that find a link's children, each with its `since`."""
+        paths: dict[str | None, int] = {None: 0} if link.is_served_by(self.rows) else {}
+        for name, form in self.forms.items():
+            if self.indexes.get(name) == READY and link.is_served_by(form):
+                paths[name] = self.since.get(name, 0)
+        return paths
+
+    def form_of(self, index: str | None) -> IndexForm:
+        """Return the form of an index, or of the rows (None)."""
+        return self.rows if index is None else self.forms[index]
+
+    def trusts(self, link: Link) -> bool:
+        """Tell whether a stored link was checked, and deletes could find its children ever since."""
+        return link.since > 0 and any(since <= link.since for since in self.paths(link).values())
+
+    def distrust(self, now: int, is_chosen: Callable[[Link], bool], *, is_new: bool = False) -> None:
+        """Let some links begin an unchecked period. `is_new`: some writers may not know them."""
+        self.links = [link.unchecked(now, is_new=is_new) if is_chosen(link) else link for link in self.links]
+
+    def store_link(self, link: Link, now: int) -> None:
+        """Add a link, or let it replace the one like it. It stays ready if that one was."""
+        old = link.among(self.links)
+        if old is None or old.target != link.target:
+            new = link.unchecked(now, is_new=True)
+        elif old.since and not self.trusts(old):
+            new = link.in_state_of(old).unchecked(now)
+        else:
+            new = link.in_state_of(old)
+        self.links = [new if one is old else one for one in self.links] if old else [*self.links, new]
+
+
+def is_catalog(value: bytes | None) -> bool:
+    """Tell whether a value is a catalog row."""
+    try:
+        return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
+    except (ValueError, TypeError, LookupError, AttributeError):
+        return False
+
+
+# --- lockout ----------------------------------------------------------------------------------------------------------
+# The stored form of a catalog row that pytikv 0.2 to 0.4 refuse.
+#
+# These versions know no schemas, and ignore unknown members. But they refuse a table whose shards are not the declared
+# ones, and their error shows the stored value. So a text takes the place of the number.
+#
+# They would take over an empty table whatever its shards. `Place.lockout_key` keeps a table from looking empty to them.
+# Text keys have no room for such a key, so there a value in `renamed` makes the takeover fail before it writes.
+
+_NOTICE: Final = "this table has migrations and needs a pytikv later than 0.4"
+_NO_FIELD: Final = "@lockout"
+
+
+def lock_out(members: dict[str, Any], keys: str) -> None:
+    """Change the JSON object of a row. `keys` is the style of the table's keys."""
+    members["lockout"] = {"keys": keys, "shards": members["rows"].get("shards", 0)}
+    members["rows"] = {**members["rows"], "shards": _NOTICE}
+    if keys == "text":
+        members["renamed"] = {**members.get("renamed", {}), _NO_FIELD: [_NOTICE]}
+
+
+def unlock(members: dict[str, Any]) -> str:
+    """Undo `lock_out`, and return its argument. Return an empty text for any other row."""
+    lockout = members.pop("lockout", None)
+    if lockout is None:
+        return ""
+    members["rows"].pop("shards", None)
+    if lockout["shards"]:
+        members["rows"]["shards"] = lockout["shards"]
+    members.get("renamed", {}).pop(_NO_FIELD, None)
+    return str(lockout["keys"])

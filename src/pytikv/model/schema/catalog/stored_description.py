@@ -1,0 +1,14 @@
+"""Read the description of a table that pytikv 0.6 or earlier has written."""
+
+from __future__ import annotations
+
+from pytikv.client.txn.for_tables.access import Reader
+from pytikv.model.schema.definition.description import Description
+from pytikv.model.schema.definition.stored_description import decode
+from pytikv.model.storage.place import Place
+
+
+async def read_stored(reader: Reader, place: Place) -> Description | None:
+    """Return the stored description of a table, or None. Raises SchemaError if it cannot be decoded."""
+    value = await reader.get(place.description_key)
+    return None if value is None else decode(value, place)

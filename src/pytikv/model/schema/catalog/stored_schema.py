@@ -1,0 +1,49 @@
+"""Read and store the schema of a managed table.
+
+It has a key of its own, because programs read the catalog row again and again. That row has only its digest, so the
+lease of the row also covers the schema.
+"""
+
+from __future__ import annotations
+
+from typing import cast
+
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import Reader
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.model.errors import SchemaError
+from pytikv.model.schema.catalog.leases import Leases, View
+from pytikv.model.schema.catalog.row import CatalogRow
+from pytikv.model.schema.definition.schema import StoredSchema
+from pytikv.model.schema.definition.stored_form import decode, digest_of, encode
+from pytikv.model.storage.place import Place
+
+
+async def read_schema(reader: Reader, place: Place) -> StoredSchema | None:
+    """Return the stored schema of a table, or None. Raises SchemaError if it cannot be decoded."""
+    value = await reader.get(place.schema_key)
+    return None if value is None else decode(value, place)
+
+
+async def write_schema(txn: AsyncTransaction, row: CatalogRow, schema: StoredSchema) -> None:
+    """Store a schema, and name it in a catalog row. The caller writes the row, and then waits for the leases."""
+    await txn.put(schema.place.schema_key, encode(schema))
+    row.schema = digest_of(schema)
+    row.is_protobuf = schema.codec == "protobuf"
+
+
+async def schema_in(backend: TxnBackend, place: Place, view: View) -> StoredSchema:
+    """Return the schema that a view of a managed table's row names. Concurrent callers share one read."""
+    leases, digest = Leases.of(backend, place.catalog_key), view.row.schema
+    last_digest, last = leases.last_schema
+    if last_digest == digest:
+        return cast("StoredSchema", last)
+    value = await leases.value_at(backend, view, place.schema_key)
+    schema = None if value is None else decode(value, place)
+    if schema is None or digest_of(schema) != digest:
+        raise SchemaError(
+            f"table {place.name!r} does not have the schema that its catalog names: if it is being restored or "
+            "dropped, let that finish. Otherwise restore a backup"
+        )
+    leases.last_schema = (digest, schema)
+    return schema

@@ -1,0 +1,385 @@
+"""The catalog of a table, as its readers and writers consult it.
+
+An index is right, or a query that needs it raises SchemaError. Three parts ensure that:
+
+* A reader uses an index only if a view of the catalog row (`leases`) shows it as ready at the reader's timestamp.
+  A reader that upgrades rows uses no index while a row may await an upgrade.
+  A serializable commit reads the index again, so the index must still be ready then.
+* A writer takes its `Duty` from a view at its first write. Its commit checks the catalog again if the view has run
+  out (`_Guard`).
+* Whoever changes the row waits for the views of others to run out (`transitions`). Nobody changes it in a copy that
+  follows, whose writers would not see that (`followed`).
+
+The catalog's `rules` decide whether the declaration may read and write at all. The catalog row is read outside the
+caller's transaction, at most about once in a lease for each connection, so it causes no conflicts.
+"""
+
+from __future__ import annotations
+
+import functools
+import weakref
+from collections.abc import Callable
+from typing import Final
+
+from pytikv._support.properties import cached_property
+from pytikv.client.txn.backend.interface import TxnBackend
+from pytikv.client.txn.for_tables.access import (
+    Reader,
+    backend_of,
+    conditions_of,
+    fixed_ts,
+    has_writes,
+    is_serializable,
+    read_ts,
+    reads_before,
+    reads_newest,
+    snapshot_at,
+)
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import TransactionAborted
+from pytikv.model.errors import SchemaError
+from pytikv.model.schema.catalog.advice import CONVERT_ROWS
+from pytikv.model.schema.catalog.duties import Declaration, Duty, IndexStatus
+from pytikv.model.schema.catalog.ignored_rules import IgnoredRules
+from pytikv.model.schema.catalog.leases import LeasedCondition, Leases, RowCondition, View
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
+from pytikv.model.schema.catalog.rules import RecordChecks, Rules
+from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.observe.redaction import free_of_values
+from pytikv.settings.strictness import Hazard, report
+from pytikv.types import MAX_TIMESTAMP
+
+_UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade may change its values in rows that are not converted yet")
+
+
+class Catalog:
+    """The catalog of one declared table. Threads and tasks may share it. It calls `make_rules` at its first use."""
+
+    _ends_with_adoption = False
+    """Whether another catalog serves the class once the table has a stored schema."""
+
+    def __init__(self, declaration: Declaration, make_rules: Callable[[Catalog], Rules]) -> None:
+        self.declaration = declaration
+        self.key = declaration.layout.catalog_key
+        self._schema = declaration.schema
+        self._make_rules = make_rules
+        self.ignored: IgnoredRules | None = None
+        """The SQL rules of the class that have no effect."""
+        self.record_checks: RecordChecks | None = None
+        """What reads must check. Only a class with validators has any, so other tables pay nothing."""
+        self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
+        """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
+        self._fitting: tuple[Callable[[], object], Leases, View | None] = (lambda: None, Leases(b""), None)
+        """The backend, its leases and the view that `_view` has last found to fit."""
+        names = (sorted(declaration.stored_names), declaration.renamed)
+        self.identity = repr((declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names))
+        self.forget_duty()
+
+    @cached_property
+    def rules(self) -> Rules:
+        """The rules that apply to the declaration."""
+        # Threads that come here at once must get the same object.
+        rules: Rules = vars(self).setdefault("rules", self._make_rules(self))
+        return rules
+
+    def add_link(self, link: Link, parent: Catalog) -> None:
+        """Add a reference to the declarations of this table and its parent."""
+        others = {one: its for one, its in self.declaration.parents.items() if one.fields != link.fields}
+        self.declaration.parents = others | {link: parent.declaration}
+        parent.declaration.children[self._schema.place] = self.declaration
+        self.forget_duty()
+        parent.forget_duty()
+
+    def forget_duty(self) -> None:
+        """Compute the duty again at the next write."""
+        declaration = self.declaration
+        # One table may serve several stores in turn, as in a copy.
+        self._duties = functools.lru_cache(maxsize=4)(lambda value: declaration.duty(CatalogRow.decode(value)))
+
+    def duty_of(self, view: View) -> Duty:
+        """Return what writers must maintain according to a view."""
+        return self._duties(view.value)
+
+    def _report_ignored(self, backend: TxnBackend) -> None:
+        if self.ignored is not None:
+            self.ignored.report(strict=backend.config.strict)
+
+    async def _view(self, backend: TxnBackend, moment: int) -> View:
+        """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""
+        last_backend, leases, view = self._fitting
+        if view is not None and last_backend() is backend and leases.cached(moment) is view:
+            return view
+        self._report_ignored(backend)
+        leases = Leases.of(backend, self.key)
+        view = leases.cached(moment) or await leases.view(backend, moment)
+        if await self.rules.fits(backend, view):
+            leases.introduced.add(self.identity)
+            self._fitting = (weakref.ref(backend), leases, view)
+            return view
+        return await self.load(backend)
+
+    async def load(self, backend: TxnBackend) -> View:
+        """Return the row as it is now. Raises SchemaError like `_view`."""
+        self._report_ignored(backend)
+        leases = Leases.of(backend, self.key)
+        view = await leases.read(backend)
+        await self.rules.refuse_misfit(backend, view)
+        leases.introduced.add(self.identity)
+        return view
+
+    def refuse_moved(self, change: str) -> None:
+        """Raise SchemaError unless the result of `Declaration.moved` is empty."""
+        if change.startswith("groups"):
+            error = SchemaError(
+                f"table {self._schema.name!r} has rows that another release stored with other groups ({change}): "
+                "declare the group in this release too"
+            )
+            raise free_of_values(error)
+        if change:
+            error = SchemaError(
+                f"table {self._schema.name!r} has rows that were stored with another key or other shards "
+                f"({change}): declare it as before, or give the new table another name or prefix and copy the rows"
+            )
+            raise free_of_values(error)
+
+    # --- writers ------------------------------------------------------------------------------------------------------
+
+    def known_duty(self, txn: AsyncTransaction) -> Duty | None:
+        """Like `duty`, if that needs no request. Otherwise return None."""
+        conditions = conditions_of(txn)
+        if isinstance(guard := conditions.get(self), _Guard):
+            return guard.duty
+        backend = backend_of(txn)
+        if self.ignored is not None:
+            # A view of this connection with `strict=False` may have prepared the writes.
+            self.ignored.report(strict=backend.config.strict)
+        leases = Leases.of(backend, self.key)
+        view = leases.cached(txn.start_ts)
+        if view is None or self.identity not in leases.introduced:
+            return None
+        duty = self.rules.known_duty(view, self.duty_of(view))
+        if duty is None or duty.schema != self.declaration.digest:
+            return None
+        conditions[self] = _Guard(self, backend, leases, view, duty)
+        return duty
+
+    async def duty(self, txn: AsyncTransaction) -> Duty:
+        """Return what the writes of a transaction must maintain. It commits only if that is still enough."""
+        if (duty := self.known_duty(txn)) is not None:
+            return duty
+        backend = backend_of(txn)
+        view = await self._view(backend, txn.start_ts)
+        view, duty = await self.rules.prepare_writes(backend, view, self.duty_of(view))
+        if duty.schema != self.declaration.digest:
+            raise _changed("schema", self._schema.name)
+        conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, duty)
+        return duty
+
+    async def read(self, txn: AsyncTransaction) -> CatalogRow:
+        """Read the row in a transaction. A pessimistic transaction locks it."""
+        return CatalogRow.decode(await (txn.get_for_update(self.key) if txn.is_pessimistic else txn.get(self.key)))
+
+    async def write(self, txn: AsyncTransaction, row: CatalogRow) -> None:
+        """Write the row in a transaction, after the transaction's other writes to the table."""
+        await txn.put(self.key, row.encode())
+        # Any other change of the row now conflicts with the transaction, so its guard needs no lease.
+        guard = conditions_of(txn).pop(self, None)
+        if isinstance(guard, _Guard):
+            guard.check(self.declaration.duty(row))
+
+    # --- readers ------------------------------------------------------------------------------------------------------
+
+    async def require(self, txn: Reader, index: str, *, asks_again: bool = True) -> None:
+        """Raise SchemaError unless a reader may use an index. `asks_again`: read the catalog before raising."""
+        backend, moment = backend_of(txn), await read_ts(txn)
+        view = await self._view(backend, moment)
+        error = await self._refusal(backend, view, index, moment)
+        if error is not None and asks_again:
+            view = await self.load(backend)
+            error = await self._refusal(backend, view, index, moment)
+        if error is not None:
+            raise error
+        if isinstance(txn, AsyncTransaction) and is_serializable(txn) and (self, index) not in conditions_of(txn):
+            conditions_of(txn)[self, index] = self._stays_ready(backend, view, index)
+
+    def may_search(self, txn: Reader, index: str) -> bool:
+        """Tell whether `require` is known to pass, and has nothing to note. Every query by an index asks this."""
+        backend, leases, view = self._fitting
+        moment = fixed_ts(txn, backend())
+        if moment is None or view is None or leases.cached(moment) is not view or self.declaration.upgrades_to:
+            return False
+        since = self._duties(view.value).usable.get(index)
+        if since is None or since > moment:
+            return False
+        return not (isinstance(txn, AsyncTransaction) and is_serializable(txn)) or (self, index) in conditions_of(txn)
+
+    def _stays_ready(self, backend: TxnBackend, view: View, index: str) -> RowCondition:
+        """Return the condition that writers have maintained an index ever since a view."""
+        since = self.duty_of(view).usable.get(index)
+
+        def is_ready(later: View) -> bool:
+            # The catalog row is gone if somebody has deleted the whole table, as test suites do.
+            if later.value in (None, view.value):
+                return True
+            # The first write of a new table makes its indexes ready from the beginning.
+            return self.duty_of(later).usable.get(index) == (since or 0)
+
+        failure = (
+            f"index {index!r} of table {self._schema.name!r} was taken out of use while the transaction ran, so the "
+            "transaction was rolled back: retry it"
+        )
+        condition = RowCondition(backend, self.key, is_ready, failure)
+        condition.trust(view)
+        return condition
+
+    def may_read(self, txn: Reader) -> bool:
+        """Tell whether `require_table` is known to pass. Every read by key asks this, so it is kept short."""
+        backend, leases, until, generation = self._readable
+        return reads_before(txn, backend(), until) and generation == leases.generation
+
+    async def require_table(self, txn: Reader) -> None:
+        """Raise SchemaError if the declaration would misread the rows. Writes nothing."""
+        if self.may_read(txn):
+            return
+        backend = backend_of(txn)
+        self._report_ignored(backend)
+        leases = Leases.of(backend, self.key)
+        view = await leases.view_for(txn)
+        if view.row.schema and self._ends_with_adoption:
+            # The table was adopted during this read, which changes no row. The next read is bound to its schema.
+            return
+        if await self.rules.fits(backend, view):
+            self._readable = (weakref.ref(backend), leases, view.until, view.generation)
+        else:
+            await self.rules.refuse_misfit(backend, await leases.read(backend))
+
+    async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
+        since = self.duty_of(view).usable.get(index)
+        if since is None and await self._is_new(backend, view, moment):
+            # Reads never write, so the index becomes ready only with the first write.
+            since = 0
+        if since is None:
+            return self._not_ready(view.row, index, self.declaration.status(view.row, index))
+        if since > moment and not await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything()):
+            return SchemaError(
+                f"index {index!r} of table {self._schema.name!r} was built after this transaction or snapshot began: "
+                "begin a new one"
+            )
+        if self._awaits_upgrade(view.row, moment):
+            return self._not_ready(view.row, index, _UNMIGRATED)
+        return None
+
+    def _awaits_upgrade(self, row: CatalogRow, moment: int) -> bool:
+        """Return True if the declaration has upgrades that a row may have needed at a timestamp."""
+        version = self.declaration.upgrades_to
+        return bool(version) and row.oldest_version(moment) < version
+
+    async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
+        """Tell whether the first use of the table makes all its indexes ready."""
+        if view.value is None and (self._schema.is_text or self._was_wiped(backend)):
+            return True
+        return await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything())
+
+    def _was_wiped(self, backend: TxnBackend) -> bool:
+        """Return True if a test suite has deleted the catalog row, in which all declared indexes were ready."""
+        row = Leases.of(backend, self.key).wiped_row()
+        return row is not None and all(self.declaration.state(row, name) == READY for name in self._schema.indexes)
+
+    def _not_ready(self, row: CatalogRow, index: str, status: IndexStatus) -> SchemaError:
+        state = "out of date" if status.state in ("outdated", "unmigrated") else self.declaration.state(row, index)
+        build = f"run table.build_index(db, {index!r}) or pytikv table build-index"
+        advice = f"To build it, {build}"
+        if status is _UNMIGRATED:
+            advice = f"To convert them, {CONVERT_ROWS}"
+        table = self._schema.name
+        error = SchemaError(f"index {index!r} of table {table!r} is {state}, because {status.reason}. {advice}")
+        return free_of_values(error)
+
+    async def doubt(self, txn: Reader, index: str) -> None:
+        """Report an entry that does not match its row."""
+        if reads_newest(txn) or has_writes(txn):
+            return  # the row may have changed since the entry was read
+        backend = backend_of(txn)
+        doubted = Leases.of(backend, self.key).doubted
+        if backend.config.strict or index not in doubted:
+            text = self._wrong_entry(index)
+            error = SchemaError(f"{text}. To read past such entries, use db.with_options(strict=False)")
+            report(Hazard.WRONG_ENTRY, free_of_values(error), strict=backend.config.strict, text=text)
+            doubted.add(index)
+
+    def _wrong_entry(self, index: str) -> str:
+        return (
+            f"index {index!r} of table {self._schema.name!r} has an entry that does not match its row, so queries "
+            "may also miss rows: call table.check(db, repair=True)"
+        )
+
+    # --- reports ------------------------------------------------------------------------------------------------------
+
+    async def states(self, backend: TxnBackend) -> dict[str, str]:
+        """Return the current state of every declared index: READY, BUILDING or MISSING."""
+        if not self._schema.indexes:
+            return {}
+        view = await self.load(backend)
+        row = view.row
+        states = {name: self.declaration.state(row, name) for name in self._schema.indexes}
+        if set(states.values()) != {READY} and await self._is_new(backend, view, None):
+            return dict.fromkeys(states, READY)
+        return states | dict.fromkeys(self._unmigrated(row), MISSING)
+
+    async def report(self, backend: TxnBackend) -> dict[str, IndexStatus]:
+        """Return the status of the declared indexes, and of those that only the store has. Writes nothing."""
+        view = await Leases.of(backend, self.key).read(backend)
+        names = [*self._schema.indexes, *view.row.index_states]
+        report = {name: self.declaration.status(view.row, name) for name in names}
+        unmigrated = self._unmigrated(view.row)
+        moved = self.declaration.moved(view.row)
+        is_ready = not moved and all(report[name].state == "ready" for name in self._schema.indexes)
+        if not is_ready and await self._is_new(backend, view, None):
+            report |= dict.fromkeys(self._schema.indexes, IndexStatus("ready"))
+        else:
+            self.refuse_moved(moved)
+        return report | dict.fromkeys(unmigrated, _UNMIGRATED)
+
+    def _unmigrated(self, row: CatalogRow) -> list[str]:
+        """Return the ready indexes that an upgrade may change."""
+        if not self._awaits_upgrade(row, MAX_TIMESTAMP):
+            return []
+        return [name for name in self._schema.indexes if row.indexes.get(name) == READY]
+
+
+class _Guard(LeasedCondition):
+    """The condition of a writer's commit: its duty has not grown."""
+
+    __slots__ = ("_backend", "_catalog", "duty")
+
+    def __init__(self, catalog: Catalog, backend: TxnBackend, leases: Leases, view: View, duty: Duty) -> None:
+        self._catalog = catalog
+        self._backend = backend
+        self._leases = leases
+        self._view = view
+        self.duty = duty
+
+    async def renew(self) -> None:
+        view = await self._leases.view(self._backend, self.holds_until())
+        is_wiped = self._view.row.is_automatic and not view.row.schema and not view.row.description
+        if is_wiped and self.duty.live.issuperset(view.row.index_states):
+            # A test suite has deleted all keys. The next write stores the schema again.
+            self._view = view._replace(row=self._view.row)
+            return
+        self.check(self._catalog.duty_of(view))
+        self._view = view
+
+    def check(self, duty: Duty) -> None:
+        """Raise TransactionAborted if the writes do not fulfil a later duty."""
+        table = self._catalog.declaration.schema.name
+        if duty.schema != self.duty.schema:
+            raise _changed("schema", table)
+        if not self.duty.covers(duty):
+            raise _changed("indexes or references" if duty.links or duty.children else "indexes", table)
+
+
+def _changed(what: str, table: str) -> TransactionAborted:
+    return TransactionAborted(
+        f"the {what} of table {table!r} changed while the transaction ran, so it was rolled back: retry it"
+    )

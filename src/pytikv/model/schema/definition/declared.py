@@ -1,0 +1,115 @@
+"""The schema that a table's declaration amounts to. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from pytikv.model.errors import SchemaError
+from pytikv.model.records.classes import Records
+from pytikv.model.records.plain import model_form
+from pytikv.model.schema.definition import rules
+from pytikv.model.schema.definition.field_types import NULL
+from pytikv.model.schema.definition.fields import Field, by_name
+from pytikv.model.schema.definition.hints import fields_of, tag_of, with_implied_missing
+from pytikv.model.schema.definition.messages import message_fields
+from pytikv.model.schema.definition.schema import Reference, StoredSchema
+from pytikv.model.schema.definition.types import arms_of, union
+from pytikv.model.storage.table_schema import DeclaredTable
+
+
+def schema_of(table: Any) -> StoredSchema:
+    """Return the schema of a `Table`; see `declared_schema`."""
+    options = {**table._options, "version": table.version}  # noqa: SLF001 (they are no part of a table's public names)
+    return declared_schema(table.schema, table.rows.records, options)
+
+
+def declared_schema(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema:
+    """Return the schema of a declaration, from its checked parts and the arguments of its `Table`.
+
+    The missing value of a field is its constant default. Raises SchemaError for what a schema cannot express.
+    """
+    for reason in _refusals(table, records, options):
+        raise SchemaError(f"table {table.name!r} cannot have migrations, because {reason}")
+    cls: Any = records.cls
+    is_message = records.kind == "protobuf"
+    fields = message_fields(cls.DESCRIPTOR) if is_message else fields_of(records.view)
+    return StoredSchema(
+        name=table.name,
+        prefix=table.prefix,
+        keys=table.place.keys,
+        key=table.key,
+        shards=table.shards,
+        codec=options["codec"] or records.default_codec,
+        compress=bool(options["compress"]),
+        version=options.get("version", 0),
+        tag=tag_of(records.cls),
+        has_extras=bool(cls.DESCRIPTOR.extension_ranges) if is_message else records.has_extras,
+        fields=by_name(_field(field, table, options) for field in fields.values()),
+        indexes=dict(table.indexes),
+        checks=dict(table.checks),
+        refs=tuple(sorted(_reference(names, ref, table) for names, ref in options["refs"].items())),
+        revision=options["revision"],
+        updated=options["updated"],
+        expires=table.expires,
+        ids=options["ids"] and options["ids"].blocks.name,
+    )
+
+
+def schema_of_fields(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema | None:
+    """Like `declared_schema`, without indexes, checks and upgrades. None if no schema can express even the rest."""
+    try:
+        return declared_schema(dataclasses.replace(table, indexes={}, checks={}), records, {**options, "upgrade": {}})
+    except SchemaError:
+        return None
+
+
+def inexpressible(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> str:
+    """Return why no schema can express a declaration and what to do about it, or an empty string."""
+    return next(_refusals(table, records, options), "")
+
+
+def _refusals(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> Iterator[str]:
+    if options["upgrade"]:
+        yield "it has upgrade functions: remove upgrade=. If rows still need them, pass them to CreateTable(upgrade=)"
+    serialized = model_form(records.cls, False).encoded if records.kind == "pydantic" else frozenset()
+    for field in sorted(serialized & _fields_of_rules(table)):
+        yield (
+            f"its key, an index or a check reads {field!r}, whose stored form only a serializer knows: give that "
+            "serializer when_used='json', or store a plain copy in another field"
+        )
+    for name, index in table.indexes.items():
+        if index.where is not None and index.condition is None:
+            yield (f"its index {name!r} has a function as its condition: write one such as where=c.deleted == None")
+        for field, *_ in rules.index_paths(index):
+            if field not in records.fields:
+                yield (
+                    f"its index {name!r} needs the property {field!r}: index an expression such as c.email.lower(), "
+                    "or store the value in a field"
+                )
+
+
+def _fields_of_rules(table: DeclaredTable) -> set[str]:
+    indexed = [path[0] for index in table.indexes.values() for path in rules.index_paths(index)]
+    return {*table.key_fields, *indexed}.union(*(check.fields for check in table.checks.values()))
+
+
+def _field(field: Field, table: DeclaredTable, options: Mapping[str, Any]) -> Field:
+    group = next((group for group, names in table.groups.items() if field.name in names), None)
+    older = tuple(old for old, new in options["renamed"].items() if new == field.name)
+    field = dataclasses.replace(field, group=group, older_stored_names=older)
+    # A message does not store a key that is zero, and its presence is a part of its type.
+    if field.name not in table.key_fields or field.number:
+        return field
+    if options["ids"] and field.name == table.key_fields[-1]:
+        # None only asks for an id, and is never stored.
+        field = dataclasses.replace(field, type=union(arm for arm in arms_of(field.type) if arm != NULL))
+    return with_implied_missing(dataclasses.replace(field, missing=()))
+
+
+def _reference(fields: tuple[str, ...], ref: Any, table: DeclaredTable) -> Reference:
+    if isinstance(ref.parent, str):
+        return Reference(fields, ref.parent, ref.on_delete)
+    parent = ref.parent.schema
+    return Reference(fields, parent.name, ref.on_delete, None if parent.prefix == table.prefix else parent.prefix)

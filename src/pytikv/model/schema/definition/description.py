@@ -1,0 +1,115 @@
+"""The description of a table as an immutable value. No I/O.
+
+It is made from a schema (`reflection.managed`), or an earlier version of pytikv has stored it (`stored_form`). Types
+are JSON Schemas (`field_types`).
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from pytikv.model.records.renames import stored_renames
+from pytikv.model.schema.definition.field_types import Schema, alternatives, type_text
+from pytikv.model.storage.place import Place
+from pytikv.model.storage.table_schema import Part
+
+
+class FieldDescription(NamedTuple):
+    """One field of a table's class."""
+
+    name: str
+    stored_name: str
+    """Its name in stored values. A msgspec struct can choose another one."""
+    schema: Schema
+    is_required: bool = False
+    default: tuple[Any, ...] = ()
+    """The default as the codec JSON stores it. Empty if there is none, or if a function computes it."""
+    number: int = 0
+    """The number of a protobuf field."""
+    may_be_absent: bool = False
+    """Whether this release writes rows without the field, as for a key of a typed dict that is not required."""
+
+    @property
+    def identity(self) -> str:
+        """The key of the field in a stored value: its stored name, or its protobuf number as in `#3`."""
+        return f"#{self.number}" if self.number else self.stored_name
+
+
+class IndexDescription(NamedTuple):
+    """One index. `is_partial`: it has a condition."""
+
+    name: str
+    parts: tuple[Part, ...]
+    is_unique: bool = False
+    covering: tuple[str, ...] = ()
+    each: str | None = None
+    is_partial: bool = False
+
+
+class RefDescription(NamedTuple):
+    """One reference. `parent` is the name of a table."""
+
+    fields: tuple[str, ...]
+    parent: str
+    on_delete: str
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Description:
+    """A table without its class. Most attributes are the arguments of `Table` of the same name."""
+
+    name: str
+    prefix: bytes = b""
+    keys: str = "tuple"
+    key: tuple[Part, ...]
+    shards: int = 0
+    codec: str = "json"
+    compress: bool = False
+    fields: Mapping[str, FieldDescription]
+    definitions: Mapping[str, Schema] = dataclasses.field(default_factory=dict)
+    """The nested records, by the names that `$ref` uses."""
+    has_extras: bool = False
+    """Whether records may have fields that the class does not declare."""
+    indexes: Mapping[str, IndexDescription] = dataclasses.field(default_factory=dict)
+    groups: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
+    expires: str | None = None
+    version: int = 0
+    upgrades: tuple[int, ...] = ()
+    """The versions that have an upgrade function, ascending."""
+    renamed: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    revision: str | None = None
+    updated: str | None = None
+    refs: tuple[RefDescription, ...] = ()
+    """Sorted by their fields."""
+    ids: str | None = None
+    """The name of the sequence."""
+    message: str = ""
+    """The full name of a protobuf message."""
+    descriptor: bytes = b""
+    """A `FileDescriptorSet` with that message and all that it uses."""
+    has_meanings: bool = True
+    """False if an early version of pytikv stored it, without the names of members and constraints."""
+
+    @property
+    def place(self) -> Place:
+        """Where the table is stored."""
+        return Place(self.name, self.prefix, self.keys == "text")
+
+    @property
+    def renames(self) -> dict[str, str]:
+        """Like `renamed`, with the stored names of the fields."""
+        return stored_renames(self.renamed, {name: field.stored_name for name, field in self.fields.items()})
+
+    def alternatives(self, schema: Schema) -> list[Schema]:
+        """Return the alternatives of one of the table's types. None of them is a union or a reference."""
+        return alternatives(schema, self.definitions)
+
+    def type_text(self, schema: Schema) -> str:
+        """Return one of the table's types as Python writes it, such as `list[str] | None`."""
+        return type_text(schema)
+
+    def group_of(self, field: str) -> str | None:
+        """Return the group of a field, or None if it is in the main value."""
+        return next((group for group, fields in self.groups.items() if field in fields), None)

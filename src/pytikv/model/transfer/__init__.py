@@ -1,0 +1,1 @@
+"""Bulk loads (`load`) and exports (`export`) of tables."""

@@ -1,0 +1,446 @@
+"""The work function of an export and its working directory.
+
+Each step writes the next rows of a part to one file, called a piece.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import dataclasses
+import gzip
+import hashlib
+import json
+import os
+import re
+import shutil
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, BinaryIO, Final, NamedTuple, Protocol
+
+from pytikv._support.atomic_files import replace_atomically
+from pytikv._support.properties import cached_property
+from pytikv.client.txn.admin.deletion_notes import range_delete_since
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.client.txn.for_tables.access import backend_of
+from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, barrier_name
+from pytikv.client.unfinished import RestoreUnfinished
+from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
+from pytikv.files.csv_rows import QuotedText
+from pytikv.files.csv_writer import CsvWriter
+from pytikv.jobs.continuing import Restart
+from pytikv.jobs.errors import JobCancelled
+from pytikv.jobs.fence import Fence, read_fence
+from pytikv.jobs.ledgers import FileLedger, State
+from pytikv.jobs.parts import JobPart, Label, Record, totals
+from pytikv.jobs.stored_kinds import Summary
+from pytikv.jobs.turns import Turn
+from pytikv.model.formats.conversion.json_objects import ObjectReader
+from pytikv.model.formats.conversion.read_back import ReadBack
+from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.written import Written
+from pytikv.model.formats.sources.arrow_input import require_pyarrow
+from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.planning.plans import QueryPlan
+from pytikv.model.queries.running.executor import RowPages
+from pytikv.model.rows.by_key import Reader, Rows
+from pytikv.model.storage.layout import Span
+from pytikv.model.table import Table
+
+PIECE_ROWS = 20_000
+_PIECE_BYTES: Final = 32 << 20
+
+
+class FileForm(NamedTuple):
+    """The arguments of an export that shape its files. Unlike `Files`, they can be sent to a worker."""
+
+    format: str
+    types: Mapping[str, Any] | None = None
+    delimiter: str = ","
+    null: str = ""
+    spreadsheet: bool = True
+    is_packed: bool = False
+
+    def files(self, rows: Rows[Any]) -> Files:
+        """Return the writer of a table's files. Raises InvalidArgument, ConfigError."""
+        if self.format != "parquet":
+            return self.text_files(rows)
+        require_pyarrow("Parquet files")
+        from pytikv.model.formats.arrow.parquet import ParquetFiles
+
+        return ParquetFiles(rows, self.types)
+
+    def text_files(self, rows: Rows[Any]) -> TextFiles:
+        """Like `files`, for CSV and JSON lines."""
+        csv = CsvWriter(self.delimiter, self.null, spreadsheet=self.spreadsheet and self.format == "csv")
+        return TextFiles(rows, self.format, csv, self.null, is_packed=self.is_packed)
+
+
+def rest_of(table: Table[Any], part: JobPart) -> QueryPlan:
+    """Return the plan that reads the rows after the position of a part."""
+    whole = table.queries.planner.plan(Query())
+    (start, end), size = part.rest, whole.head_size
+    return dataclasses.replace(whole, spans=[[Span(start[:size], start[size:], end[size:])]])
+
+
+@dataclasses.dataclass
+class ExportSteps:
+    """Exports the parts of a table. With `completes`, the last step of a part joins its pieces."""
+
+    table: Table[Any]
+    form: FileForm
+    folder: WorkFolder
+    completes: bool
+
+    @cached_property
+    def _files(self) -> Files:
+        return self.form.files(self.table.rows)
+
+    async def work(self, turn: Turn) -> None:
+        """Implements `Work`. A turn is one step, because the ledger learns of a worker's steps only after its turn."""
+        assert turn.ts is not None
+        files = self.folder.of_part(turn.ts, turn.part.number)
+        if not self.folder.path.is_dir():
+            raise InvalidArgument(
+                f"a worker cannot see {self.folder.path}: export to a file system that all workers share"
+            )
+        files.folder.mkdir(exist_ok=True)
+        rows, written = await self._write_piece(turn, files)
+        is_done = written.last_key is None
+        position = written.last_key or turn.part.end
+        part = turn.part.moved(position, is_done=is_done, rows=rows, formulas=written.formulas)
+        if is_done and self.completes:
+            self._complete(part, files)
+        turn.advance(part, rows)
+
+    async def _write_piece(self, turn: Turn, files: PartFiles) -> tuple[int, Written]:
+        first, rows = turn.part.counts.get("rows", 0), 0
+        most_rows = min(PIECE_ROWS, turn.allowance or PIECE_ROWS)
+
+        def goes_on(count: int) -> bool:
+            nonlocal rows
+            rows += count
+            return rows < most_rows and out.tell() < _PIECE_BYTES
+
+        def publish(temporary: Path, _: Path) -> None:
+            if rows:
+                temporary.replace(files.piece(first, first + rows))
+
+        plan = rest_of(self.table, turn.part)
+        with replace_atomically(files.folder / "piece", publish) as out:
+            written = await self._files.write(turn.db.snapshot(turn.ts, cache=False), plan, out, goes_on)
+        return rows, written
+
+    def _complete(self, part: JobPart, files: PartFiles) -> None:
+        rows = part.counts["rows"]
+        with replace_atomically(files.complete(rows)) as out:
+            self._files.join(files.pieces(rows), out)
+
+
+# --- export formats ---------------------------------------------------------------------------------------------------
+# What an export needs from a file format, and the text formats. Parquet is in `arrow.parquet`.
+
+
+class Files(Protocol):
+    """Writes the files of one format. Threads and tasks may share it. Only parts with one `identity` can be joined."""
+
+    suffix: str
+    identity: str
+
+    async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
+        """Write the rows of a plan. After each page, call `goes_on` with its row count, and stop if that is false."""
+        ...
+
+    def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
+        """Write one complete file with the rows of some parts."""
+
+
+class TextFiles:
+    """The JSON lines or CSV files of one table. Implements `Files`."""
+
+    def __init__(self, rows: Rows[Any], format: str, csv: CsvWriter, null: str, *, is_packed: bool) -> None:
+        self.identity = format + csv.variant
+        self.suffix = format + (".gz" if is_packed else "")
+        self.format = format
+        self.csv = csv
+        self._rows = rows
+        self._is_json = format == "jsonl"
+        self._is_packed = is_packed
+        self._texts = texts = TextRows(rows.records, null=null)
+        self._head = b"" if self._is_json else csv.header(texts.header).encode()
+        self._key_at = [at for at, name in enumerate(texts.fields) if name in rows.schema.key_fields]
+        self._read_object = ObjectReader(texts, texts.note)
+        self._read_cells = texts.columns(texts.header).one
+        self._read_back = ReadBack(rows.records, rows.schema.key_fields, format)
+
+    async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
+        """Write the lines of some rows, without a header."""
+        pages = RowPages(txn, self._rows, plan)
+        # Each call counts its own formulas.
+        csv = copy.copy(self.csv)
+        with gzip.GzipFile(fileobj=out, mode="wb") if self._is_packed else contextlib.nullcontext(out) as data:
+            while rows := await pages.next_records():
+                data.write(self._lines(rows, csv))
+                if not goes_on(len(rows)):
+                    return Written(pages.last_key, csv.formulas)
+        return Written(None, csv.formulas)
+
+    def _lines(self, rows: list[Any], csv: CsvWriter) -> bytes:
+        """Return the lines of some records. Raises RowError if one would not be loaded as it is."""
+        sample = self._read_back.sample(rows)
+        if self._is_json:
+            objects = list(map(self._texts.to_json, rows))
+            self._read_back.check(sample, objects, lambda line: self._read_object(line.decode()))
+            return b"".join([line + b"\n" for line in objects])
+        cells = [self._texts.to_cells(row, key=self._rows.schema.key_fields) for row in rows]
+        self._read_back.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
+        return "".join([csv.line(row, self._key_at) for row in cells]).encode("utf-8", "surrogateescape")
+
+    def _as_read(self, cell: str | None) -> str:
+        if cell is None:
+            return self._texts.null
+        return QuotedText(cell) if cell in self._texts.nulls else cell
+
+    def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
+        """Write the header, and copy the parts behind it."""
+        out.write(gzip.compress(self._head) if self._is_packed else self._head)
+        for path in parts:
+            with path.open("rb") as part:
+                shutil.copyfileobj(part, out, 1 << 20)
+
+
+# --- the working directory --------------------------------------------------------------------------------------------
+# The working directory of an export: the ledger of its job, and the pieces that its parts have written.
+#
+#     .NAME.export/job.jsonl                    the ledger
+#     .NAME.export/TS-00003/0-20000.csv         a *piece*: these rows of part 3, without a header
+#     .NAME.export/TS-00003/all-31415.csv       the complete file of that part, if the target is a directory
+#
+# At one timestamp, the name of a piece determines its content. So it does no harm if a step runs twice, or if a worker
+# of a killed run writes its piece late.
+
+_LEDGER: Final = "job.jsonl"
+_MANIFEST: Final = "manifest.json"
+"""What versions up to 0.3.0 have in place of the ledger."""
+_PIECE: Final = re.compile(r"(\d+)-(\d+)\.")
+
+
+class PartFiles(NamedTuple):
+    """The files of one part in the working directory."""
+
+    folder: Path
+    suffix: str
+
+    def piece(self, first: int, end: int) -> Path:
+        """Return the file for the rows from `first` to before `end`."""
+        return self.folder / f"{first}-{end}.{self.suffix}"
+
+    def complete(self, rows: int) -> Path:
+        """Return the file for all rows with their header."""
+        return self.folder / f"all-{rows}.{self.suffix}"
+
+    def pieces(self, rows: int) -> list[Path]:
+        """Return the pieces that together hold the first `rows` rows. Raises InvalidArgument if one is missing."""
+        names = [path.name for path in self.folder.glob("*")]
+        firsts = {int(found[2]): int(found[1]) for found in map(_PIECE.match, names) if found}
+        # Repeated steps may leave overlapping pieces. Each begins where another ended, so follow them from the end.
+        chain, end = [], rows
+        while end:
+            if end not in firsts:
+                raise InvalidArgument(
+                    f"{self.folder} lacks rows that were exported: all workers must write to the same file system. "
+                    f"Delete {self.folder.parent} to start again"
+                )
+            chain.append(self.piece(firsts[end], end))
+            end = firsts[end]
+        return chain[::-1]
+
+
+class WorkFolder(NamedTuple):
+    """The working directory of an export, whose files have `suffix`."""
+
+    path: Path
+    suffix: str
+
+    def of_part(self, ts: int, number: int) -> PartFiles:
+        """Return the files of a part."""
+        return PartFiles(self.path / f"{ts}-{number:05}", self.suffix)
+
+
+class Identity(NamedTuple):
+    """What must be equal for an export to continue another one."""
+
+    store: str
+    """The cluster and keyspace. In another store, the timestamp would show other rows or none."""
+    format: str
+    table: str
+    fingerprint: str
+
+
+def _without_marks(identity: str) -> Identity:
+    """Return an identity without the apostrophes that `CsvWriter.variant` has for marked formulas."""
+    held = Identity(*json.loads(identity))
+    return held._replace(format=held.format.replace("'", ""))
+
+
+async def check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
+    """Raise InvalidArgument or SnapshotTooOld if the store cannot be read at `ts`."""
+    await db.snapshot(ts)
+    async with AsyncHeldBarrier(db, "export-check", ts):
+        pass
+
+
+async def refuse_range_delete(db: AsyncTransactionClient, keys: tuple[bytes, bytes], ts: int) -> None:
+    """Raise SnapshotTooOld if a range delete has removed some of a table's `keys` since `ts`."""
+    if deleted := await range_delete_since(backend_of(db), ts, [keys]):
+        raise SnapshotTooOld(
+            f"since the export's timestamp, {deleted} has removed keys of the table with their old versions: export "
+            "again, at a later timestamp"
+        )
+
+
+class ExportLedger(FileLedger):
+    """The ledger in a working directory, with a summary in the store.
+
+    `ts` is the timestamp that the caller has asked for, or None. `admit` gets the number of parts before anything is
+    written, and may raise to refuse the export.
+    """
+
+    def __init__(
+        self,
+        db: AsyncTransactionClient,
+        folder: WorkFolder,
+        identity: Identity,
+        fence: Fence,
+        ts: int | None,
+        admit: Callable[[int], None],
+    ) -> None:
+        assert fence.scope is not None
+        table, target = fence.scope.table, hashlib.sha256(os.fsencode(folder.path)).hexdigest()[:8]
+        label = Label(f"export:{table}.{target}", "export", f"table {identity.table}", table=table)
+        super().__init__(folder.path / _LEDGER, label, json.dumps(identity), fence)
+        self._db = db
+        self._scope = fence.scope
+        self._folder = folder
+        self._store = identity.store
+        self._ts = ts
+        self._admit = admit
+        parts: dict[int, JobPart] = {}
+        self._parts = parts
+        self._summary = Summary(db, label, 0, lambda: totals(parts.values())["rows"])
+        self.restart_reason = ""
+        """Why the export does not continue the one in the directory."""
+
+    @property
+    def has_job(self) -> bool:
+        """Whether another call could continue."""
+        return self._path.exists() or (self._folder.path / _MANIFEST).exists()
+
+    async def load(self) -> State | None:
+        """See `Ledger.load`. Raises InvalidArgument for an export of other data."""
+        state = self.read() or self._read_manifest()
+        if state is None:
+            return None
+        record = state.record
+        assert record.ts is not None
+        if Identity(*json.loads(record.identity)).store == self._store:
+            try:
+                await check_timestamp(self._db, record.ts)
+                await self.refuse_range_delete(record.ts)
+                # The rows belong to the life at their timestamp, which the files of pytikv 0.4 do not name.
+                record = record._replace(life=(await read_fence(self._db, self._scope, record.ts)).life)
+            except (InvalidArgument, SnapshotTooOld, RestoreUnfinished):
+                # That export can never be finished.
+                return None
+        if _without_marks(record.identity) != _without_marks(self.identity) or self._ts not in (None, record.ts):
+            path = self._folder.path
+            raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
+        if record.identity != self.identity:
+            self.restart_reason = "it has marked the formulas in another way"
+        else:
+            self.restart_reason = self._reason_to_restart(record, Restart())
+        if self.restart_reason:
+            await self.release(record)
+            return None
+        return state
+
+    async def begin(self, state: State, found: State | None) -> State:
+        if found is None or len(found.parts) != len(state.parts):
+            self._admit(len(state.parts))
+        if found is None:
+            self.discard()
+            self._folder.path.mkdir()
+        elif not self._path.exists():
+            self._adopt_files(found)
+        await super().begin(state, found)
+        (self._folder.path / _MANIFEST).unlink(missing_ok=True)
+        self._parts.update(enumerate(state.parts))
+        await self._summary.begin(state.record.rate)
+        return state
+
+    def note(self, part: JobPart) -> None:
+        super().note(part)
+        self._parts[part.number] = part
+
+    async def poll(self, record: Record) -> Record:
+        try:
+            return await self._summary.poll(record)
+        except JobCancelled:
+            # The cancelled record was only a message to this call.
+            await self._summary.withdraw()
+            raise
+
+    async def refuse_range_delete(self, ts: int) -> None:
+        """Raise SnapshotTooOld if a range delete has removed keys of the table since `ts`."""
+        await refuse_range_delete(self._db, self._scope.keys, ts)
+
+    async def release(self, record: Record) -> None:
+        """Delete the summary and the GC barrier of a job that no call will continue. Otherwise the barrier expires."""
+        await self._summary.withdraw()
+        with contextlib.suppress(TikvError):
+            await self._db.delete_gc_barrier(barrier_name("export", record.ts, record.barrier))
+
+    async def close(self) -> None:
+        self.discard()
+        await self._summary.withdraw()
+        await self._summary.forget_abandoned()
+
+    def discard(self) -> None:
+        """Delete the working directory."""
+        # The ledger goes first, because it must not outlive a piece.
+        for name in (_LEDGER, _MANIFEST):
+            (self._folder.path / name).unlink(missing_ok=True)
+        if self._folder.path.exists():
+            shutil.rmtree(self._folder.path)
+
+    def _read_manifest(self) -> State | None:
+        path = self._folder.path / _MANIFEST
+        if not path.is_file():
+            return None
+        try:
+            held = json.loads(path.read_bytes())
+            parts = [_part_of(number, *map(bytes.fromhex, borders)) for number, borders in enumerate(held["parts"])]
+            formulas = held.get("formulas", 0)
+            for number, rows in held["rows"].items():
+                part = parts[int(number)]
+                parts[part.number] = part.moved(part.end, is_done=True, rows=int(rows), formulas=formulas)
+                formulas = 0
+            # The first releases named no store.
+            identity = Identity(held.get("store", self._store), held["format"], held["table"], held["fingerprint"])
+            return State(Record(self.label, json.dumps(identity), ts=int(held["ts"])), parts)
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            raise InvalidArgument(f"{path} is not a valid export manifest: {error}") from None
+
+    def _adopt_files(self, state: State) -> None:
+        """Convert the files of pytikv 0.3.0 and earlier: the file of each finished part becomes its only piece."""
+        assert state.record.ts is not None
+        for part in state.parts:
+            file = self._folder.path / f"{part.number:05}.{self._folder.suffix}"
+            if part.counts.get("rows") and file.exists():
+                files = self._folder.of_part(state.record.ts, part.number)
+                files.folder.mkdir(exist_ok=True)
+                file.replace(files.piece(0, part.counts["rows"]))
+
+
+def _part_of(number: int, head: bytes, start: bytes, end: bytes) -> JobPart:
+    return JobPart(number, head + start, head + end)

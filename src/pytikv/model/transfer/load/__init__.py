@@ -1,0 +1,1 @@
+"""Load many rows into a table."""

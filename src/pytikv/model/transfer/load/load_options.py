@@ -1,0 +1,119 @@
+"""The options of a load as plain values that can be sent to workers, and the objects that a load builds from them."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING, Any, cast
+
+from pytikv.client.txn.client import AsyncTransactionClient
+from pytikv.errors import InvalidArgument
+from pytikv.jobs.fence import Scope
+from pytikv.model.formats.conversion.releases import Allowed, Release
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.schema.catalog.links import Link
+from pytikv.model.storage.job_ledgers import scope_of
+from pytikv.model.table import Table
+from pytikv.model.transfer.load.load_report import Ending, LoadReport
+from pytikv.model.transfer.load.losses import DeferredFields, Losses
+
+if TYPE_CHECKING:
+    from pytikv.model.binding.rows import BoundRows
+    from pytikv.model.schema.definition.schema import StoredSchema
+
+
+@dataclasses.dataclass(frozen=True)
+class LoadOptions:
+    """What a load may leave out, and how it writes. `bulk.load` describes the fields."""
+
+    drop_columns: Allowed
+    reset_fields: Allowed
+    keep_last: bool
+    defer_fields: Collection[str]
+    max_errors: int
+    max_bytes: int
+    concurrency: int
+    null: str | None = None
+
+
+@dataclasses.dataclass
+class Load:
+    """What the parts of one load share within a process. `note` adds a remark to the report."""
+
+    db: AsyncTransactionClient
+    table: Table[Any]
+    options: LoadOptions
+    report: LoadReport
+    note: Callable[[str], None]
+
+    def __post_init__(self) -> None:
+        options, rows = self.options, self.table.rows
+        self.release = release_of(self.table, self.note, options.drop_columns, options.reset_fields)
+        self.deferred = DeferredFields(rows, options.defer_fields)
+        self.release.refuse_dropped_fields()
+        self.losses = Losses(rows, self.release, keep_last=options.keep_last)
+        self.ending = Ending(self.table.name, self.report, self.losses, self.deferred)
+
+    @property
+    def links(self) -> list[Link]:
+        """The references that the rows must keep. Those of a stored schema are known once the table has been used."""
+        rows = self.table.rows
+        links = [*rows.catalog.declaration.parents, *rows.writer.schema_links.values()]
+        return [link for link in links if set(link.fields).isdisjoint(self.deferred.names)]
+
+    @property
+    def scope(self) -> Scope:
+        """The table, with the parents that its rows need. A half-restored parent would make good rows look bad."""
+        parents = {link.target.place for link in self.links}
+        return scope_of(self.table.schema.place, has_files=True)._replace(related=tuple(map(scope_of, sorted(parents))))
+
+    def note_omitted_ids(self) -> None:
+        """Report a sequence that only the stored schema has. It does not say where that is stored."""
+        if not self.report.rows or self.table.rows.writer.ids is not None:
+            return
+        schema = latest_schema(self.table.rows)
+        if schema is not None and (name := schema.ids):
+            self.note(
+                f"the sequence {name!r} was not moved past the loaded ids, because the table is declared without it: "
+                "add ids=..., or call advance on the sequence"
+            )
+
+    def row_key(self, unsharded_key: bytes) -> bytes:
+        """Return the key in the store for a key that the load has kept."""
+        layout = self.table.rows.layout
+        return layout.row_key(unsharded_key[len(layout.unsharded_key(b"")) :])
+
+    def errors_left(self, bad_before: int) -> int:
+        """Return how many bad rows this run may skip after those of earlier runs. Raises InvalidArgument."""
+        if bad_before:
+            self.note(f"bad rows that earlier runs have skipped: {bad_before:,}")
+        if bad_before > self.options.max_errors:
+            raise InvalidArgument(
+                f"earlier runs have skipped more bad rows than this one allows: pass max_errors={bad_before} or more. "
+                "To start again, delete the progress file, or cancel the job if it has no such file"
+            )
+        return self.options.max_errors - bad_before
+
+
+def release_of(
+    table: Table[Any],
+    note: Callable[[str], None],
+    drop_columns: Allowed = False,
+    reset_fields: Allowed = False,
+) -> Release:
+    """Return the `Release` of a table: what its class expects of the rows that a load reads."""
+    rows = table.rows
+    oldest = (rows.stored.upgrades or rows.codec).version
+    own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
+    key = table.schema.key_fields
+    id_field = None if rows.writer.ids is None else rows.writer.ids.field
+    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, id_field)
+
+
+# --- latest schema ----------------------------------------------------------------------------------------------------
+
+
+def latest_schema(rows: Rows[Any]) -> StoredSchema | None:
+    """Return the schema that has served the latest call of a declaration, or None if that table was not managed."""
+    latest = rows.bindings.latest
+    return None if latest is None else cast("BoundRows[Any]", latest[0]).stored_schema

@@ -1,0 +1,193 @@
+"""The work functions of a parallel load: write the next rows of a part, or reread keys that were not kept.
+
+Each turn is one step. It begins at the position that the caller knows, even if the store has a later one, so that the
+caller gets the key of every row once. The lines of a text file must be counted from its start to reach that position.
+A step therefore works for several times as long as this search took, so that searching stays a small share of the time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from pytikv.client.txn.for_tables.access import backend_of, run_own
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import CommitUndetermined
+from pytikv.files.csv_rows import BadRow
+from pytikv.jobs.engine import TURN_S
+from pytikv.jobs.fence import FenceLease
+from pytikv.jobs.parts import JobPart
+from pytikv.jobs.slots import Slot
+from pytikv.jobs.turns import Turn
+from pytikv.model.formats.sources.file_sets import FileSet, PartReader, advanced, rows_of, with_left_out
+from pytikv.model.formats.sources.row_source import Numbered, OpenedRows, RowStream
+from pytikv.model.table import Table
+from pytikv.model.transfer.load.kept_keys import StepKeys, keys_of, store_keys
+from pytikv.model.transfer.load.load_options import Load, LoadOptions
+from pytikv.model.transfer.load.load_report import LoadReport
+from pytikv.model.transfer.load.loader import Loader
+from pytikv.model.transfer.load.shared_keys import SharedKeys, pack_keys
+from pytikv.model.transfer.load.wave_rows import WaveRows
+
+LONGEST_STEP_S: Final = 20.0
+"""Workers take up to this long to stop."""
+_WORK_PER_SEARCH: Final = 8
+_ROWS_PER_LOOK: Final = 256
+_STEP_KEY_BYTES: Final = 32 << 20
+"""The keys of a step must fit into the transaction that stores its position."""
+
+
+class LoadStep(NamedTuple):
+    """What the caller learns of a step. The lines in `report` are those that users see."""
+
+    keys: StepKeys
+    report: LoadReport | None = None
+    advice: tuple[int, str] | None = None
+    kept_times: int = 0
+
+
+class _StepProgress:
+    """The `Progress` of one step. It collects the keys of the acknowledged rows."""
+
+    def __init__(self, part: JobPart, is_resumed: bool, began_ts: int) -> None:
+        # An executor may run a step twice, also in the first run.
+        self.own_since: int | None = began_ts
+        # The caller counts the bad rows of all steps and runs.
+        self.bad_before = 0
+        self.skipped = self._acknowledged = rows_of(part)
+        self.is_resumed = is_resumed
+        self.keys = SharedKeys()
+        self.key_bytes = self.bad = 0
+        self._number = part.number
+        self._written: list[bytes] = []
+        self._wave: list[bytes] = []
+
+    def begin_wave(self, passed: int, wave: WaveRows) -> None:
+        self._wave = wave.keys()
+        self.key_bytes += sum(map(len, self._wave))
+
+    def save(self, acknowledged: int, bad_lines: Sequence[int] = ()) -> None:
+        self.bad += len(bad_lines)
+        if acknowledged > self._acknowledged:
+            self._written += self._wave
+            self._acknowledged = acknowledged
+
+    def remove(self) -> None:
+        pass
+
+    def step_keys(self) -> StepKeys:
+        return StepKeys(self._number, self.skipped, self._acknowledged, pack_keys(self._written))
+
+
+class _Slice:
+    """The rows of a part that one step takes. It ends early if `is_full` says so."""
+
+    def __init__(
+        self, reader: PartReader, turn: Turn, stop: int | None, most_rows: int, is_full: Callable[[], bool] = bool
+    ) -> None:
+        self._reader = reader
+        self._turn = turn
+        self._now: Callable[[], float] = backend_of(turn.db).rt.now
+        self._stop = stop
+        self._most_rows = most_rows
+        self._is_full = is_full
+        self.is_last = False
+        self.opened: OpenedRows
+
+    @contextlib.contextmanager
+    def open(self) -> Iterator[OpenedRows]:
+        began_at, part = self._now(), self._turn.part
+        with self._reader.open(part, rows_of(part), self._stop) as self.opened:
+            rows = itertools.chain.from_iterable(self._looks(self.opened.rows, began_at))
+            yield self.opened._replace(rows=rows)
+
+    def _looks(self, rows: Iterator[Numbered | BadRow], began_at: float) -> Iterator[Iterator[Numbered | BadRow]]:
+        """Yield the rows in short runs, between which it looks at the clock."""
+        first = next(rows, None)
+        work_s = min(_WORK_PER_SEARCH * (self._now() - began_at), LONGEST_STEP_S)
+        ends_at = max(self._now() + work_s, began_at + TURN_S)
+        left = self._rows_for(work_s)
+        while first is not None:
+            count = min(_ROWS_PER_LOOK, left)
+            # The runs are lazy, because the reader remembers the source's fields only for the latest row.
+            yield itertools.chain([first], itertools.islice(rows, count - 1))
+            left -= count
+            first = next(rows, None)
+            if first is not None and (not left or self._now() >= ends_at or self._is_full()):
+                return
+        self.is_last = True
+
+    def _rows_for(self, work_s: float) -> int:
+        """Return the row limit of a step. With a rate, the limit allows at least `work_s` seconds of work."""
+        allowance, rate = self._turn.allowance, self._turn.rate
+        if allowance is None or rate is None:
+            return self._most_rows
+        return min(max(allowance, int(rate * work_s)), self._most_rows)
+
+
+@dataclasses.dataclass(frozen=True)
+class LoadSteps:
+    """The work functions of one load. With `is_resumed`, an earlier run may have written rows beyond the positions."""
+
+    table: Table[Any]
+    files: FileSet
+    options: LoadOptions
+    is_resumed: bool
+    most_rows: int
+    began_ts: int
+
+    def _load(self, turn: Turn) -> Load:
+        # Only the caller logs notes, so that each appears once.
+        report = LoadReport()
+        return Load(turn.db, self.table, self.options, report, report.tell)
+
+    async def write(self, turn: Turn) -> None:
+        """Implements `Work`. A step that has stopped says why in its report."""
+        load, part, progress = self._load(turn), turn.part, _StepProgress(turn.part, self.is_resumed, self.began_ts)
+        reader = PartReader(self.files, load.release)
+        rows = _Slice(reader, turn, None, self.most_rows, lambda: progress.key_bytes > _STEP_KEY_BYTES)
+        source = RowStream(self.files.name, rows.open, self.files.locator([part]))
+        report = await Loader(load, source, progress, fence=turn.fence).write_all()
+
+        is_done = report.is_complete and rows.is_last
+        read = part.notes["bytes"] if is_done else report.done_bytes
+        more_bytes = max(read - part.counts.get("bytes", 0), 0)
+        count = report.acknowledged - report.skipped
+        part = advanced(part, rows.opened, count, is_done=is_done, bad=progress.bad, bytes=more_bytes)
+        part = with_left_out(part, load.release.left_out)
+        step = LoadStep(progress.step_keys(), report, load.ending.advice, load.losses.kept_times)
+        # The caller must learn of the written rows even if their position cannot be stored.
+        turn.advance(part, count, step)
+        if turn.slot is not None and report.error is None:
+            await _store(turn, turn.slot, part, step.keys)
+
+    async def recall(self, turn: Turn) -> None:
+        """Implements `Work`: read the keys of rows that earlier runs have written, and write nothing.
+
+        The part's note "acknowledged" is the end of these rows, and its note "number" is its number in the load.
+        """
+        part, reader = turn.part, PartReader(self.files, self._load(turn).release)
+        rows = _Slice(reader, turn, part.notes["acknowledged"], self.most_rows)
+        with rows.open() as opened:
+            keys = keys_of(self.table.rows, part.notes["number"], rows_of(part), opened.rows)
+        count = keys.end - keys.first
+        turn.advance(advanced(part, opened, count, is_done=rows.is_last), count, LoadStep(keys))
+
+
+async def _store(turn: Turn, slot: Slot, part: JobPart, keys: StepKeys) -> None:
+    """Store a position with its keys, unless another run of the step has come further. Raises JobCancelled."""
+
+    async def write(txn: AsyncTransaction) -> None:
+        await FenceLease(backend_of(txn), turn.fence).cover(txn)
+        stored = await slot.read(txn)
+        if (stored.is_done, rows_of(stored)) < (part.is_done, rows_of(part)):
+            await slot.write(txn, part)
+            await store_keys(txn, slot, keys)
+
+    try:
+        await run_own(turn.db, write, isolation="SI")
+    except CommitUndetermined:
+        await run_own(turn.db, write, isolation="SI")

@@ -1,0 +1,585 @@
+"""Write the rows of a load wave by wave, and keep its report. `bulk` describes the rules."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Coroutine, Generator, Iterator, Sequence
+from typing import Any, Final, Protocol
+
+from pytikv.calls.outcome import settle
+from pytikv.client.txn.batches.record_batches import Operation
+from pytikv.client.txn.blocking.client import TransactionClient
+from pytikv.client.txn.for_tables.access import backend_of, runtime_of
+from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.errors import InvalidArgument, KeyExists, Outcome, TikvError, TransactionTooLarge
+from pytikv.files.readers import BadRow
+from pytikv.jobs.fence import Fence, FenceLease
+from pytikv.model.batch import AsyncBatchWriter
+from pytikv.model.errors import ReferenceViolation
+from pytikv.model.formats.sources.row_source import Numbered, OpenedRows, RowStream
+from pytikv.model.storage.dispatch import recorded_in_client
+from pytikv.model.transfer.load.load_keys import LoadKeys
+from pytikv.model.transfer.load.load_options import Load
+from pytikv.model.transfer.load.load_report import LoadReport, OnLoad, Refused
+from pytikv.model.transfer.load.losses import Reset, advice_on_parent
+from pytikv.model.transfer.load.pace import Pace
+from pytikv.model.transfer.load.plain_rows import Collected, PlainRows, value_of, with_stored_values
+from pytikv.model.transfer.load.presplit import borders_of, sample_of
+from pytikv.model.transfer.load.shared_keys import SharedKeys, pack_keys
+from pytikv.model.transfer.load.waiting_rows import Form, WaitingRows, Wave, unique_conflicts, waves_of
+from pytikv.model.transfer.load.wave_rows import Given, Taken, WaveRows
+
+_MORE, _ALL, _STOP = object(), object(), object()
+
+PLAIN_WAVE_ROWS = 32
+"""The smallest wave for which encoding column by column pays off; see `plain_rows`."""
+
+_RUN_ROWS: Final = 64
+_REFUSALS: Final = (InvalidArgument, KeyExists, TransactionTooLarge)
+_DRAFTS_STAY: Final = (
+    "the load has stopped within a large cycle of references, so some rows of that cycle are stored without their "
+    "parents: correct any bad rows, and load the source again"
+)
+
+
+class _Writer(AsyncBatchWriter):
+    """Takes rows that are already encoded, so that a load can keep them while the source changes its records."""
+
+    lease: FenceLease
+
+    async def _begin_attempt(self, txn: AsyncTransaction) -> None:
+        await self.lease.cover(txn)
+
+    def add_encoded(self, operation: Operation) -> Any:
+        return self._add(operation)
+
+    def add_all_encoded(self, operations: Sequence[Operation]) -> None:
+        self._waiting.update({operation.place: operation for operation in operations})
+
+    @property
+    def has_met_rows(self) -> bool:
+        """Whether so many rows existed that the writer no longer expects new ones."""
+        return any(count >= self._known_most for count in self._known.values())
+
+
+class Progress(Protocol):
+    """Keeps the number of acknowledged rows, and their keys."""
+
+    skipped: int
+    """The number of rows that were acknowledged before. The source begins after them."""
+    is_resumed: bool
+    """Whether an earlier run may have written rows beyond these."""
+    own_since: int | None
+    """The timestamp since which earlier attempts may have written rows: 0 if it is unknown, None without any."""
+    bad_before: int
+    """The number of bad rows that earlier runs have skipped."""
+    keys: SharedKeys
+    """Has the keys that later rows must not repeat, once the source is open."""
+
+    def begin_wave(self, passed: int, wave: WaveRows) -> None:
+        """Note the rows that are about to be written. They end after `passed` rows of the source."""
+
+    def save(self, acknowledged: int, bad_lines: Sequence[int] = ()) -> None:
+        """Store the number of acknowledged rows. `bad_lines` has those that were skipped since the last call."""
+
+    def remove(self) -> None:
+        """Forget the load, because it is complete."""
+
+
+class Loader:
+    """Writes a source wave by wave. It is read between calls to the client, so the source may use the client too.
+
+    Args:
+        load: The client, the table, the options and the report.
+        source: The rows.
+        state: Keeps the progress.
+        split: The number of regions to create first.
+        on_progress: Is called with the report after each wave.
+        rate: The most rows per second.
+        fence: The life of the table in which the rows are written. None: the one at the first wave.
+    """
+
+    def __init__(
+        self,
+        load: Load,
+        source: RowStream,
+        state: Progress | None = None,
+        split: int = 0,
+        on_progress: OnLoad | None = None,
+        rate: float | None = None,
+        fence: Fence | None = None,
+    ) -> None:
+        self._load = load
+        self._db, self._table, self.report, self._note = load.db, load.table, load.report, load.note
+        self._losses, self._deferred, self._ending = load.losses, load.deferred, load.ending
+        self._wave_bytes, self._max_errors = load.options.max_bytes, load.options.max_errors
+        self._source, self._state, self._split, self._on_progress = source, state, split, on_progress
+        self._seen = SharedKeys() if state is None else state.keys
+        self._duplicates = 0
+        self._is_resumed = state is not None and state.is_resumed
+        self._pace = Pace(backend_of(self._db).rt, rate)
+        # The loader cuts the waves, not the writer, because it must know the line of each refused row.
+        self._writer = _Writer(
+            self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
+        )
+        fence = fence or Fence(load.scope)
+        self._writer.lease = self._lease = FenceLease(backend_of(self._db), fence)
+        self._bad_lines: list[int] = []
+        """The skipped rows that are not acknowledged yet."""
+        self._passed = 0 if state is None else state.skipped
+        self._keys = LoadKeys(self._table.rows, can_repeat=state is not None, has_begun=self._passed > 0)
+        self._waiting = WaitingRows(self._table.rows)
+        self._plain = PlainRows(self._table.rows, self._prepare)
+        self._began_s = backend_of(self._db).rt.now()
+
+        self._added = WaveRows()
+        """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
+        self._latest: dict[Any, int] = {}
+        """For each item of the wave, the position in `_added` of the row that the writer has."""
+        self._held: list[Numbered] = []
+        """The row at which a wave ended, because it needs an id."""
+        self._collected: list[Collected] = []
+        """The latest rows of the wave, which become plain rows together."""
+        self._key_bytes = 0
+        """The average size of a row's keys and index entries in the last wave, or 0 if that wave had few rows."""
+        self._row_bytes = 0
+        """The same with the row's value."""
+        self._room_bytes = 0
+        """What the wave may still take."""
+        self._has_failed = False
+        self._sampled = False
+        """Whether the source had rows when it was read for the split."""
+        self._unreadable: InvalidArgument | None = None
+        """Why the rest of the source could not be read."""
+
+    def run_blocking(self, db: TransactionClient) -> LoadReport:
+        """Like `run`, in the calling thread."""
+        with contextlib.closing(self._calls()) as calls:
+            for call in calls:
+                runtime_of(db).run(call)
+        return self._conclude()
+
+    async def run(self) -> LoadReport:
+        """Load all rows, and return the report. Raises IncompleteWrite if the load stops."""
+        await self.write_all()
+        return self._conclude()
+
+    async def write_all(self) -> LoadReport:
+        """Like `run`, but the caller must call `Ending.conclude`."""
+        with contextlib.closing(self._calls()) as calls:
+            for call in calls:
+                await call
+        return self.report
+
+    def _calls(self) -> Generator[Coroutine[Any, Any, object], None, None]:
+        """Read the source, and yield the calls to the client. Each must have ended before the next is asked for."""
+        report, more = self.report, _MORE
+        report.skipped = report.acknowledged = self._passed
+        try:
+            self._max_errors = self._load.errors_left(0 if self._state is None else self._state.bad_before)
+        except InvalidArgument as error:
+            self._fail(error)
+            return
+        # An earlier run has split the regions before it wrote its first row.
+        if self._split and not report.skipped:
+            with self._source.open() as opened:
+                sample = sample_of(opened.rows)
+            self._sampled = bool(sample)
+            yield self._db.split(borders_of(self._table, sample, self._split), scatter=True)
+        with contextlib.closing(self._seen), self._source.open() as opened, contextlib.closing(self._waiting):
+            report.size_bytes = opened.size_bytes
+            rows = self._losses.followed(opened.rows, lambda source: self._keys.decided(source, self._note))
+            while more is _MORE and not self._has_failed:
+                if self._pace.is_limited:
+                    yield self._pace.wait()
+                more = self._fill(rows, may_reuse=opened.may_reuse)
+                yield self._recorded(self._write_read(opened))
+            if more is _ALL and self._waiting.count and not self._has_failed:
+                yield from self._calls_for_waiting()
+            elif self._waiting.count:
+                self._note(f"rows that were not written because their parents had not come: {self._waiting.count:,}")
+        if more is _ALL and not self._has_failed:
+            yield self._confirm_life()
+        self._end(more)
+
+    async def _confirm_life(self) -> None:
+        """Fail if a restore or a truncation has come during the last wave."""
+        try:
+            await self._lease.check()
+        except TikvError as error:
+            self._fail(error)
+
+    def _recorded(self, write: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
+        return recorded_in_client(self._table.schema, "load", self._db, write)
+
+    def _refuse_orphans(self) -> None:
+        """Report the waiting rows that need no second attempt, and set `_has_failed` if they are too many."""
+        allowed = self._max_errors - len(self.report.errors)
+        orphans = itertools.islice(self._waiting.take_orphans(self._seen), allowed + 1)
+        self._end_wave({}, list(itertools.starmap(Refused, orphans)))
+
+    def _calls_for_waiting(self) -> Generator[Coroutine[Any, Any, object], None, None]:
+        """Yield the calls that write the waiting rows, parents first."""
+        drafts = 0
+        try:
+            self._refuse_orphans()
+            if self._has_failed:
+                return
+            with contextlib.closing(waves_of(self._waiting, self._table.rows, self._wave_bytes)) as waves:
+                for wave in waves:
+                    drafts += len(wave.rows) if wave.form is Form.DRAFTS else 0
+                    if self._pace.is_limited:
+                        yield self._pace.wait()
+                        self._pace.spend(len(wave.rows))
+                    yield self._recorded(self._write_waiting(wave))
+                    if self._has_failed:
+                        return
+                    drafts -= len(wave.rows) if wave.form is Form.AFTER_DRAFTS else 0
+            self.report.acknowledged = self._passed
+            self._tell_progress()
+        except TikvError as error:
+            self._fail(error)
+        finally:
+            # This also runs after Ctrl-C.
+            if drafts:
+                self._note(_DRAFTS_STAY)
+
+    def _end(self, more: object) -> None:
+        report = self.report
+        report.is_complete = more is _ALL and not self._has_failed
+        report.error = report.error or self._unreadable
+        report.seconds = backend_of(self._db).rt.now() - self._began_s
+        if self._state is not None:
+            if report.is_complete:
+                self._state.remove()
+            else:
+                self._state.save(report.acknowledged)
+
+    def _conclude(self) -> LoadReport:
+        self._load.note_omitted_ids()
+        self._ending.has_new_ids = self._keys.fills
+        self._ending.conclude()
+        return self.report
+
+    def _fill(self, rows: Iterator[Numbered | BadRow], *, may_reuse: bool) -> object:
+        """Add rows until the wave is full.
+
+        Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
+        """
+        held, self._held = self._held, []
+        before, allowance = self._passed, self._pace.allowance
+        self._room_bytes = self._wave_bytes
+        take = self._take_runs if self._may_be_plain() and not may_reuse else self._take_rows
+        try:
+            more = take(itertools.islice(itertools.chain(held, rows), allowance))
+        except InvalidArgument as error:
+            if not self._passed:
+                raise  # the source cannot be read at all
+            more, self._unreadable = _STOP, error
+        if not self._add_collected():
+            # The load stops at an earlier row than the one that cannot be read.
+            more, self._unreadable = _STOP, None
+        self._pace.spend(self._passed - before)
+        if more is _ALL and self._passed - before == allowance:
+            return _MORE
+        if more is _ALL and self._sampled and not self._passed:
+            raise InvalidArgument("split reads the rows twice, but this source can be read only once")
+        return more
+
+    def _take_runs(self, rows: Iterator[Numbered | BadRow]) -> object:
+        """Like `_take_rows`, but check and encode the plain rows by the dozens."""
+        losses = self._losses
+        while self._room_bytes > 0:
+            count = min(self._room_bytes // self._row_bytes + 1, _RUN_ROWS)
+            run: list[Numbered | BadRow] = []
+            given: list[Given] = []
+            try:
+                for row in itertools.islice(rows, count):
+                    run.append(row)
+                    given.append(losses.given)
+            except InvalidArgument:
+                # The rows before the one that cannot be read are still written.
+                if not self._take_run(run, given):
+                    return _STOP
+                raise
+            if not self._take_run(run, given):
+                return _STOP
+            if len(run) < count:
+                return _ALL
+        return _MORE
+
+    def _take_run(self, run: Sequence[Numbered | BadRow], given: Sequence[Given]) -> bool:
+        """Add consecutive input rows to the wave. Return False if one of these rows stops the load."""
+        collected = self._plain.collect_all(run, given)
+        if not collected or not self._keys.are_all_set([row[1] for row in run]):
+            return self._take_rows(self._losses.replayed(run, given), takes_all=True) is not _STOP
+        self._collected += collected
+        self._passed += len(collected)
+        self._room_bytes -= sum([len(row[1]) for row in collected]) + len(collected) * self._key_bytes
+        return True
+
+    def _take_rows(self, rows: Iterator[Numbered | BadRow], *, takes_all: bool = False) -> object:
+        keys, cls = self._keys, self._table.cls
+        take = self._collect if takes_all or self._may_be_plain() else self._encode
+        for row in rows:
+            if not isinstance(row, BadRow):
+                try:
+                    if type(row[1]) is not cls:
+                        self._losses.check_record(row[1])
+                    if keys.is_needed:
+                        keys.check(row[1])
+                        if keys.must_reserve:
+                            self._held.append(row)
+                            return _MORE
+                    self._room_bytes -= take(row[0], row[1])
+                except InvalidArgument as error:
+                    row = BadRow(row[0], str(error))
+            if isinstance(row, BadRow) and not (self._add_collected() and self._may_skip(row)):
+                return _STOP
+            self._passed += 1
+            if self._room_bytes <= 0 and not takes_all:
+                return _MORE
+        return _ALL
+
+    def _may_skip(self, row: BadRow) -> bool:
+        """Report a bad row, and tell whether the load goes on."""
+        self.report.errors.append(self._located(row))
+        if len(self.report.errors) > self._max_errors:
+            return False
+        self._bad_lines.append(row.line)
+        return True
+
+    def _located(self, row: BadRow | Refused) -> Refused:
+        if self._source.locate is None:
+            return Refused(*row)
+        return Refused(*self._source.locate(BadRow(*row)))
+
+    def _may_be_plain(self) -> bool:
+        if not self._key_bytes or self._keys.fills or self._deferred.names or self._writer.has_met_rows:
+            return False
+        return self._plain.are_possible
+
+    def _encode(self, line: int, record: Any) -> int:
+        """Add a record to the wave, and return its size. Raises InvalidArgument."""
+        encode = self._deferred.put_operation if self._deferred.names else self._table.rows.writer.put_operation
+        operation = encode(record, self._keys.next_id(record), True)
+        self._add(Taken(line, operation, self._losses.given))
+        return operation.size
+
+    def _collect(self, line: int, record: Any) -> int:
+        """Like `_encode`, for a plain row. Its size is an estimate."""
+        row = self._plain.collect(line, record, self._losses.given)
+        self._collected.append(row)
+        return len(row[1]) + self._key_bytes
+
+    def _add_collected(self) -> bool:
+        """Add the collected rows to the wave. Return False if the load stops at one of them."""
+        collected, self._collected = self._collected, []
+        with contextlib.suppress(InvalidArgument):
+            self._add_plain(collected)
+            return True
+        for at, row in enumerate(collected):
+            try:
+                self._add_plain([row])
+            except InvalidArgument as error:
+                if not self._may_skip(BadRow(row[0], str(error))):
+                    self._passed -= len(collected) - at
+                    return False
+        return True
+
+    def _add_plain(self, collected: Sequence[Collected]) -> None:
+        operations = self._plain.with_keys(collected) if collected else []
+        self._writer.add_all_encoded(operations)
+        self._latest.update({one.item: at for at, one in enumerate(operations, len(self._added))})
+        self._added.extend([row[0] for row in collected], operations, [row[3] for row in collected])
+
+    def _add(self, row: Taken) -> None:
+        """Make a row a part of the wave."""
+        self._prepare(row.operation, row.given)
+        self._latest[self._writer.add_encoded(row.operation)] = len(self._added)
+        self._added.append(row)
+
+    def _prepare(self, operation: Operation, given: Given) -> None:
+        operation.row.may_repeat = self._is_resumed
+        self._losses.add(operation, given)
+
+    async def _write_read(self, opened: OpenedRows) -> None:
+        """Write the wave that was read from the source, and set `_has_failed` if the load must stop."""
+        report = self.report
+        self._key_bytes, self._row_bytes = _average_sizes(self._added.operations)
+        try:
+            self._count_duplicates()
+            self._losses.check_wave(self._duplicates)
+            await self._lease.check()
+            await self._keys.before_wave(backend_of(self._db), (key for _, key in self._latest))
+        except TikvError as failure:
+            self._fail(failure)
+            return
+        if self._state is not None:
+            self._state.begin_wave(self._passed, self._added)
+        errors = await self._flush()
+        report.done_bytes, report.duplicates = opened.position(), self._duplicates
+        try:
+            errors = self._let_wait(errors)
+        except TikvError as failure:
+            self._fail(failure)
+        self._end_wave(errors, self._refusals(errors))
+        if not self._has_failed:
+            # Waiting rows are lost in a crash, so the next run must read them again.
+            if not self._waiting.count:
+                report.acknowledged = self._passed
+            self._tell_progress()
+
+    def _count_duplicates(self) -> None:
+        keys = pack_keys(self._added.keys())
+        shared = self._seen.add(0, keys)
+        self._duplicates += len(self._added) - keys.number + (0 if shared is None else shared.keys)
+
+    def _let_wait(self, errors: dict[int, TikvError]) -> dict[int, TikvError]:
+        """Keep the refused rows that later rows may help, and return the errors of the others."""
+        waiting = self._waiting
+        waiting.forget(self._added.operations[at].row_key for at in self._latest.values() if at not in errors)
+        later = {at for at, error in errors.items() if waiting.lacks_parent(error)}
+        if later or waiting.count:
+            # A waiting row may give up the unique value that another row needs.
+            later.update(at for at, error in errors.items() if isinstance(error, KeyExists) and _is_refusal(error))
+        for at in sorted(later):
+            waiting.add(self._plain.in_full(self._added[at]), errors[at])
+        return {at: error for at, error in errors.items() if at not in later}
+
+    async def _write_waiting(self, wave: Wave) -> None:
+        """Write a wave of waiting rows, and set `_has_failed` if the load must stop."""
+        for row in wave.rows:
+            self._add(row)
+        written = self._writer.result.written
+        errors = await self._flush()
+        if wave.form is Form.DRAFTS:
+            self._ending.has_drafts = self._ending.has_drafts or self._writer.result.written > written
+            self._writer.result.written = written
+        self._end_wave(errors, self._refusals_of_waiting(errors))
+        if errors and wave.form is not Form.WHOLE and not self._has_failed:
+            text = "a row of a large cycle of references was refused, and all others need it: correct that row"
+            self._fail(InvalidArgument(text))
+        if not self._has_failed:
+            self._tell_progress()
+
+    def _refusals(self, errors: dict[int, TikvError]) -> list[Refused]:
+        return [Refused(self._added.lines[at], str(error)) for at, error in errors.items() if _is_refusal(error)]
+
+    def _refusals_of_waiting(self, errors: dict[int, TikvError]) -> list[Refused]:
+        """Like `_refusals`. The descendants of a refused row are only listed if that row does not stop the load."""
+        causes, descendants = {}, []
+        orphans = {at: self._added[at] for at, error in errors.items() if self._waiting.lacks_parent(error)}
+        for at, error in {**errors, **unique_conflicts(orphans)}.items():
+            if (line := self._waiting.line_of_parent(error)) is None:
+                causes[at] = error
+            else:
+                descendants.append(
+                    Refused(self._added.lines[at], f"its parent in line {line} was not written: {error}")
+                )
+        refused = self._refusals(causes)
+        # After an error of the store, nothing is known against the parent.
+        if len(refused) < len(causes) or len(self.report.errors) + len(refused) > self._max_errors:
+            return refused
+        return refused + descendants
+
+    def _end_wave(self, errors: dict[int, TikvError], refused: list[Refused]) -> None:
+        """Add the result of a wave to the report, and set `_has_failed` if the load must stop."""
+        report = self.report
+        report.rows, report.seconds = self._writer.result.written, backend_of(self._db).rt.now() - self._began_s
+        report.errors += map(self._located, sorted(refused))
+        self._bad_lines += [row.line for row in refused]
+        # Line numbers from several files do not give the order of the rows, so sort only those of a single source.
+        if self._source.locate is None:
+            report.errors.sort()
+        self._losses.count_kept_times(self._added.operations[at] for at in self._latest.values() if at not in errors)
+        for at, error in errors.items():
+            if advice := advice_on_parent(self._table.rows, error):
+                line = self._located(BadRow(self._added.lines[at], "")).line
+                self._ending.advice = max(self._ending.advice or (0, ""), (line, advice))
+        self._added = WaveRows()
+        self._latest.clear()
+        for _, error in sorted(errors.items()):
+            if not _is_refusal(error) and report.error is None:
+                report.error = InvalidArgument(str(error)) if isinstance(error, Reset) else error
+        if report.error is not None:
+            self._fail(report.error, any(error.outcome is not Outcome.NOT_APPLIED for error in errors.values()))
+        elif refused and len(report.errors) > self._max_errors:
+            self._has_failed = True
+
+    def _fail(self, error: TikvError, is_in_doubt: bool = False) -> None:
+        # The error must say that the load as a whole has written rows, even if its own transaction has not.
+        settle(error, self.report.rows + self._ending.has_drafts + is_in_doubt)
+        self.report.error, self._has_failed = error, True
+
+    def _tell_progress(self) -> None:
+        if self._state is not None and self.report.acknowledged == self._passed:
+            self._state.save(self._passed, self._bad_lines)
+            self._bad_lines = []
+        if self._on_progress is not None:
+            self._on_progress(self.report)
+
+    async def _flush(self) -> dict[int, TikvError]:
+        """Write the wave, and return the errors by position. For a refused row, try the one that it displaced."""
+        errors: dict[int, TikvError] = {}
+        repeated = set[int]()
+        while True:
+            result = await self._writer.flush()
+            failed = dict(result.errors)
+            result.errors.clear()
+            result.unprocessed.clear()
+            errors |= {self._latest[item]: error for item, error in failed.items()}
+            resets = [at for at, error in errors.items() if isinstance(error, Reset) and at not in repeated]
+            if resets and await self._add_as_own(resets):
+                repeated.update(resets)
+                for at in resets:
+                    del errors[at], failed[self._added.operations[at].item]
+            elif not failed or not all(map(_is_refusal, errors.values())):
+                return await self._blaming_restore(errors)
+            for at, operation in enumerate(self._added.operations):
+                if operation.item in failed and _is_refusal(failed[operation.item]) and at not in errors:
+                    self._latest[self._writer.add_encoded(operation)] = at
+
+    async def _blaming_restore(self, errors: dict[int, TikvError]) -> dict[int, TikvError]:
+        """If the restore of a parent has begun during the wave, the rows without a parent are not bad."""
+        orphans = [at for at, error in errors.items() if isinstance(error, ReferenceViolation)]
+        if orphans:
+            try:
+                await self._lease.check()
+                # The lease may be older than the first write, which has found the references of a stored schema.
+                await Fence(self._load.scope).check(backend_of(self._db))
+            except TikvError as failure:
+                return errors | dict.fromkeys(orphans, failure)
+        return errors
+
+    async def _add_as_own(self, positions: list[int]) -> bool:
+        """Add rows of the wave again, if an earlier attempt may have written them; see `plain_rows`."""
+        if self._state is None or self._state.own_since is None:
+            return False
+        taken = [self._added[at] for at in positions]
+        try:
+            operations = await with_stored_values(self._load, taken, self._state.own_since)
+        except TikvError as error:
+            self._fail(error)
+            return False
+        for row, operation in zip(taken, operations, strict=True):
+            if operation is not row.operation:
+                self._prepare(operation, row.given)
+                operation.row.may_repeat = True
+            self._writer.add_encoded(operation)
+        return True
+
+
+def _average_sizes(wave: Sequence[Operation]) -> tuple[int, int]:
+    """Estimate the size of a row without and with its value from the end of a wave. Return 0 if the wave is small."""
+    if len(wave) < PLAIN_WAVE_ROWS:
+        return 0, 0
+    last = wave[-PLAIN_WAVE_ROWS:]
+    size_bytes = sum(one.size for one in last)
+    return (size_bytes - sum(map(len, map(value_of, last)))) // len(last), size_bytes // len(last)
+
+
+def _is_refusal(error: TikvError) -> bool:
+    """Tell whether an error is the fault of one row. Any other error ends the load."""
+    return not error.retryable and isinstance(error, _REFUSALS)

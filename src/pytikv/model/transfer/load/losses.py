@@ -1,0 +1,169 @@
+"""What a load would lose without being told to: columns of its source, stored values, and rows with one key.
+
+A load looks for dropped columns and repeated keys before each wave, and then writes no row of it. Stored
+values are compared in the transaction that replaces them, so that no other write can come between. The other
+transactions of that wave may commit.
+"""
+
+from __future__ import annotations
+
+import collections
+import functools
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from pytikv.client.txn.batches.record_batches import Operation
+from pytikv.errors import InvalidArgument, TikvError
+from pytikv.files.csv_head import some_of
+from pytikv.files.csv_rows import BadRow
+from pytikv.model.errors import ReferenceViolation, shown
+from pytikv.model.formats.conversion.columns import Numbered
+from pytikv.model.formats.conversion.releases import Release
+from pytikv.model.formats.conversion.spellings import GIVE_ALIAS
+from pytikv.model.references.declaration import nullable_fields
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.stamps import Updated
+from pytikv.model.transfer.load.resets import Resets
+
+SourceRows = Iterator[Numbered | BadRow]
+
+_MAX_ADVISED: Final = 100
+"""The most names that an error lists for `drop_columns`, so that the user can copy them."""
+
+
+class Reset(TikvError):
+    """Ends a transaction of a load. A batch would search for the row of an InvalidArgument, and write all others."""
+
+
+class Losses:
+    """Watches one load. `keep_last`: of the rows with one key, the last one may replace the others."""
+
+    def __init__(self, rows: Rows[Any], release: Release, *, keep_last: bool) -> None:
+        self._rows = rows
+        self._release = release
+        self._keep_last = keep_last
+        self._resets = Resets(release)
+        allowed = release.reset_fields
+        self._time_field = next((one.field for one in rows.writer.way.participants if isinstance(one, Updated)), "")
+        # True allows what the source lacks. It does not say that the times of the source are meant.
+        self._may_backdate = not isinstance(allowed, bool) and self._time_field in allowed
+        self.kept_times = 0
+        self.given: Mapping[str, Any] | None = None
+        """What the source gives for its latest row, if that row may reset a stored value."""
+
+    def followed(self, source: SourceRows, look_ahead: Callable[[SourceRows], SourceRows]) -> SourceRows:
+        """Return the rows of `look_ahead(source)`, and keep track of what the source gives for the latest of them."""
+        if not self._release.follows_rows:
+            return look_ahead(source)
+        waiting: collections.deque[Mapping[str, Any] | None] = collections.deque()
+
+        def read() -> SourceRows:
+            for row in source:
+                waiting.append(self._release.partial())
+                yield row
+
+        def taken() -> SourceRows:
+            for row in look_ahead(read()):
+                self.given = waiting.popleft()
+                yield row
+
+        return taken()
+
+    def replayed(self, rows: Sequence[Numbered | BadRow], given: Sequence[Mapping[str, Any] | None]) -> SourceRows:
+        """Yield some rows of `followed` again, each with what the source has given for it."""
+        for row, members in zip(rows, given, strict=True):
+            self.given = members
+            yield row
+
+    def check_record(self, record: object) -> None:
+        """Raise RowError for a record of a subclass."""
+        self._rows.records.refuse_subclass(record)
+
+    def add(self, operation: Operation, given: Mapping[str, Any] | None) -> None:
+        """Note that a row is a part of the wave."""
+        operation.row.may_backdate = self._may_backdate
+        if given is not None and not operation.row.has_new_id:
+            row = operation.row
+            row.check_old = functools.partial(self._check_old, operation.item[1], row.record, given)
+
+    def count_kept_times(self, written: Iterable[Operation]) -> None:
+        """Count the written rows whose update time differs from the one in the source."""
+        if self._time_field:
+            self.kept_times += sum(operation.row.is_time_kept for operation in written)
+
+    def note_kept_times(self) -> None:
+        """Report the rows that `count_kept_times` has counted, if there are any."""
+        if self.kept_times:
+            allowed = self._release.reset_fields
+            needed = list(dict.fromkeys([*(() if isinstance(allowed, bool) else allowed), self._time_field]))
+            self._release.note(
+                f"unchanged rows that kept their time, although the source has an earlier {self._time_field!r}: "
+                f"{self.kept_times:,}. To backdate them, load them again and pass reset_fields={needed!r}"
+            )
+
+    def check_wave(self, duplicates: int) -> None:
+        """Raise InvalidArgument if a wave would lose a column or a row. `duplicates`: the repeated keys so far."""
+        if self._release.dropped:
+            raise self._dropping()
+        if duplicates and not self._keep_last:
+            raise InvalidArgument("the source has several rows with one key: remove the others, or pass keep_last=True")
+
+    def _dropping(self) -> InvalidArgument:
+        names = list(self._release.dropped)
+        shown_names = [repr(name) if name else "values in a column without a name" for name in names]
+        text = f"the source has {some_of(shown_names)}, which the class would drop"
+        allowed = names if len(names) <= _MAX_ADVISED else True
+        advice = f"{GIVE_ALIAS}, rename what is misspelt, or pass drop_columns={allowed!r}"
+        return InvalidArgument(f"{text}: {advice}")
+
+    def _check_old(self, key: object, new: object, given: Mapping[str, Any], old: object) -> None:
+        if names := self._resets.of_row(old, new, given):
+            allowed = self._release.reset_fields
+            needed = names if isinstance(allowed, bool) else [*allowed, *names]
+            raise Reset(
+                f"the source lacks {', '.join(map(repr, names))}, so the stored row {shown(key)} "
+                f"would lose its value: add it to the source, or pass reset_fields={needed!r}"
+            )
+
+
+# --- deferred fields --------------------------------------------------------------------------------------------------
+# Load tables that refer to each other: one of them first without its references, and again after the others.
+
+
+class DeferredFields:
+    """The argument `defer_fields` of a load. Raises InvalidArgument for a field that cannot be None."""
+
+    def __init__(self, rows: Rows[Any], names: Collection[str]) -> None:
+        self._rows = rows
+        self.names = list(names)
+        own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
+        for name in self.names:
+            if name not in rows.records.fields or name in own or not nullable_fields(rows, (name,)):
+                raise InvalidArgument(
+                    f"cannot defer {shown(name)}: name a field of table {rows.schema.name!r} that allows None, and "
+                    "that is not part of the key or set by the table"
+                )
+
+    def put_operation(self, record: Any, id: int | None = None, replaces: bool = False) -> Operation:
+        """Like `Writer.put_operation`, with None in these fields. Raises InvalidArgument."""
+        records, new = self._rows.records, self._rows.writer.put_operation(record, id, replaces).row
+        if new.has_new_id:
+            raise InvalidArgument("the row needs its own id, or the load of the deferred fields would add it again")
+        # After a draft, the second load keeps the revision and the time that the source has.
+        return self._rows.writer.draft_operation(records.replace(new.record, dict.fromkeys(self.names)))
+
+    @property
+    def note(self) -> str:
+        """The reminder of the second load."""
+        return f"the rows have None in {', '.join(map(repr, self.names))} until you load them again without deferring"
+
+
+def advice_on_parent(rows: Rows[Any], error: TikvError) -> str | None:
+    """Say how to load a row whose parent in another table is missing. Return None for any other error."""
+    if not isinstance(error, ReferenceViolation) or error.table != rows.schema.name or error.parent == error.table:
+        return None
+    first = f"load table {error.parent!r} first if it has not been loaded. If the tables refer to each other, "
+    fields = tuple(name for name in error.field.split(", ") if name in rows.records.fields)
+    if names := nullable_fields(rows, fields):
+        return f"{first}load this one with defer_fields={names!r}, then that one, and then this one again in full"
+    return f"{first}load that one with defer_fields=[...] for its reference, then this one, and then that one in full"

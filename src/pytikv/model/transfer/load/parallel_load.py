@@ -1,0 +1,400 @@
+"""The caller's side of a load with workers: it runs the job, sums up the reports of the steps, and compares their keys.
+
+The positions are in the progress file, or in the store if there is no such file. Since the user has not asked to
+resume, a job in the store is continued only if the arguments and the files are unchanged, and a sample of the
+written rows still exists.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Sequence
+from concurrent.futures import Executor
+from typing import Any, Final, cast
+
+from pytikv.calls.outcome import settle
+from pytikv.client.txn.for_tables.access import Reader, backend_of
+from pytikv.client.unfinished import RestoreUnfinished
+from pytikv.errors import InvalidArgument, TikvError
+from pytikv.jobs.continuing import Restart
+from pytikv.jobs.crews import check_workers
+from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.engine import Job
+from pytikv.jobs.errors import JobCancelled
+from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
+from pytikv.jobs.parts import JobPart, totals
+from pytikv.jobs.slots import RESERVED
+from pytikv.jobs.stored import StoreLedger, forget_job
+from pytikv.jobs.turns import Turn
+from pytikv.model.errors import shown
+from pytikv.model.formats.sources.file_sets import FileSet, PartReader, acknowledged_rows, rows_of
+from pytikv.model.formats.sources.folder_survey import Comparison, Look
+from pytikv.model.storage.job_ledgers import stored_ledger
+from pytikv.model.storage.layout import given_key
+from pytikv.model.table import Table
+from pytikv.model.transfer.load.kept_keys import Coverage, EarlierRows, StepKeys, stored_keys
+from pytikv.model.transfer.load.load_ledger import LoadLedger, LoadTerms, digest, load_label, restart_note
+from pytikv.model.transfer.load.load_options import Load, release_of
+from pytikv.model.transfer.load.load_report import LoadReport, OnLoad
+from pytikv.model.transfer.load.load_steps import LONGEST_STEP_S, LoadStep, LoadSteps
+from pytikv.model.transfer.load.part_stream import PartSource, PartStream
+from pytikv.model.transfer.load.presplit import borders_of, sample_of
+from pytikv.model.transfer.load.shared_keys import Shared, SharedKeys
+
+STEP_ROWS = 1_000_000
+"""The most rows of a step, whose keys a worker keeps in memory."""
+
+
+class _Stop(Exception):
+    """Ends the job. The report says why."""
+
+
+class _RowsDeleted(Exception):
+    """The stored job cannot be continued, because rows that it has written are gone."""
+
+
+@dataclasses.dataclass
+class _AsFound:
+    """A ledger whose job continues from the positions in `_found`, because the caller has the keys only up to these.
+
+    A worker of a killed run may store a later position meanwhile.
+    """
+
+    _ledger: Ledger
+    _found: State
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._ledger, name)
+
+    async def load(self) -> State:
+        return self._found
+
+    async def begin(self, state: State, found: State | None) -> State:
+        return (await self._ledger.begin(state, found))._replace(parts=state.parts)
+
+
+async def stored_state(snapshot: Reader, name: str) -> State | None:
+    """Return the job of a load without a progress file, if it is unfinished."""
+    record = await RESERVED.read_record(snapshot, name)
+    return None if record is None else State(record, await RESERVED.read_parts(snapshot, record.run))
+
+
+def refuse_order(load: Load) -> None:
+    """Raise InvalidArgument if the result of a load depends on the order of its rows, which workers do not keep."""
+    if load.options.keep_last:
+        raise InvalidArgument(
+            "workers load the rows in any order, so none is the last: leave out keep_last or executor"
+        )
+    for link in load.links:
+        if link.target.place == link.child:
+            raise InvalidArgument(
+                f"table {load.table.name!r} refers to itself by {link.name!r}, so a worker could meet a row before "
+                "another one has written its parent: leave out executor"
+            )
+
+
+@dataclasses.dataclass
+class ParallelLoad:
+    """One call of a load with an executor. `_parts` are the parts to use if no earlier job is continued."""
+
+    _load: Load
+    _terms: LoadTerms
+    _files: FileSet
+    _parts: list[JobPart]
+    _progress: LoadLedger | None
+    _executor: Executor
+    _split: int
+    _on_progress: OnLoad | None
+    _rate: float | None
+
+    def __post_init__(self) -> None:
+        self._db, self._report = self._load.db, self._load.report
+        self._label = load_label(self._load.table.schema.place, self._files.top)
+        self._keys = SharedKeys()
+        self._has_stopped = False
+        self._has_shared_key = False
+        self._bad_before = 0
+        """The rows that earlier runs have skipped."""
+        self._began_s = backend_of(self._db).rt.now()
+
+    async def run(self) -> LoadReport:
+        """Load all rows, and return the report."""
+        ledger = await self._ledger()
+        found = await ledger.load()
+        earlier = self._parts if found is None else found.parts
+        steps = self._steps(ledger, found)
+        job = self._job(steps, ledger if found is None else cast("Ledger", _AsFound(ledger, found)))
+        self._begin_report(earlier)
+        try:
+            with contextlib.closing(self._keys), contextlib.suppress(_Stop):
+                await self._prepare(steps, found)
+                await self._write(job)
+                self._report.is_complete = True
+        except _RowsDeleted:
+            return await self._start_again()
+        except TikvError as error:
+            settle(error, self._report.rows)
+            raise
+        # It is unknown which of the two rows is stored, so after a correction all files must be loaded again.
+        if self._has_shared_key:
+            await self._forget()
+        return self._end_report()
+
+    def _steps(self, ledger: Ledger, found: State | None) -> LoadSteps:
+        record, options = None, self._load.options
+        if found is not None:
+            record = found.record
+            options = dataclasses.replace(options, max_errors=max(options.max_errors - totals(found.parts)["bad"], 0))
+        elif isinstance(ledger, StoreLedger) and ledger.discarded is not None:
+            record, reason = ledger.discarded
+            self._load.note(restart_note(reason))
+        self._terms = self._terms._replace(ts=self._terms.began_ts(record))
+        return LoadSteps(self._load.table, self._files, options, found is not None, STEP_ROWS, self._terms.ts)
+
+    async def _start_again(self) -> LoadReport:
+        self._load.note("rows of that job were deleted since, so all files are loaded again")
+        await self._forget()
+        return await dataclasses.replace(self).run()
+
+    async def _ledger(self) -> Ledger:
+        if self._progress is not None:
+            await forget_job(self._db, self._label.name)
+            return self._progress
+        schema = self._load.table.schema
+        shaping = (schema.fingerprint, self._files, tuple(self._load.options.defer_fields))
+        identity = digest((shaping, [(part.name, _without_bookmark(part)) for part in self._parts]))
+        restart = await self._restart()
+        ledger = await stored_ledger(self._db, schema.place, self._label, identity, restart)
+        ledger.fence = ledger.fence.relying_on(self._load.scope.related)
+        ledger.options = self._terms.options
+        return ledger
+
+    async def _restart(self) -> Restart:
+        """Discard a stored job whose rows are outdated, and return the rule for others. Raises InvalidArgument."""
+        name, snapshot = self._label.name, await self._db.snapshot(cache=False)
+        state = await stored_state(snapshot, name)
+        if state is None:
+            return Restart()
+        written = self._stored_rows(snapshot, state)
+        reader, how = PartReader(self._files, self._load.release), f"run `pytikv jobs cancel {name}`"
+        restart, reread = await self._terms.changes(state.record, written, reader, self._parts, how)
+        if reread:
+            self._load.note(restart_note(reread[min(reread)]))
+            self._terms = self._terms._replace(ts=self._terms.began_ts(state.record))
+            await self._forget()
+        return restart
+
+    def _stored_rows(self, snapshot: Reader, state: State) -> EarlierRows:
+        return EarlierRows(self._load, state.parts, lambda: stored_keys(snapshot, state.record.run))
+
+    async def _forget(self) -> None:
+        if self._progress is not None:
+            self._progress.remove()
+        else:
+            await forget_job(self._db, self._label.name)
+
+    async def _prepare(self, steps: LoadSteps, found: State | None) -> None:
+        """Run the checks before the first row. Then recall the keys of earlier runs, or split the regions."""
+        try:
+            self._load.losses.check_wave(0)
+            self._load.errors_left(self._bad_before)
+        except InvalidArgument as error:
+            self._report.error = error
+            raise _Stop from None
+        if found is not None and self._report.skipped:
+            await self._reread_keys(steps, found.parts, await self._recall_keys(found))
+        elif self._split:
+            await check_workers(backend_of(self._db).rt, [self._db], self._executor, steps)
+            reader = PartReader(self._files, self._load.release)
+            with PartStream(PartSource.of_files(self._files, reader, self._parts)).source.open() as opened:
+                sample = sample_of(opened.rows)
+            await self._db.split(borders_of(self._load.table, sample, self._split), scatter=True)
+
+    async def _recall_keys(self, found: State) -> Coverage:
+        """Take the keys that earlier runs have kept, because later rows may repeat them."""
+        known = Coverage(found.parts)
+        if self._progress is not None:
+            for step in self._progress.keys.read():
+                self._recall(step, known)
+        else:
+            written = self._stored_rows(await self._db.snapshot(cache=False), found)
+            if (await written.sample()).are_some_deleted:
+                raise _RowsDeleted
+            async for step in written.steps():
+                self._recall(step, known)
+        if self._has_stopped:
+            raise _Stop
+        return known
+
+    def _recall(self, step: StepKeys, known: Coverage) -> None:
+        # A step that ran twice may have left keys that the step after it has too.
+        overlap = known.rows[step.part] - step.first
+        if known.admit(step) and (shared := self._keys.add(step.part, step.keys)) and shared.keys > overlap:
+            # The caller may have been killed before it compared these keys.
+            self._stop_at_shared_key(step.part, shared)
+
+    async def _reread_keys(self, steps: LoadSteps, earlier: list[JobPart], known: Coverage) -> None:
+        """Let the workers read the written rows whose keys were not kept, as in a load of pytikv 0.3.0."""
+        parts = [_to_reread(at, part, known) for at, part in enumerate(filter(known.missing, earlier))]
+
+        async def plan() -> list[JobPart]:
+            return parts
+
+        if parts:
+            ledger, work = MemoryLedger(self._label), steps.recall
+            await Job([self._db], ledger, work, plan, executor=self._executor, writes=False, on_result=self._take).run()
+
+    def _job(self, steps: LoadSteps, ledger: Ledger) -> Job:
+        async def plan() -> list[JobPart]:
+            return self._parts
+
+        job = Job(
+            [self._db],
+            ledger,
+            steps.write,
+            plan,
+            executor=self._executor,
+            rate=self._rate,
+            turn_s=LONGEST_STEP_S,
+            notes={"began_ts": steps.began_ts},
+        )
+        job.on_result, job.on_progress = self._take, self._tell
+        return job
+
+    async def _write(self, job: Job) -> None:
+        try:
+            await job.run()
+        finally:
+            self._count(job.tally)
+
+    def _take(self, step: LoadStep) -> None:
+        """Add a step to the report. Raises _Stop."""
+        report, ending = self._report, self._load.ending
+        if self._progress is not None:
+            self._progress.keys.add(step.keys)
+        if step.report is not None:
+            report.rows += step.report.rows
+            report.errors += step.report.errors
+            report.duplicates += step.report.duplicates
+            report.error = report.error or step.report.error
+            for note in step.report.notes:
+                self._load.note(note)
+            ending.advice = step.advice or ending.advice
+            self._load.losses.kept_times += step.kept_times
+            bad = self._bad_before + len(report.errors)
+            self._has_stopped |= not step.report.is_complete or bad > self._load.options.max_errors
+        if shared := self._keys.add(step.keys.part, step.keys.keys):
+            report.duplicates += 0 if step.report is None else shared.keys
+            self._stop_at_shared_key(step.keys.part, shared)
+        if isinstance(report.error, (JobCancelled, RestoreUnfinished)):
+            raise report.error
+        if self._has_stopped:
+            raise _Stop
+
+    def _stop_at_shared_key(self, part: int, shared: Shared) -> None:
+        key = self._load.table.rows.layout.key_of_row(self._load.row_key(shared.key))
+        names = " and ".join(dict.fromkeys(self._parts[number].name for number in sorted((shared.earlier, part))))
+        text = (
+            f"the source has several rows with the key {shown(given_key(key))}, in {names}, and any of them may be "
+            "stored: remove the others, or pass keep_last=True in place of executor"
+        )
+        self._report.error = self._report.error or InvalidArgument(text)
+        self._has_stopped = self._has_shared_key = True
+
+    def _begin_report(self, earlier: list[JobPart]) -> None:
+        report, sums = self._report, totals(earlier)
+        report.size_bytes = sum(part.notes["bytes"] for part in earlier)
+        report.skipped, report.acknowledged = sums["rows"], acknowledged_rows(earlier)
+        if report.skipped and self._progress is None:
+            self._load.note(f"this run continues the unfinished job {self._label.name!r}, and skips its rows")
+        self._bad_before = sums["bad"]
+
+    def _count(self, tally: Tally) -> None:
+        report = self._report
+        report.seconds = backend_of(self._db).rt.now() - self._began_s
+        if tally.parts:
+            report.acknowledged = acknowledged_rows(tally.parts)
+            report.done_bytes = sum(_bytes_read(part) for part in tally.parts)
+
+    def _tell(self, tally: Tally) -> None:
+        if self._on_progress is not None:
+            self._count(tally)
+            self._on_progress(self._report)
+
+    def _end_report(self) -> LoadReport:
+        report = self._report
+        if not self._files.has_own_lines:
+            report.errors.sort()
+        if report.error is not None:
+            settle(report.error, report.rows)
+        self._load.note_omitted_ids()
+        self._load.ending.conclude()
+        return report
+
+
+def _without_bookmark(part: JobPart) -> dict[str, Any]:
+    """Return the notes that identify a part. Its first bookmark follows from the files and the options."""
+    return {name: value for name, value in part.notes.items() if name != "bookmark"}
+
+
+def _to_reread(number: int, part: JobPart, known: Coverage) -> JobPart:
+    notes = {**part.notes, "number": part.number, "acknowledged": rows_of(part)}
+    return JobPart(number, name=part.name, size=part.size, counts={"rows": known.rows[part.number]}, notes=notes)
+
+
+def _bytes_read(part: JobPart) -> int:
+    size_bytes: int = part.notes["bytes"]
+    return size_bytes if part.is_done else part.counts.get("bytes", 0)
+
+
+# --- parallel survey --------------------------------------------------------------------------------------------------
+# Let the workers of a load read the files for its `Survey`. The caller only decides.
+
+_CALLER_BYTES: Final = 256 << 10
+"""The caller reads a folder up to this size itself, which saves the rounds of tasks."""
+_SLOWEST_BYTES_PER_S: Final = 100_000
+"""A task reads a whole file, so the caller waits longer for large ones."""
+
+
+@dataclasses.dataclass(frozen=True)
+class _Looking:
+    table: Table[Any]
+    files: FileSet
+
+    def take(self, turn: Turn) -> None:
+        """Implements `Work`: take the look in the part's notes."""
+        reader, part = PartReader(self.files, release_of(self.table, lambda _: None)), turn.part
+        turn.advance(part._replace(is_done=True), 0, (part.name, reader.take(part.notes["look"])))
+
+
+async def surveyed_by_workers(
+    load: Load, files: FileSet, parts: list[JobPart], earlier: Sequence[JobPart], executor: Executor
+) -> list[JobPart]:
+    """Like `PartReader.surveyed`. Also raises WorkerFailed."""
+    reader = PartReader(files, load.release)
+    if sum(part.notes["bytes"] for part in parts) <= _CALLER_BYTES or not reader.must_survey(parts, earlier):
+        return reader.surveyed(parts, earlier)
+    turn_s = max(part.notes["bytes"] for part in parts) / _SLOWEST_BYTES_PER_S
+    survey = reader.survey(parts, load.note)
+    survey.decide_dialects(await _take(load, files, survey.looks_for_signs(), executor, turn_s))
+    survey.decide_forms(await _take(load, files, survey.looks_for_columns(), executor, turn_s))
+    survey.refuse_changes(await _take(load, files, survey.comparisons, executor, turn_s))
+    return reader.with_facts(parts, survey.facts)
+
+
+async def _take(
+    load: Load, files: FileSet, looks: Sequence[Look | Comparison], executor: Executor, turn_s: float
+) -> list[Any]:
+    async def plan() -> list[JobPart]:
+        return [JobPart(number, name=look.name, notes={"look": look}) for number, look in enumerate(looks)]
+
+    results: list[tuple[str, Any]] = []
+    if looks:
+        ledger, work = MemoryLedger(load_label(load.table.schema.place, files.top)), _Looking(load.table, files).take
+        job = Job(
+            [load.db], ledger, work, plan, executor=executor, writes=False, turn_s=turn_s, on_result=results.append
+        )
+        await job.run()
+    by_name = dict(results)
+    return [by_name[look.name] for look in looks]

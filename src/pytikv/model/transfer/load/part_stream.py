@@ -1,0 +1,203 @@
+"""The parts of a load without workers as one source of rows, with their positions in the progress file."""
+
+from __future__ import annotations
+
+import bisect
+import contextlib
+import dataclasses
+import itertools
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import AbstractContextManager
+from typing import Any, Final, NamedTuple, cast
+
+from pytikv.files.csv_rows import BadRow
+from pytikv.files.row_digest import RowDigest
+from pytikv.jobs.ledgers import State
+from pytikv.jobs.parts import JobPart, totals
+from pytikv.model.formats.sources.file_sets import FileSet, PartReader, advanced, digest_of, rows_of
+from pytikv.model.formats.sources.row_source import Numbered, OpenedRows, RowStream
+from pytikv.model.rows.by_key import Rows
+from pytikv.model.transfer.load.kept_keys import Coverage, StepKeys, keys_of
+from pytikv.model.transfer.load.load_ledger import LoadLedger
+from pytikv.model.transfer.load.shared_keys import SharedKeys, pack_keys
+from pytikv.model.transfer.load.wave_rows import WaveRows
+
+_RECALLED_ROWS: Final = 1024
+
+
+class PartSource(NamedTuple):
+    """The parts of a source. `open` gets a part and the number of its rows to skip."""
+
+    name: str
+    parts: list[JobPart]
+    open: Callable[[JobPart, int], AbstractContextManager[OpenedRows]]
+    size_bytes: int | None = None
+    locate: Callable[[BadRow], BadRow] | None = None
+
+    @staticmethod
+    def of_files(files: FileSet, reader: PartReader, parts: list[JobPart], *, has_digest: bool = False) -> PartSource:
+        """Return the source for some files."""
+        size_bytes = sum(part.notes["bytes"] for part in parts)
+        opener = reader.open_with_digest if has_digest else reader.open
+        return PartSource(files.name, parts, opener, size_bytes, files.locator(parts))
+
+    @staticmethod
+    def of_stream(rows: RowStream) -> PartSource:
+        """Return the source for an iterable, a frame or a pipe. It has one part."""
+        part = JobPart(0, name=rows.name, notes={"bytes": 0, "stamp": None})
+        if rows.is_text:
+            return PartSource(rows.name, [part], lambda part, skip: rows.open(skip, RowDigest(digest_of(part))))
+        return PartSource(rows.name, [part], lambda _, skip: rows.open(skip))
+
+
+@dataclasses.dataclass
+class _Stretch:
+    """The rest of a part within a stream. `start` and `end` count the rows of the stream."""
+
+    part: JobPart
+    opened: OpenedRows
+    start: int
+    end: int | None = None
+    last_line: int = 0
+    bad: int = 0
+    """How many of its acknowledged rows were skipped."""
+
+    def within(self, rows: int) -> int:
+        """Return how many of the first `rows` rows of the stream are in this stretch."""
+        return max(min(rows, rows if self.end is None else self.end) - self.start, 0)
+
+    def is_within(self, rows: int) -> bool:
+        """Tell whether the stretch has ended within the first `rows` rows of the stream."""
+        return self.end is not None and self.end <= rows
+
+
+class PartStream:
+    """The rows that the parts have left, as `source`.
+
+    The rows of earlier runs are counted first, from whichever parts they are. `skipped` is their number.
+    """
+
+    def __init__(self, parts: PartSource) -> None:
+        self._parts = parts.parts
+        self._open_part = parts.open
+        self._size_bytes = parts.size_bytes
+        self._stretches: list[_Stretch] = []
+        self._done_bytes = 0
+        self._opened: OpenedRows | None = None
+        self.skipped = sum(map(rows_of, self._parts))
+        self.source = RowStream(parts.name, self._open, parts.locate)
+
+    @contextlib.contextmanager
+    def _open(self) -> Iterator[OpenedRows]:
+        self._stretches = []
+        self._done_bytes = sum(part.notes["bytes"] for part in self._parts if part.is_done)
+        with contextlib.closing(self._rows()) as rows:
+            # Open the first part now, so that a source that cannot be read at all raises its error.
+            next(rows, None)
+            found = cast("Iterator[Numbered | BadRow]", rows)
+            may_reuse = self._opened is not None and self._opened.may_reuse
+            yield OpenedRows(found, self._size_bytes, self._position, may_reuse=may_reuse)
+
+    def _position(self) -> int:
+        return self._done_bytes + (0 if self._opened is None else self._opened.position())
+
+    def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows], None, None]:
+        """Yield the unfinished parts, each opened at its position."""
+        for part in self._parts:
+            if not part.is_done:
+                with self._open_part(part, rows_of(part)) as opened:
+                    yield part, opened
+
+    def _rows(self) -> Generator[Numbered | BadRow | None, None, None]:
+        """Yield None when the first part is open, and then all rows."""
+        count = self.skipped
+        with contextlib.closing(self._opened_parts()) as parts:
+            for at, (part, opened) in enumerate(parts):
+                self._stretches.append(stretch := _Stretch(part, opened, count))
+                self._opened, row = opened, None
+                try:
+                    if not at:
+                        yield None
+                    for row in opened.rows:
+                        count += 1
+                        yield row
+                finally:
+                    self._opened = None
+                stretch.end, stretch.last_line = count, 0 if row is None else row[0]
+                self._done_bytes += part.notes["bytes"]
+
+
+class KeptStream(PartStream):
+    """A `PartStream` with a progress file. It is the load's `Progress`. `earlier` is what the ledger has found."""
+
+    def __init__(self, parts: PartSource, ledger: LoadLedger, earlier: list[JobPart] | None, rows: Rows[Any]) -> None:
+        super().__init__(parts if earlier is None else parts._replace(parts=earlier))
+        self.is_resumed = earlier is not None
+        self.own_since: int | None = ledger.record.notes["began_ts"] if self.is_resumed else None
+        self.bad_before = totals(self._parts)["bad"]
+        self.keys = SharedKeys()
+        self._ledger = ledger
+        self._table_rows = rows
+        self._is_written = False
+        self._noted = self.skipped
+        """The number of rows of the stream whose keys are in the ledger."""
+
+    def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows], None, None]:
+        known = Coverage(self._parts)
+        for step in filter(known.admit, self._ledger.keys.read()):
+            self.keys.add(step.part, step.keys)
+        first = next((part for part in self._parts if not part.is_done), None)
+        for part in self._parts:
+            if part is not first and known.missing(part):
+                with self._open_part(part, known.rows[part.number]) as opened:
+                    self._recall(part, opened, known)
+        for part in self._parts:
+            if not part.is_done:
+                # The first part may be a stream, which can be opened only once.
+                with self._open_part(part, known.rows[part.number] if part is first else rows_of(part)) as opened:
+                    if part is first:
+                        self._recall(part, opened, known)
+                    yield part, opened
+
+    def _recall(self, part: JobPart, opened: OpenedRows, known: Coverage) -> None:
+        """Read the written rows of a part whose keys the ledger lacks."""
+        while count := min(known.missing(part), _RECALLED_ROWS):
+            source = itertools.islice(opened.rows, count)
+            step = keys_of(self._table_rows, part.number, known.rows[part.number], source)
+            if not known.admit(step):
+                return  # the source has become shorter
+            self.keys.add(part.number, step.keys)
+            self._ledger.keys.add(step)
+
+    def begin_wave(self, passed: int, wave: WaveRows) -> None:
+        # The file tells the next run that this one may have written rows.
+        self._write_once()
+        at, all_keys = 0, wave.keys()
+        for one in self._stretches:
+            first, end = one.within(self._noted), one.within(passed)
+            if first < end:
+                stop = bisect.bisect_right(wave.lines, one.last_line) if one.is_within(passed) else len(wave)
+                keys, done = pack_keys(all_keys[at:stop]), rows_of(one.part)
+                self._ledger.keys.add(StepKeys(one.part.number, done + first, done + end, keys))
+                at = stop
+        self._noted = passed
+
+    def save(self, acknowledged: int, bad_lines: Sequence[int] = ()) -> None:
+        """Store the position that each part has after the first `acknowledged` rows of the stream."""
+        self._write_once()
+        for line in bad_lines if self._stretches else ():
+            ended = (one for one in self._stretches if line <= one.last_line)
+            next(ended, self._stretches[-1]).bad += 1
+        for one in self._stretches:
+            rows, is_done = one.within(acknowledged), one.is_within(acknowledged)
+            if rows or is_done:
+                self._ledger.note(advanced(one.part, one.opened, rows, is_done=is_done, bad=one.bad))
+        self._stretches = [one for one in self._stretches if not one.is_within(acknowledged)]
+
+    def _write_once(self) -> None:
+        if not self._is_written:
+            self._ledger.write(State(self._ledger.record, self._parts))
+            self._is_written = True
+
+    def remove(self) -> None:
+        self._ledger.remove()

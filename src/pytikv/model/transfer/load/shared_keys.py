@@ -1,0 +1,141 @@
+"""Find the keys that several steps of a load have read. Without workers, a step is a wave.
+
+Files are often sorted, and their ranges of keys do not overlap. So the keys of a step stay packed, in a temporary file,
+until the range of another step overlaps theirs. Only then does each key cost a look-up.
+"""
+
+from __future__ import annotations
+
+import bisect
+import io
+import operator
+import struct
+import zlib
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from pytikv.files.large import LargeList, LargeMap
+
+_COUNT: Final = struct.Struct(">I")
+
+
+class PackedKeys(NamedTuple):
+    """The distinct keys of a step, with their number, and the lowest and the highest of them.
+
+    `packed` is compressed with zlib. It has the number of keys, the length of each, and then the keys.
+    """
+
+    number: int = 0
+    low: bytes = b""
+    high: bytes = b""
+    packed: bytes = b""
+
+
+def pack_keys(keys: Iterable[bytes]) -> PackedKeys:
+    """Return the keys of a step in the form in which they are sent and kept."""
+    distinct = dict.fromkeys(keys)
+    if not distinct:
+        return PackedKeys()
+    lengths = struct.pack(f">I{len(distinct)}I", len(distinct), *map(len, distinct))
+    return PackedKeys(len(distinct), min(distinct), max(distinct), zlib.compress(lengths + b"".join(distinct), 1))
+
+
+def unpack_keys(packed: bytes) -> list[bytes]:
+    """Return the keys in `PackedKeys.packed`."""
+    if not packed:
+        return []
+    data = io.BytesIO(zlib.decompress(packed))
+    (count,) = _COUNT.unpack(data.read(_COUNT.size))
+    lengths = struct.unpack(f">{count}I", data.read(count * _COUNT.size))
+    return list(map(data.read, lengths))
+
+
+class _Range(NamedTuple):
+    low: bytes
+    high: bytes
+    steps: range
+    """The indexes of the range's packed keys in `SharedKeys._steps`. Empty if they were unpacked into `_parts`."""
+
+
+_LOW: Final = operator.attrgetter("low")
+_HIGH: Final = operator.attrgetter("high")
+
+
+class Shared(NamedTuple):
+    """`keys` counts the keys of a step that earlier steps had too. `key` is one of them, from the part `earlier`."""
+
+    keys: int
+    key: bytes
+    earlier: int
+
+
+class SharedKeys:
+    """Remembers the keys of all steps in bounded memory. Raises TikvError if a temporary file cannot be written."""
+
+    def __init__(self) -> None:
+        self._ranges: list[_Range] = []
+        """The key ranges of the steps so far, ascending and without overlaps."""
+        self._steps: LargeList[tuple[int, bytes]] = LargeList()
+        self._parts = LargeMap()
+        """The number of the part that had a key."""
+        self._last_part = -1
+
+    def __contains__(self, key: object) -> bool:
+        if not isinstance(key, bytes):
+            return False
+        self._unpack(self._overlapped(key, key))
+        return self._parts.get(key) is not None
+
+    def add(self, part: int, keys: PackedKeys) -> Shared | None:
+        """Add the keys of a step. Return how many of them earlier steps had, with an example, or None if none."""
+        if not keys.number:
+            return None
+        at = self._overlapped(keys.low, keys.high)
+        if not at:
+            self._add_packed(at.start, part, keys)
+            return None
+
+        self._unpack(at)
+        low, high = min(keys.low, self._ranges[at[0]].low), max(keys.high, self._ranges[at[-1]].high)
+        self._ranges[at.start : at.stop] = [_Range(low, high, range(0))]
+
+        new, shared = _unpacked(part, keys.packed), None
+        if known := self._parts.known(new):
+            shared = Shared(len(known), min(known), int.from_bytes(self._parts.get(min(known)) or b""))
+        self._parts.update(new)
+        return shared
+
+    def _overlapped(self, low: bytes, high: bytes) -> range:
+        """Return the list positions of the ranges that overlap the keys from `low` to `high`."""
+        return range(
+            bisect.bisect_left(self._ranges, low, key=_HIGH), bisect.bisect_right(self._ranges, high, key=_LOW)
+        )
+
+    def _add_packed(self, at: int, part: int, keys: PackedKeys) -> None:
+        step = len(self._steps)
+        self._steps.append((part, keys.packed))
+        # A sorted part extends one range, so that the ranges do not grow with the rows.
+        for beside in range(max(at - 1, 0), min(at + 1, len(self._ranges))):
+            one = self._ranges[beside]
+            if part == self._last_part and step - 1 in one.steps:
+                steps = range(one.steps.start, step + 1)
+                self._ranges[beside] = _Range(min(one.low, keys.low), max(one.high, keys.high), steps)
+                return
+        self._ranges.insert(at, _Range(keys.low, keys.high, range(step, step + 1)))
+        self._last_part = part
+
+    def _unpack(self, indexes: range) -> None:
+        for at in indexes:
+            for step in self._ranges[at].steps:
+                self._parts.update(_unpacked(*self._steps[step]))
+            self._ranges[at] = self._ranges[at]._replace(steps=range(0))
+
+    def close(self) -> None:
+        """Forget the keys, and delete the temporary files."""
+        self._ranges.clear()
+        self._steps.close()
+        self._parts.close()
+
+
+def _unpacked(part: int, packed: bytes) -> dict[bytes, bytes]:
+    return dict.fromkeys(unpack_keys(packed), part.to_bytes(4))

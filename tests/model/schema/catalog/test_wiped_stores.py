@@ -1,0 +1,43 @@
+"""A test suite may delete all keys between its tests, while its client still has leases on the catalog rows."""
+
+import pytest
+
+from pytikv.client.txn.for_tables.access import backend_of, core_of
+from pytikv.model import Ref, Table
+from pytikv.model.schema.catalog.leases import Leases
+from tests.model.binding.stores import dataclass
+from tests.support.table_parts import catalog_key_of
+
+User = dataclass("User", id=int)
+Doc = dataclass("Doc", id=int, owner=int)
+
+
+def story(db, users, docs, has_child):
+    """Yield the open transaction between the steps of one test."""
+    with db.begin(isolation="serializable") as txn:
+        assert not docs.select(owner=1).exists(txn)
+        yield txn
+        users.put(txn, User(id=1))
+        if has_child:
+            docs.put(txn, Doc(id=1, owner=1))
+        yield txn
+    with db.begin(isolation="serializable") as txn:
+        yield txn
+        users.delete(txn, 1)
+        yield txn
+    assert docs.get(db, 1) is None
+
+
+@pytest.mark.parametrize("has_child", [False, True])
+@pytest.mark.parametrize("ending", [["user"], ["doc"], ["user", "doc"]], ids="+".join)
+@pytest.mark.parametrize("moment", range(4))
+def test_leases_may_end_at_any_moment_after_a_wipe(db, moment, ending, has_child):
+    users = Table("user", User, key="id")
+    docs = Table("doc", Doc, key="id", index=["owner"], refs={"owner": Ref(users, "cascade")})
+    keys = [catalog_key_of(table) for table in (users, docs) if table.schema.name in ending]
+    list(story(db, users, docs, has_child=True))
+    with db.begin() as txn:
+        txn.batch_delete([key for key, _ in txn.scan(b"", b"")])
+    for step, txn in enumerate(story(db, users, docs, has_child)):
+        for key in keys if step == moment else ():
+            Leases.of(backend_of(core_of(txn)), key).revoke()
