@@ -25,6 +25,7 @@ from tests.support.frozen_clocks import PAST, with_freezegun
 from tests.support.paths import ROOT
 from tests.support.places import EMBEDDED
 from tests.support.rivals import as_rival
+from tests.support.waiting import until
 
 HOUR = datetime.timedelta(hours=1)
 KINDS = [pytest.param("embedded", marks=EMBEDDED), "served v2"]
@@ -203,6 +204,18 @@ def test_a_pause_and_a_timeout_outside_a_client_end(freeze):
                     await aio_timers.sleep(60)
 
     asyncio.run(main())
+
+
+def test_the_thread_of_the_timers_ends_with_the_event_loop(new_place):
+    async def main():
+        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options, timeout=600) as db:
+            with with_freezegun(PAST):
+                # Concurrent requests for timestamps share a timer, which stays armed after their responses.
+                await asyncio.gather(*(db.current_timestamp() for _ in range(3)))
+
+    place = new_place("served v2")
+    asyncio.run(main())
+    until(lambda: "pytikv-timers" not in [thread.name for thread in threading.enumerate()])
 
 
 @pytest.mark.long(after=1)
