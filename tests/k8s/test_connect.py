@@ -5,18 +5,19 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import re
 import socket
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from typer.testing import CliRunner
 
 import pytikv
 from pytikv.errors import ConfigError, ConnectionFailed
-from pytikv.k8s import ApiError, Cluster, Forbidden, NotFound, OperatorClient, Secret, TidbCluster
+from pytikv.k8s import ApiError, Cluster, Forbidden, NotFound, OperatorClient, Secret, TidbCluster, transport
 from pytikv.k8s.locate import find_cluster
 from pytikv.testing.server import ServerProcess
 from pytikv.tools.cli.app import app
@@ -27,6 +28,20 @@ from tests.support.kube.fake_kubelet import FakeKubelet, add_pod, add_service
 from tests.support.kube.flaky_front import FlakyFront
 from tests.support.kube.simulated_operator import SimulatedOperator
 from tests.support.ports import free_port
+
+
+def failure_to_connect(url: str, *, match: str) -> str:
+    """Return the message of a connection that is retried until its timeout, and must then match.
+
+    On a slow machine, a short timeout may end the look-up of the cluster instead. So the timeout grows.
+    """
+    for timeout in (1, 8, 64):
+        with pytest.raises(ConnectionFailed) as caught:
+            pytikv.RawClient.connect(url, timeout=timeout)
+        if re.search(match, str(caught.value)):
+            break
+    caught.match(match)
+    return str(caught.value)
 
 
 class Pods:
@@ -157,8 +172,7 @@ def test_from_outside_through_the_api_server(
         done = CliRunner().invoke(app, ["doctor", "--url", url, "--json"])
         checks = {check["check"]: check["severity"] for check in json.loads(done.stdout)["checks"]}
         assert [checks[name] for name in ("endpoints", "tls", "hotspots")] == ["ok"] * 3, done.output
-        with pytest.raises(ConnectionFailed, match=r"add \?port_forward=1 to the URL"):
-            pytikv.RawClient.connect(f"k8s://{pods.namespace}/orders?timeout=1")
+        failure_to_connect(f"k8s://{pods.namespace}/orders", match=r"add \?port_forward=1 to the URL")
         api.grant(pods.namespace, "pingcap.com/tidbclusters", "/pods", "/services", "/secrets")
         api.grant(pods.namespace, "/pods/portforward", names=["orders-pd-0"])
         monkeypatch.setenv("KUBECONFIG", str(api.kubeconfig(tmp_path / "clerk", {"token": "clerk-token"})))
@@ -271,9 +285,7 @@ def test_a_refused_port_forward_names_the_permission(
     add_service(api, k8s.namespace, "orders-pd", {"component": "pd"}, 2379, 2379)
     url = f"k8s://{k8s.namespace}/orders?port_forward=1"
     # The pod has no node.
-    with pytest.raises(ConnectionFailed, match=r"port-forward failed: .*not found") as caught:
-        pytikv.RawClient.connect(f"{url}&timeout=1")
-    assert "TLS" not in str(caught.value)
+    assert "TLS" not in failure_to_connect(url, match=r"port-forward failed: .*not found")
     api.grant(k8s.namespace, "pingcap.com/tidbclusters", "/pods", "/services")
     api.kubeconfig(kubeconfig, {"token": "clerk-token"}, k8s.namespace)
     refusal = r'cannot (get|create) resource "pods/portforward"'
@@ -320,7 +332,9 @@ def test_connecting_takes_no_longer_than_allowed(namespace: str, kubeconfig: Pat
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"https://127.0.0.1:{silent.getsockname()[1]}"
         kubeconfig.write_text(kubeconfig.read_text().replace(api.url, address))
-        began = time.monotonic()
-        with pytest.raises(ConnectionFailed):
+        with (
+            mock.patch.object(transport, "arguments", wraps=transport.arguments) as sent,
+            pytest.raises(ConnectionFailed),
+        ):
             pytikv.RawClient.connect(f"k8s://{namespace}/orders?timeout=0.3")
-        assert time.monotonic() - began < 5
+    assert max(call.args[1].timeout for call in sent.call_args_list) <= 0.3

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import time
 from typing import Any
 
 import pytest
 
 import pytikv
+from pytikv.client.connections.backoff import Backoffer
 from pytikv.errors import ConfigError, ConnectionFailed, UnsupportedByServer
 from pytikv.types import Store
 from pytikv.wire.errors import ConnectFailed, RpcError, Status
@@ -25,23 +25,36 @@ def outdate(core: Any) -> None:
         store.resolved_at -= 1.0
 
 
-def test_blocking(serving) -> None:
+@pytest.fixture
+def backoffs(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """The reasons for which calls have paused."""
+    kinds, backoff = [], Backoffer.backoff
+
+    def noted(backoffer: Backoffer, kind: Any, *args: Any, **options: Any) -> Any:
+        kinds.append(kind)
+        return backoff(backoffer, kind, *args, **options)
+
+    monkeypatch.setattr(Backoffer, "backoff", noted)
+    return kinds
+
+
+def test_blocking(serving, backoffs) -> None:
     with serving() as server, server.connect() as kv:
         kv.put(b"a", b"1")
         outdate(kv._core)
-        began = time.monotonic()
+        backoffs.clear()
         assert kv.get(b"a") == b"1"
-        assert time.monotonic() - began < 2
+        assert len(backoffs) <= 1
 
 
-def test_asyncio(serving) -> None:
+def test_asyncio(serving, backoffs) -> None:
     async def main(url: str) -> None:
         async with await pytikv.AsyncRawClient.connect(url) as kv:
             await kv.put(b"a", b"1")
             outdate(kv)
-            began = time.monotonic()
+            backoffs.clear()
             assert await kv.get(b"a") == b"1"
-            assert time.monotonic() - began < 2
+            assert len(backoffs) <= 1
 
     with serving() as server:
         asyncio.run(main(server.url))

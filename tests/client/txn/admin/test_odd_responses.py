@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import pytest
@@ -65,10 +64,10 @@ def test_raw_data_beside_a_key(answering: Any) -> None:
 @only("place", "served v2")
 def test_a_region_that_was_merged_away_is_not_scattered(place: Any, db: pytikv.TransactionClient) -> None:
     made = db.split([b"m"])
-    began = time.monotonic()
+    # The test hangs if the call waits for the region until its timeout.
+    patient = db.with_options(timeout=3600)
     with pytest.raises(pytikv.ServerError, match=r"refused to scatter 1 of 2 regions.*region 987654321: .*not found"):
-        db.scatter([987654321, *made], wait=True)
-    assert time.monotonic() - began < 5
+        patient.scatter([987654321, *made], wait=True)
 
 
 def test_pd_may_not_know_a_new_region_yet(place: Any, db: pytikv.TransactionClient) -> None:

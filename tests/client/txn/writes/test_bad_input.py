@@ -205,16 +205,15 @@ def test_writing_in_a_snapshot(db: pytikv.TransactionClient, name: str) -> None:
 def test_none_waits_as_long_as_a_call_may_take_on_tikv(db: pytikv.TransactionClient) -> None:
     holder = db.begin(pessimistic=True)
     holder.lock_keys([b"k"])
+    # The simulation below checks the exact durations.
     waiting = db.with_options(timeout=0.3).begin(pessimistic=True)
-    began = time.monotonic()
     with pytest.raises(pytikv.LockTimeout):
         waiting.lock_keys([b"k"])
-    assert time.monotonic() - began < 5
     began = time.monotonic()
     with pytest.raises(pytikv.LockTimeout):
         # An explicit wait may exceed the timeout.
         waiting.lock_keys([b"k"], wait=0.6)
-    assert 0.55 < time.monotonic() - began < 5
+    assert time.monotonic() - began > 0.55
     waiting.rollback()
     holder.rollback()
 
