@@ -1,4 +1,4 @@
-"""Classes of the samples in `tests/model/automatic`, which have fingerprints of this code. Do not change them."""
+"""Classes of the samples in `tests/model/binding/automatic`, which have fingerprints of this code. Do not edit."""
 
 import dataclasses
 import datetime

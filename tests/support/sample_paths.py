@@ -7,6 +7,6 @@ Version 0.4.0 wrote `FACTS_0_4`, with the facts and reviews in its catalogs and 
 from tests.support.paths import ROOT
 
 JOBS_0_4 = ROOT / "tests/jobs/samples-0.4.0"
-FACTS_0_4 = ROOT / "tests/model/automatic/samples-0.4.0"
-REVIEWS_0_3 = ROOT / "tests/model/automatic/released_sample.json"
+FACTS_0_4 = ROOT / "tests/model/binding/automatic/samples-0.4.0"
+REVIEWS_0_3 = ROOT / "tests/model/binding/automatic/released_sample.json"
 EARLIER_DESCRIPTIONS = ROOT / "tests/model/schema/definition/earlier_descriptions.json"

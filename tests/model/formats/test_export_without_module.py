@@ -24,7 +24,7 @@ from pytikv.model.formats.sources.row_source import Reading, row_source
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import reachable
 from pytikv.model.transfer.load.load_options import release_of
-from tests.model.automatic import sample_0_6
+from tests.model.binding.automatic import sample_0_6
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
 from tests.support.generated_classes import exposed, records

@@ -12,7 +12,7 @@ import pytest
 
 import pytikv
 from pytikv.model import Table
-from tests.model.automatic import sample_0_6
+from tests.model.binding.automatic import sample_0_6
 from tests.support.earlier_catalogs import remove_schema
 
 

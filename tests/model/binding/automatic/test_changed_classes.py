@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from pytikv.model import SchemaError, Sequence
-from tests.model.automatic import changed_0_6
-from tests.model.automatic.changed_0_6 import RELEASES, plans, staff
-from tests.model.automatic.tables import dicts, pairs, table
+from tests.model.binding.automatic import changed_0_6
+from tests.model.binding.automatic.changed_0_6 import RELEASES, plans, staff
+from tests.model.binding.automatic.tables import dicts, pairs, table
 
 
 @pytest.fixture(autouse=True)

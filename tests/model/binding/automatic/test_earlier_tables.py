@@ -10,8 +10,8 @@ import pytest
 import pytikv
 from pytikv.backup import restore
 from pytikv.model import Index, RowError, SchemaError, Table, UniqueViolation, columns
-from tests.model.automatic import sample_0_6 as old
-from tests.model.automatic.tables import dicts, pairs, record, table
+from tests.model.binding.automatic import sample_0_6 as old
+from tests.model.binding.automatic.tables import dicts, pairs, record, table
 from tests.support import earlier_release, released_classes, released_items, released_rows, unconverted_rows
 from tests.support.frozen import opened
 from tests.support.paths import ROOT
@@ -56,7 +56,7 @@ def adopt(db, migrations, one, edit=lambda text: text, **options):
 
 
 def with_upgrade(function):
-    header = "from tests.model.automatic import sample_0_6 as old\n"
+    header = "from tests.model.binding.automatic import sample_0_6 as old\n"
     return lambda text: text.replace("version=1", f"version=1, upgrade={{0: {function}}}").replace(
         "\nbefore", f"\n{header}before"
     )

@@ -1,6 +1,6 @@
 """The tables of `changed_0_6.json`. Each had several classes under pytikv 0.6.0, without a `table apply` between them.
 
-That version printed the sample with `python -m tests.model.automatic.changed_0_6`. Do not renew it.
+That version printed the sample with `python -m tests.model.binding.automatic.changed_0_6`. Do not renew it.
 """
 
 import dataclasses
@@ -14,7 +14,7 @@ import msgspec
 
 import pytikv
 from pytikv.model import Sequence, Table
-from tests.model.automatic.tables import pairs, record, table
+from tests.model.binding.automatic.tables import pairs, record, table
 
 NUMBER = (int, 0)
 TIME = (datetime.datetime | None, None)

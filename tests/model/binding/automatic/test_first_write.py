@@ -9,7 +9,7 @@ import uuid
 import pytest
 
 from pytikv.model import CheckViolation, Index, Ref, RowError, SchemaError, Sequence, Table, UniqueViolation, columns
-from tests.model.automatic.tables import dicts, pairs, record, table
+from tests.model.binding.automatic.tables import dicts, pairs, record, table
 from tests.support.messages import message
 from tests.support.table_parts import encoded_row
 

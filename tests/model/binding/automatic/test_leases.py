@@ -9,7 +9,7 @@ from pytikv import AsyncTransactionClient
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.model import SchemaError
 from pytikv.model.binding import rows
-from tests.model.automatic.tables import table
+from tests.model.binding.automatic.tables import table
 from tests.support.round_trips import simulate, trips_of
 
 TEXT = (str, "")

@@ -11,7 +11,7 @@ import pytest
 from pytikv.backup import restore
 from pytikv.model import ReferenceViolation, SchemaError, Table
 from pytikv.model.schema.catalog import leases
-from tests.model.automatic.tables import table
+from tests.model.binding.automatic.tables import table
 from tests.support.deployments import deploy
 from tests.support.frozen import opened
 from tests.support.released_classes import Lowered, release

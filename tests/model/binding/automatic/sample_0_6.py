@@ -1,6 +1,6 @@
 """The tables of `sample_0_6.json`, each in a state in which pytikv 0.6.0 can leave a table without migrations.
 
-That version printed the sample with `python -m tests.model.automatic.sample_0_6`. Do not renew it.
+That version printed the sample with `python -m tests.model.binding.automatic.sample_0_6`. Do not renew it.
 """
 
 import contextlib
@@ -9,7 +9,7 @@ import json
 
 import pytikv
 from pytikv.model import Ref, Table
-from tests.model.automatic.tables import pairs, table
+from tests.model.binding.automatic.tables import pairs, table
 from tests.support.messages import message
 
 IDS = range(6)
