@@ -29,6 +29,7 @@ from tests.support import (
     plan_clock,
     selection,
     watch_witness,
+    windows,
 )
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
@@ -79,6 +80,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(older_tikv)
     pluginmanager.register(missing_packages)
     pluginmanager.register(memory_files)
+    pluginmanager.register(windows)
     pluginmanager.register(packed_reports)
 
 

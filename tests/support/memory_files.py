@@ -16,7 +16,7 @@ _NEEDED_BYTES = 4 << 30
 
 def _is_usable(folder):
     """Containers often have a small /dev/shm, or forbid programs in it, which some tests install."""
-    if not os.access(folder, os.W_OK):
+    if os.name != "posix" or not os.access(folder, os.W_OK):
         return False
     return shutil.disk_usage(folder).free >= _NEEDED_BYTES and not os.statvfs(folder).f_flag & os.ST_NOEXEC
 

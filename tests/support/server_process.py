@@ -56,7 +56,7 @@ class ServerProcess:
 
     def kill(self) -> None:
         """Kill the server, as in a crash."""
-        self.process.send_signal(signal.SIGKILL)
+        self.process.kill()
         self.process.wait(20)
 
     def close(self) -> None:

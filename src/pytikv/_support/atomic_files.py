@@ -9,10 +9,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from pytikv._support.files import replace
+
 
 @contextlib.contextmanager
 def replace_atomically(
-    path: Path, publish: Callable[[Path, Path], object] = Path.replace, *, mode: int = 0o666
+    path: Path, publish: Callable[[Path, Path], object] = replace, *, mode: int = 0o666
 ) -> Iterator[BinaryIO]:
     """Open a temporary file that replaces `path` at the end of the block, synced. If the block raises, delete it.
 

@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from typing import TypeVar
 
+from pytikv._support.signals import join
+
 T = TypeVar("T")
 R = TypeVar("R")
 
@@ -32,5 +34,5 @@ def map_in_daemons(function: Callable[[T], R], items: Iterable[T], threads: int)
     for worker in workers:
         worker.start()
     for worker in workers:
-        worker.join()
+        join(worker)
     return [future.result() for _, future in calls]

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import fcntl
 import itertools
 import json
 import os
@@ -93,7 +92,14 @@ class ClusterFile:
         return inner | {port for member in self.members for port in member.ports}
 
 
+def require_posix() -> None:
+    """Raise ClusterError on Windows, which cannot pause processes and has no `fcntl`."""
+    if os.name != "posix":
+        raise ClusterError("local clusters need Linux or macOS; on Windows use WSL")
+
+
 def _root() -> Path:
+    require_posix()
     base = os.environ.get("XDG_DATA_HOME") or "~/.local/share"
     return Path(base).expanduser() / "pytikv" / "clusters"
 
@@ -147,6 +153,8 @@ class Home:
 
     def _take(self) -> bool:
         """Lock the directory, creating it if necessary. Return False if another launcher holds the lock."""
+        import fcntl
+
         for _ in range(_TRIES):
             self.path.mkdir(exist_ok=True, mode=0o700)
             lock = own(os.open(self.path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
@@ -164,6 +172,8 @@ class Home:
     @property
     def is_running(self) -> bool:
         """Whether a launcher runs the cluster."""
+        import fcntl
+
         try:
             with (self.path / "lock").open("rb") as probe:
                 fcntl.flock(probe, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -181,7 +191,7 @@ class Home:
         """Return the cluster's description, or None for a new cluster. Raises ClusterError if it cannot be read."""
         path = self.path / "cluster.json"
         try:
-            record: dict[str, Any] = json.loads(path.read_text())
+            record: dict[str, Any] = json.loads(path.read_text("utf-8"))
             if record.pop("format") == _FORMAT:
                 members = [Member(**member) for member in record.pop("members")]
                 return self._as_own(ClusterFile(**record, members=members))
@@ -237,7 +247,9 @@ class Home:
 @contextlib.contextmanager
 def choosing_ports() -> Iterator[None]:
     """Let only one launcher at a time choose ports, so that the next one finds them in the descriptions."""
-    with (_root().parent / "ports.lock").open("a") as lock:
+    import fcntl
+
+    with (_root().parent / "ports.lock").open("ab") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
 

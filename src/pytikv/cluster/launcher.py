@@ -82,7 +82,7 @@ class Launcher:
                 settings = merged(pd_settings(self.programs, len(description.stores), self._tls), self._pd_config)
             else:
                 settings = merged(store_settings(self.programs, description.api_version, self._tls), self._store_config)
-            (self.home.member(member.name) / "config.toml").write_text(to_toml(settings))
+            (self.home.member(member.name) / "config.toml").write_text(to_toml(settings), "utf-8")
 
     def spawn(self, member: Member) -> None:
         """Start a server without waiting until it is ready."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import random
 import signal
 import socket
@@ -12,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 
 from pytikv.cluster.errors import ClusterError
-from pytikv.cluster.home import Home, clusters
+from pytikv.cluster.home import Home, clusters, require_posix
 from pytikv.cluster.members import Member
 from pytikv.rt.clock import monotonic
 from pytikv.rt.guard import Guard
@@ -24,8 +23,7 @@ class Processes:
     """Servers by name. For each name, only one thread at a time may call the methods."""
 
     def __init__(self) -> None:
-        if os.name != "posix":
-            raise ClusterError("local clusters need Linux or macOS; on Windows use WSL")
+        require_posix()
         self._running: dict[str, subprocess.Popen[bytes]] = {}
         self._guard = Guard()
 

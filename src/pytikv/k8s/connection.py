@@ -85,7 +85,7 @@ def _token(access: Access) -> str | None:
         return access.token
     try:
         # The file is read each time, because the kubelet renews the token.
-        return access.token_file.read_text().strip()
+        return access.token_file.read_text("utf-8").strip()
     except OSError as error:
         if access.token:
             return access.token
@@ -144,8 +144,8 @@ def _load_pair(context: ssl.SSLContext, cert: str, key: str, what: str) -> None:
     """
     with tempfile.TemporaryDirectory(prefix="pytikv-") as folder:
         cert_path, key_path = Path(folder, "tls.crt"), Path(folder, "tls.key")
-        cert_path.write_text(cert)
-        key_path.write_text(key)
+        cert_path.write_text(cert, "utf-8", newline="")
+        key_path.write_text(key, "utf-8", newline="")
         try:
             context.load_cert_chain(cert_path, key_path, password=_refuse)
         except (ssl.SSLError, ValueError) as error:

@@ -94,7 +94,7 @@ def _from_pod(account: Path, host: str, port: str) -> Access:
     default = os.path.expanduser(_DEFAULT)
     return Access(
         server=f"https://{where}:{port}",
-        namespace=namespace.read_text().strip() if namespace.exists() else "default",
+        namespace=namespace.read_text("utf-8").strip() if namespace.exists() else "default",
         source=f"the service account in {account}",
         ca=_read(account / "ca.crt"),
         token_file=account / "token",
@@ -214,7 +214,7 @@ def _pem(data: str | None, path: str | None, what: str) -> str | None:
 
 def _read(path: Path) -> str:
     try:
-        return path.read_text()
+        return path.read_text("utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(f"cannot read {path}: {getattr(error, 'strerror', None) or error}") from None
 

@@ -24,19 +24,33 @@ def is_frozen() -> bool:
     return not isinstance(time.monotonic, BuiltinFunctionType)
 
 
-def _running_clock() -> Callable[[], float]:
-    if is_frozen():
-        # This module is imported during a freeze. Ask the system for the clock behind `time.monotonic`.
-        return partial(time.clock_gettime, getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC))
-    # freezegun replaces the function in the variables of all modules, but does not look inside other objects.
-    return partial(time.monotonic)
+if sys.platform == "win32":
+    import importlib.util
 
+    def _original(name: str) -> Callable[[], float]:
+        """Return a clock from a new copy of the module `time`, because a test may have replaced it in the first."""
+        assert time.__spec__ is not None
+        return partial(getattr(importlib.util.module_from_spec(time.__spec__), name))
 
-def _system_clock() -> Callable[[], float]:
-    if sys.platform == "win32":
-        return partial(time.time)
-    # This module may be imported while `time.time` is a mock.
-    return partial(time.clock_gettime, time.CLOCK_REALTIME)
+    def _running_clock() -> Callable[[], float]:
+        # Before Python 3.13, `time.monotonic` ticks only every 16 ms, so most requests would seem to take no time.
+        return _original("perf_counter")
+
+    def _system_clock() -> Callable[[], float]:
+        return _original("time")
+
+else:
+
+    def _running_clock() -> Callable[[], float]:
+        if is_frozen():
+            # This module is imported during a freeze. Ask the system for the clock behind `time.monotonic`.
+            return partial(time.clock_gettime, getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC))
+        # freezegun replaces the function in the variables of all modules, but does not look inside other objects.
+        return partial(time.monotonic)
+
+    def _system_clock() -> Callable[[], float]:
+        # This module may be imported while `time.time` is a mock.
+        return partial(time.clock_gettime, time.CLOCK_REALTIME)
 
 
 def wall_time() -> float:
@@ -48,7 +62,7 @@ system_time: Final = _system_clock()
 """Returns the Unix time, even while a test mocks `time.time`. Unlike `monotonic`, it runs during a suspension."""
 
 monotonic: Final = _running_clock()
-"""Returns the seconds of the real `time.monotonic`."""
+"""Returns the seconds of the real `time.monotonic`, or on Windows of `time.perf_counter`."""
 
 ambient_clock: Final[ContextVar[Callable[[], float]]] = ContextVar("pytikv_clock", default=monotonic)
 """Returns the current time. Only simulations set this variable, in the context of their tasks."""

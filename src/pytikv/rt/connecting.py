@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import socket
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -14,7 +13,7 @@ from pytikv.rt.forks import in_child
 from pytikv.rt.interface import StreamProtocol
 from pytikv.rt.names import connect_to_name
 from pytikv.rt.polling import Connecting, SocketLoop
-from pytikv.rt.sockets import SocketTransport
+from pytikv.rt.sockets import SocketTransport, socket_error
 from pytikv.rt.tls import TlsContext
 
 if TYPE_CHECKING:
@@ -61,7 +60,7 @@ async def _connect(loop: SocketLoop, family: int, address: Any, until: float) ->
             await _until_writable(loop, raw, until)
             error = raw.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if error:
-            raise OSError(error, os.strerror(error))
+            raise socket_error(error)
         return raw
     except BaseException:
         raw.close()

@@ -60,14 +60,14 @@ def _new_mark() -> mmap.mmap | _ProcessId:
     if sys.platform == "linux":
         page = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE)
         # An emulator may accept any advice and follow none.
-        if _accepts(page, _MADV_WIPEONFORK) and not _accepts(page, _UNKNOWN_ADVICE):
+        if _accepts(page.madvise, _MADV_WIPEONFORK) and not _accepts(page.madvise, _UNKNOWN_ADVICE):
             return page
     return _ProcessId()
 
 
-def _accepts(page: mmap.mmap, advice: int) -> bool:
+def _accepts(advise: Callable[[int], None], advice: int) -> bool:
     try:
-        page.madvise(advice)
+        advise(advice)
     except OSError:
         return False
     return True

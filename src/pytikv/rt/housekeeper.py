@@ -29,7 +29,8 @@ from typing import Any, Final
 from pytikv.errors import ClientClosed
 from pytikv.rt.forks import in_child, notice_fork
 from pytikv.rt.locks import mutex
-from pytikv.rt.polling import CallScope, Pollable, SocketLoop, Waker
+from pytikv.rt.polling import CallScope, Pollable, SocketLoop
+from pytikv.rt.readiness import Waker
 from pytikv.rt.sockets import SocketTransport
 from pytikv.rt.tasks import Cancelled, LoopTask
 

@@ -1,19 +1,22 @@
 """Run a server program on asyncio until it ends or receives a signal.
 
-The first SIGINT or SIGTERM asks the program to stop; a second signal cancels the program. Uses uvloop if it is
-installed.
+The first SIGINT or SIGTERM asks the program to stop; a second signal cancels the program. On Windows, Ctrl-Break
+counts too. Uses uvloop if it is installed.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import signal
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
 
+from pytikv._support.signals import handling
 from pytikv.rt.aio import AioRuntime
+from pytikv.rt.guard import watch_guard
 
 _log = logging.getLogger("pytikv")
 _ENDS_SOON_S = 1.0
@@ -75,10 +78,26 @@ async def _run(main: Callable[[AioRuntime, StopRequest], Coroutine[Any, Any, int
             _log.info("%s: stopping", number.name)
             stop.set()
 
-    for number in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(number, on_signal, number)
-    rt = AioRuntime(loop)
-    try:
-        return await main(rt, stop)
-    finally:
-        await rt.close()
+    with _handling_signals(loop, on_signal):
+        rt = AioRuntime(loop)
+        try:
+            return await main(rt, stop)
+        finally:
+            await rt.close()
+
+
+@contextlib.contextmanager
+def _handling_signals(loop: asyncio.AbstractEventLoop, on_signal: Callable[[signal.Signals], None]) -> Iterator[None]:
+    if sys.platform == "win32":
+        # The loop has no signal handlers of its own here.
+        def post(number: int, _: object = None) -> None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(on_signal, signal.Signals(number))
+
+        watch_guard(lambda: post(signal.SIGTERM))
+        with handling(post, signal.SIGINT, signal.SIGTERM, signal.SIGBREAK):
+            yield
+    else:
+        for number in (signal.SIGINT, signal.SIGTERM):
+            loop.add_signal_handler(number, on_signal, number)
+        yield

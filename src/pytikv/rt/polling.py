@@ -15,10 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
-import select
 import socket
-import sys
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeVar
@@ -28,6 +25,7 @@ from pytikv.errors import ClientClosed
 from pytikv.rt.clock import monotonic
 from pytikv.rt.forks import FORKED
 from pytikv.rt.interface import SharedFutureLike, wake
+from pytikv.rt.readiness import READ, READABLE, WRITABLE, WRITE, Poller, Waker, new_poller
 from pytikv.rt.sockets import DIRECT_FROM_S, SocketTransport
 from pytikv.rt.tasks import Loop, LoopFuture
 from pytikv.rt.waits import wait_shared
@@ -36,44 +34,9 @@ T = TypeVar("T")
 
 logger: Final = logging.getLogger("pytikv")
 
-_READABLE: Final = select.POLLIN | select.POLLHUP | select.POLLERR | select.POLLNVAL
-_WRITABLE: Final = select.POLLOUT | select.POLLHUP | select.POLLERR
 _FOREVER_S: Final = 1e9
 _ALONE_S: Final = 1.0
 _UNEQUIPPED_S: Final = 0.01
-_ONE: Final = (1).to_bytes(8, sys.byteorder)  # an eventfd adds this to its counter
-
-
-class Waker:
-    """A descriptor that becomes readable when a thread calls `wake`: an eventfd, or a pipe where there is none."""
-
-    _ends: tuple[int, ...] = ()
-
-    def __init__(self) -> None:
-        self._ends = (os.eventfd(0, os.EFD_CLOEXEC),) if hasattr(os, "eventfd") else os.pipe()
-        for end in self._ends:
-            os.set_blocking(end, False)
-        self.fd = self._ends[0]
-
-    def wake(self) -> None:
-        """Make the descriptor readable. Thread-safe."""
-        try:
-            os.write(self._ends[-1], _ONE)
-        except BlockingIOError:
-            # The pipe is already full of wake-ups.
-            return
-
-    def clear(self) -> None:
-        """Make the descriptor unreadable again."""
-        try:
-            os.read(self.fd, 256)
-        except BlockingIOError:
-            return
-
-    def __del__(self) -> None:
-        # Not earlier: `wake` in another thread could write to a new file with the same descriptor.
-        for end in self._ends:
-            os.close(end)
 
 
 class Connecting:
@@ -170,7 +133,7 @@ class SocketLoop(Loop):
         self.interrupt: BaseException | None = None
         """Ctrl-C, or another signal handler's exception, that `receive_from` caught and the loop must raise."""
         self.inbox: deque[Callable[[], None]] = deque()
-        self._poller: select.poll | None = None
+        self._poller: Poller | None = None
         self._by_fd: dict[int, Pollable] = {}
         self._stale = True
         self.waker: Waker | None = None
@@ -329,9 +292,9 @@ class SocketLoop(Loop):
         if pollable is None or pollable not in self.attached:
             self._stale = True
             return
-        if event & _WRITABLE and pollable.wants_write:
+        if event & WRITABLE and pollable.wants_write:
             pollable.flush()
-        if event & _READABLE and pollable.wants_read:
+        if event & READABLE and pollable.wants_read:
             pollable.receive()
 
     def _take_inbox(self, events: list[tuple[int, int]]) -> None:
@@ -343,15 +306,15 @@ class SocketLoop(Loop):
         while inbox:
             self.ready.append(inbox.popleft())
 
-    def _rebuild(self) -> select.poll:
-        poller = self._poller = select.poll()
+    def _rebuild(self) -> Poller:
+        poller = self._poller = new_poller()
         self._by_fd.clear()
         self._stale = False
         for pollable in self.attached:
-            mask = (select.POLLIN if pollable.wants_read else 0) | (select.POLLOUT if pollable.wants_write else 0)
+            mask = (READ if pollable.wants_read else 0) | (WRITE if pollable.wants_write else 0)
             if mask:
                 poller.register(pollable.fd, mask)
                 self._by_fd[pollable.fd] = pollable
         if self.outside and self.waker is not None:
-            poller.register(self.waker.fd, select.POLLIN)
+            poller.register(self.waker.fd, READ)
         return poller

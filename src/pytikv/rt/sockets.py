@@ -8,8 +8,9 @@ loop that the transport is attached to reads in one of two ways:
   SO_RCVTIMEO ends the wait. That timeout is changed rarely and may be shorter than the remaining time, because the loop
   checks its clock and waits again.
 
-The socket stays in blocking mode; calls that must not block use MSG_DONTWAIT. TLS works on memory buffers, so an
-encrypted transport reads and writes its socket in the same two ways.
+On Linux, the socket stays in blocking mode, and calls that must not block use MSG_DONTWAIT. Windows lacks that flag,
+and macOS ignores it in `send`. There the socket never blocks, and `take` is not used. TLS works on memory buffers, so
+an encrypted transport reads and writes its socket in the same two ways.
 
 A transport belongs to the loop in `owner`. Without an owner, nobody reads the transport or sends its queue.
 `connection_lost` is called once, from the loop.
@@ -20,8 +21,10 @@ from __future__ import annotations
 import _socket
 import contextlib
 import logging
+import os
 import socket
 import struct
+import sys
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
@@ -34,10 +37,22 @@ logger: Final = logging.getLogger("pytikv")
 _HIGH_WATER_BYTES: Final = 1 << 20
 READ_BYTES: Final = 1 << 16
 _LARGE_READ_BYTES: Final = 1 << 20
-_NOW: Final = socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
+_MAY_BLOCK: Final = sys.platform == "linux"
+_RECEIVE_NOW: Final[int] = getattr(socket, "MSG_DONTWAIT", 0)
+_NOW: Final[int] = _RECEIVE_NOW | getattr(socket, "MSG_NOSIGNAL", 0)
 _SLICE_S: Final = 1.0
 _TIMEVAL: Final = struct.Struct("ll")
-_NO_LINGER: Final = struct.pack("ii", 1, 0)
+_NO_LINGER: Final = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
+_WINSOCK_TEXTS: Final = {
+    10013: "Permission denied",
+    10048: "Address already in use",
+    10049: "Cannot assign requested address",
+    10051: "Network is unreachable",
+    10054: "Connection reset by peer",
+    10060: "Connection timed out",
+    10061: "Connection refused",
+    10065: "No route to host",
+}
 
 DIRECT_FROM_S: Final = 0.02
 """Shorter waits use `poll`, because the kernel rounds SO_RCVTIMEO to its ticks of up to 10 ms."""
@@ -48,6 +63,11 @@ def reset_on_close(raw: socket.socket | None) -> None:
     if raw is not None:
         with contextlib.suppress(OSError):
             raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+
+
+def socket_error(code: int) -> OSError:
+    """Return the exception for an error code of a socket. On Windows, `os.strerror` does not know these codes."""
+    return OSError(code, _WINSOCK_TEXTS.get(code) or os.strerror(code))
 
 
 class TransportOwner(Protocol):
@@ -67,8 +87,8 @@ class SocketTransport:
 
     def __init__(self, raw: socket.socket, protocol: StreamProtocol, peer_name: str) -> None:
         # gevent replaces Python's sockets with its own, which wait in its loop unless their timeout is 0.
-        self._is_plain = type(raw).recv is _socket.socket.recv
-        raw.settimeout(None if self._is_plain else 0.0)
+        self._is_blocking = _MAY_BLOCK and type(raw).recv is _socket.socket.recv
+        raw.settimeout(None if self._is_blocking else 0.0)
         self.socket = raw
         self.fd = raw.fileno()
         self.owner: TransportOwner | None = None
@@ -84,7 +104,7 @@ class SocketTransport:
         self._full = False
         self._paused = False
         self._closing = False
-        self.direct = self._is_plain
+        self.direct = self._is_blocking
         """Whether the loop may wait in `take` if nothing else is pending."""
         self._slice_s = 0.0
         self._read_bytes = READ_BYTES
@@ -170,7 +190,7 @@ class SocketTransport:
         if self.closed:
             return False
         try:
-            data = self._recv(self._read_bytes, socket.MSG_DONTWAIT)
+            data = self._recv(self._read_bytes, _RECEIVE_NOW)
         except (BlockingIOError, InterruptedError):
             return False
         except OSError as error:
@@ -272,7 +292,7 @@ class SocketTransport:
             logger.exception("the protocol of %s raised an exception in connection_lost", self.peer_name)
 
     def _interest_changed(self) -> None:
-        self.direct = self._is_plain and not (self._paused or self._queue or self.closed)
+        self.direct = self._is_blocking and not (self._paused or self._queue or self.closed)
         if self.owner is not None:
             self.owner.interest_changed(self)
 

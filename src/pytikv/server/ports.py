@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import errno
 import ipaddress
-import os
 from collections.abc import Callable
 from typing import Final, Protocol
 
 from pytikv.codec.address import is_loopback_host, join_address, split_address
 from pytikv.errors import ConfigError
 from pytikv.rt.interface import Future, Listener, Runtime, StreamProtocol, Transport, wake
+from pytikv.rt.sockets import socket_error
 from pytikv.rt.tls import TLS, TlsContext, load_server_tls
 from pytikv.settings.kinds import text
 
@@ -80,7 +80,7 @@ async def open_port(rt: Runtime, address: str | None, default: tuple[str, int], 
         reason = error.strerror or str(error)
         if error.errno is not None and error.errno > 0:
             # The text from asyncio would repeat the address.
-            reason = os.strerror(error.errno)
+            reason = str(socket_error(error.errno).strerror)
         raise OSError(error.errno, f"cannot listen on {join_address(host, port)}: {reason}") from error
 
 

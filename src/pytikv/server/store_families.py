@@ -11,6 +11,7 @@ src/storage/metrics.rs, components/engine_rocks/src/rocks_metrics.rs, components
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator, Mapping
 
 from pytikv.errors import StorageError
@@ -27,8 +28,8 @@ def store_stats(store: Store) -> pdpb.StoreStats:
     """Return a store's report to PD: its size, the disk's size, and its number of regions. Raises StorageError."""
     engine, capacity, available = store.engine, 0, 0
     if engine.path:
-        disk = os.statvfs(engine.path)
-        capacity, available = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
+        disk = shutil.disk_usage(engine.path)
+        capacity, available = disk.total, disk.free
     return pdpb.StoreStats(
         store_id=store.id,
         capacity=capacity,

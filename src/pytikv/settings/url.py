@@ -19,6 +19,7 @@ import urllib.parse
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal
 
+from pytikv._support.files import path_in_url
 from pytikv.codec.address import is_loopback_host, join_address
 from pytikv.errors import ConfigError, WrongType
 from pytikv.settings.kinds import boolean, is_secret
@@ -26,6 +27,7 @@ from pytikv.settings.kinds import boolean, is_secret
 DEFAULT_PD_PORT: Final = 2379
 _MEMORY: Final = ":memory:"
 _SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://(.*)", re.DOTALL)
+_PATH = re.compile(r"\.{0,2}[/\\]|[A-Za-z]:(\\|/(?!/))")
 _WITHOUT_SLASHES = re.compile(r"(embedded|tikv|k8s):(?!\d*(,|\Z))", re.IGNORECASE)  # tikv:2379 is a host with its port
 _HOST = re.compile(r"([A-Za-z0-9_-]{1,63}\.)*[A-Za-z0-9_-]{1,63}\.?\Z")
 _IPV6 = re.compile(r"[0-9A-Fa-f:.]+(%[A-Za-z0-9._-]+)?\Z")
@@ -103,7 +105,7 @@ def parse_target(target: str | Sequence[str]) -> Target:
             raise ConfigError(f"the URL needs two slashes after {scheme[0]!r}: {scheme[0]}//")
         if target.startswith(_MEMORY):
             raise ConfigError(f"the URL has no scheme; for a store in memory, write embedded://{_MEMORY}")
-        if target.startswith(("/", "./", "../")):
+        if _PATH.match(target):
             raise ConfigError("the URL is a path; for a store on disk, write embedded:// before it")
         if match is None or match[1].lower() in ("http", "https"):
             return _parse_endpoints(target.split(","))
@@ -200,7 +202,7 @@ def _parse_embedded(rest: str, query: Mapping[str, str]) -> Target:
         raise ConfigError(f"{place!r} is not valid for an embedded store: use :memory:, or ./{place} for a directory")
     if not place:
         raise ConfigError("embedded:// needs a path: embedded://:memory: or embedded:///path/to/directory")
-    return Target("embedded", path=place, query=query)
+    return Target("embedded", path=path_in_url(place), query=query)
 
 
 def _parse_tikv(rest: str, query: Mapping[str, str]) -> Target:

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
-import signal
 import subprocess
 import tempfile
+import threading
 from typing import TYPE_CHECKING, Any
 
 import pytikv
@@ -96,15 +95,20 @@ class ServerProcess:
 
     def _first_line(self, process: subprocess.Popen[bytes]) -> str:
         assert process.stdout is not None
-        readable, _, _ = select.select([process.stdout], [], [], _START_SECONDS)
-        return process.stdout.readline().decode() if readable else ""
+        # Windows cannot read a pipe with a timeout. The end of the process ends the read.
+        limit = threading.Timer(_START_SECONDS, process.kill)
+        limit.start()
+        try:
+            return process.stdout.readline().decode()
+        finally:
+            limit.cancel()
+            limit.join()
 
     def stop(self) -> int:
-        """Stop the process with SIGTERM and return its exit code."""
+        """Stop the process in order, as SIGTERM does, and return its exit code."""
         process = self._running()
-        process.terminate()
-        # A paused process does not handle SIGTERM.
-        process.send_signal(signal.SIGCONT)
+        assert self._guard is not None
+        self._guard.terminate(process)
         try:
             code = process.wait(_STOP_SECONDS)
         except subprocess.TimeoutExpired:
@@ -117,16 +121,24 @@ class ServerProcess:
         """Kill the process with SIGKILL. Data that was not synced is lost."""
         process = self._running()
         process.kill()
-        process.wait()
+        # On Windows, the Python of a virtual environment is a launcher. The pipe stays open until its child has ended.
+        process.communicate()
         self._forget()
 
     def pause(self) -> None:
-        """Suspend the process with SIGSTOP. Its connections stay open, but it does not respond."""
-        os.kill(self.pid, signal.SIGSTOP)
+        """Suspend the process with SIGSTOP. Its connections stay open, but it does not respond.
+
+        Raises RuntimeError on Windows.
+        """
+        process = self._running()
+        assert self._guard is not None
+        self._guard.pause(process)
 
     def resume(self) -> None:
         """Resume a paused process."""
-        os.kill(self.pid, signal.SIGCONT)
+        process = self._running()
+        assert self._guard is not None
+        self._guard.resume(process)
 
     def heal(self) -> None:
         """Resume the process if it is paused, and start it again if it has ended."""

@@ -39,7 +39,7 @@ class Block:
 
 
 def blocks(page: Path, language: str) -> list[Block]:
-    text = page.read_text()
+    text = page.read_text("utf-8")
     found: list[Block] = []
     end = 0
     for match in FENCE.finditer(text):
@@ -87,7 +87,7 @@ def program(page: Path, addresses: dict[str, str]) -> str:
 def write_titled_blocks(page: Path, folder: Path) -> None:
     for block in blocks(page, "python"):
         if block.title:
-            (folder / block.title).write_text(block.text)
+            (folder / block.title).write_text(block.text, "utf-8")
 
 
 def run_program(page: Path, source: str, folder: Path, *, compares: bool = True) -> None:
@@ -95,7 +95,7 @@ def run_program(page: Path, source: str, folder: Path, *, compares: bool = True)
     environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTIKV_")}
     write_titled_blocks(page, folder)
     script = folder / "page.py"
-    script.write_text(source)
+    script.write_text(source, "utf-8")
     command = [sys.executable, "-W", "error", str(script)]
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, f"{page}: {done.stderr}"
@@ -112,7 +112,7 @@ def commands(block: Block) -> list[str]:
 
 def run_command(command: str, folder: Path, url: str) -> str:
     assert ":2379" not in command, f"{command} would connect to a server that the test did not start"
-    search_path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    search_path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     environment = {**os.environ, "PYTIKV_URL": url, "PATH": search_path}
     done = subprocess.run(
         command, shell=True, cwd=folder, env=environment, input="", capture_output=True, text=True, timeout=60
@@ -128,7 +128,7 @@ def check_python_examples(page: Path, url: str, folder: Path, *, compares: bool 
             if command.startswith("openssl "):
                 run_command(command, folder, url)
     with closed_address() as closed:
-        addresses = {DEFAULT_URL: url, '"tikv://127.0.0.1:1"': f'"tikv://{closed}"', "/tmp/": f"{folder}/"}
+        addresses = {DEFAULT_URL: url, '"tikv://127.0.0.1:1"': f'"tikv://{closed}"', "/tmp/": f"{folder.as_posix()}/"}
         run_program(page, program(page, addresses), folder, compares=compares)
 
 
@@ -137,7 +137,7 @@ def check_console_examples(page: Path, url: str, folder: Path, *, compares: bool
     files = [block for language in ("py", "toml") for block in blocks(page, language) if block.title]
     for block in sorted([*files, *blocks(page, "console")], key=lambda block: block.line):
         if block in files:
-            (folder / block.title).write_text(block.text)
+            (folder / block.title).write_text(block.text, "utf-8")
             continue
         printed = "".join(run_command(command, folder, url) for command in commands(block))
         if compares:

@@ -37,16 +37,16 @@ def server_url() -> Iterator[str]:
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.parametrize("page", with_python(PAGES, "python"), ids=lambda p: str(p.relative_to(ROOT)))
+@pytest.mark.parametrize("page", with_python(PAGES, "python"), ids=lambda p: p.relative_to(ROOT).as_posix())
 def test_python_examples(page: Path, server_url: str, tmp_path: Path) -> None:
     check_python_examples(page, server_url, tmp_path)
 
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.parametrize("page", with_python(ON_SERVERS, "python"), ids=lambda p: str(p.relative_to(ROOT)))
+@pytest.mark.parametrize("page", with_python(ON_SERVERS, "python"), ids=lambda p: p.relative_to(ROOT).as_posix())
 def test_python_examples_on_a_server(page: Path, tmp_path: Path) -> None:
-    keyspaces = [f"store-{number}" for number in range(page.read_text().count(MEMORY))]
+    keyspaces = [f"store-{number}" for number in range(page.read_text("utf-8").count(MEMORY))]
     with Serving("2", keyspaces=tuple(keyspaces)) as server:
         source = program(page, {DEFAULT_URL: server.url})
         source = re.sub(MEMORY, lambda _: f"{server.url}/{keyspaces.pop()}", source)
@@ -55,7 +55,7 @@ def test_python_examples_on_a_server(page: Path, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.parametrize("page", with_python(PAGES, "console"), ids=lambda p: str(p.relative_to(ROOT)))
+@pytest.mark.parametrize("page", with_python(PAGES, "console"), ids=lambda p: p.relative_to(ROOT).as_posix())
 def test_console_examples(page: Path, server_url: str, tmp_path: Path) -> None:
     check_console_examples(page, server_url, tmp_path)
 

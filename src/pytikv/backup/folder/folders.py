@@ -19,6 +19,7 @@ import fsspec  # type: ignore[import-untyped]  # it has no annotations
 from fsspec.implementations.local import LocalFileSystem  # type: ignore[import-untyped]  # no annotations
 
 from pytikv._support.atomic_files import replace_atomically, sync_directory
+from pytikv._support.files import replace
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.folder.connections import GuardedFileSystem, open_file_system
@@ -93,7 +94,7 @@ class Folder:
             self._fs, self._root = self._connect(text, options)
             self._mistake = url_mistake(text, is_object_store=self._fs.async_impl)
         else:
-            self._fs, self._root = LocalFileSystem(), os.path.abspath(os.path.expanduser(text))
+            self._fs, self._root = LocalFileSystem(), Path(os.path.abspath(os.path.expanduser(text))).as_posix()
             self._mistake = path_mistake(text, fsspec.available_protocols())
         self._is_local = isinstance(self._fs, LocalFileSystem)
         self._given = (self._root if self._is_local else text, options)
@@ -289,7 +290,7 @@ class Folder:
     def _put(self, name: str, data: bytes, *, exclusive: bool) -> None:
         path = f"{self._root}/{name}"
         if self._is_local:
-            with replace_atomically(Path(path), _link if exclusive else Path.replace, mode=_FILE_MODE) as out:
+            with replace_atomically(Path(path), _link if exclusive else replace, mode=_FILE_MODE) as out:
                 out.write(data)
             return
         if exclusive:
@@ -356,7 +357,7 @@ def _link(temporary: Path, path: Path) -> None:
             raise
         # Without hard links, as on FAT and some network shares, an empty file reserves the name for a moment.
         path.touch(_FILE_MODE, exist_ok=False)
-        temporary.replace(path)
+        replace(temporary, path)
 
 
 # --- locations --------------------------------------------------------------------------------------------------------

@@ -23,6 +23,7 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Final, NamedTuple
 
+from pytikv._support.signals import longest_block_s
 from pytikv.client.watch.changes import RESTORE_SOURCE, Change
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.rt.locks import mutex
@@ -187,7 +188,7 @@ class Inbox:
             return self._arrival
 
     def block(self, timeout_s: float) -> None:
-        """Block the thread until the next batch, the end or the timeout. Ctrl-C ends the wait.
+        """Block the thread until the next batch, the end or the timeout. It may return earlier. Ctrl-C ends the wait.
 
         Waiting in an event loop takes system calls in both threads, and each of them hands the GIL over.
         """
@@ -196,7 +197,7 @@ class Inbox:
             gate.acquire()
             try:
                 if arrival.add_waker(gate.release):
-                    gate.acquire(timeout=timeout_s)
+                    gate.acquire(timeout=min(timeout_s, longest_block_s()))
             finally:
                 arrival.remove_waker(gate.release)
 

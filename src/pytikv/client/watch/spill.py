@@ -17,7 +17,7 @@ import logging
 import marshal
 import tempfile
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from pytikv.client.watch.matcher import Version, size_of
 from pytikv.errors import WatchBroken
@@ -68,7 +68,7 @@ class Spill:
         self._reserved_ts = self._reserved_offset = 0
         """The commit that has the reserve, and where that begins in the file."""
         self._has_failed = False
-        self._file: io.FileIO | None = None
+        self._file: IO[bytes] | None = None
         self._blocks: list[_Block] = []
         """A heap of the blocks that were not read yet."""
         self._loaded: list[Version] = []

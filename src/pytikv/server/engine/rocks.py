@@ -25,7 +25,6 @@ RocksDB never starts them again, so the child cannot open another store either.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import stat
 import threading
@@ -37,6 +36,7 @@ from typing import Any, Final
 from rocksdict import DbClosedError, Rdict, RdictIter, ReadOptions
 from rocksdict import WriteBatch as RocksBatch
 
+from pytikv._support import files
 from pytikv.errors import Outcome, StorageError
 from pytikv.introspection import collector
 from pytikv.introspection.memory import keep_for_ever
@@ -569,10 +569,10 @@ class LockKeys:
 # --- path lock --------------------------------------------------------------------------------------------------------
 # A lock on a store's directory, so that only one process can open it.
 #
-# The file `pytikv.lock` is locked with a POSIX record lock, which the kernel releases when the process ends, even by
-# kill -9. The file contains the process id for error messages. Record locks do not work within a process, and closing
-# any descriptor of the file releases them. So a table of open paths is checked first, and the file stays untouched if
-# the path is in the table.
+# The file `pytikv.lock` has a record lock, which the system releases when the process ends, even by kill -9. The file
+# contains the process id for error messages. POSIX record locks do not work within a process, and closing any
+# descriptor of the file releases them. So a table of open paths is checked first, and the file stays untouched if the
+# path is in the table.
 
 _guard = mutex()
 _held: dict[str, int] = {}  # real path -> id of the process that opened it (forked children inherit the table)
@@ -592,7 +592,7 @@ def _exclude_others(path: str) -> None:
     with contextlib.suppress(OSError):
         found = os.stat(path)
         is_empty = set(os.listdir(path)) <= {"lost+found", ".gitignore", ".gitkeep", ".keep"}
-        if is_empty and found.st_uid == os.geteuid():
+        if is_empty and files.has_own_mode(found):
             os.chmod(path, stat.S_IMODE(found.st_mode) & ~stat.S_IRWXO)
 
 
@@ -620,15 +620,15 @@ class PathLock:
     def _claim(self, path: str) -> int:
         file_path = os.path.join(self._real_path, LOCK_FILE)
         try:
-            fd = os.open(file_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            fd = files.open_descriptor(file_path)
         except OSError as error:
             raise StorageError(f"cannot write in {path}: {_reason(error)}") from error
         try:
-            fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            files.lock(fd)
             os.ftruncate(fd, 0)
-            os.pwrite(fd, b"%d\n" % self._pid, 0)
+            files.write_start(fd, b"%d\n" % self._pid)
         except BlockingIOError:
-            pid = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
+            pid = files.read_start(fd, 32).decode("ascii", "replace").strip()
             os.close(fd)
             raise _in_use(path, pid) from None
         except OSError as error:

@@ -23,6 +23,7 @@ from typing import Any, Final
 
 from rocksdict import AccessType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, Rdict
 
+from pytikv._support import files
 from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import StorageError
 from pytikv.rt.locks import mutex
@@ -164,8 +165,8 @@ class DurableMark:
     def __init__(self, directory: str) -> None:
         # The lock is needed because the descriptor's number may belong to another file after `close`.
         self._lock = mutex()
-        self._fd = os.open(os.path.join(directory, _MARK_FILE), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        text = os.pread(self._fd, _MAX_BYTES, 0).strip()
+        self._fd = files.open_descriptor(os.path.join(directory, _MARK_FILE))
+        text = files.read_start(self._fd, _MAX_BYTES).strip()
         self.found = int(text) or None if text.isdigit() else None
         """The mark of the last run, or None if there is none (older versions wrote no mark)."""
 
@@ -174,7 +175,7 @@ class DurableMark:
         try:
             with self._lock:
                 if self._fd >= 0:
-                    os.pwrite(self._fd, b"%020d\n" % sequence, 0)
+                    files.write_start(self._fd, b"%020d\n" % sequence)
                     if sync:
                         os.fsync(self._fd)
         except OSError:
@@ -247,15 +248,15 @@ class ManifestSeal:
             pass_interrupt()
 
     def _extend(self) -> None:
-        with self._manifest.open("rb") as manifest:
+        with files.open_to_sync(self._manifest) as manifest:
             manifest.seek(self._size)
             added = manifest.read()
             # RocksDB may not have synced these bytes yet, and the seal must not reach the disk before them.
             os.fsync(manifest.fileno())
         self._size, self._checksum = self._size + len(added), zlib.crc32(added, self._checksum)
         draft = self._path.with_suffix(".draft")
-        draft.write_text(f"{self._manifest.name} {self._size} {self._checksum}\n", "ascii")
-        draft.replace(self._path)
+        draft.write_text(f"{self._manifest.name} {self._size} {self._checksum}\n", "ascii", newline="\n")
+        files.replace(draft, self._path)
 
 
 def _text_of(path: Path) -> str:

@@ -13,6 +13,8 @@ import signal
 import sys
 from gc import freeze, set_threshold  # The name `gc` is taken by the module of that command.
 
+from pytikv._support.files import use_portable_streams
+
 __all__ = ["main"]
 
 _EXTRA = {"typer", "rich", "click", "shellingham", "annotated_doc"}
@@ -44,8 +46,10 @@ def main() -> None:
         extra = "demo" if sys.argv[1:2] == ["demo"] else "cli"
         sys.stderr.write(f'error: the command line needs {error.name}: run pip install "pytikv[{extra}]"\n')
         raise SystemExit(2) from None
+    use_portable_streams()
     if isinstance(sys.stdout, io.TextIOWrapper):
         # Print characters that the terminal's encoding lacks. Send each line at once, also into a pipe: scripts wait
         # for the `ready` line of commands that keep running.
         sys.stdout.reconfigure(errors="backslashreplace", line_buffering=True)
-    app(prog_name="pytikv")
+    # On Windows, typer would replace `*`, `~` and `$NAME` in all arguments, also in keys and values.
+    app(prog_name="pytikv", windows_expand_args=False)

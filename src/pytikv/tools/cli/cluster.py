@@ -150,7 +150,7 @@ def _start_in_background(timeout: float) -> None:
     from pytikv.rt.own_command import own_command
 
     arguments = [argument for argument in sys.argv[1:] if argument != "--background"]
-    with tempfile.TemporaryFile("w+") as notes:
+    with tempfile.TemporaryFile("w+", encoding="utf-8") as notes:
         process = subprocess.Popen(
             [*own_command(), *arguments],
             stdin=subprocess.DEVNULL,

@@ -94,9 +94,10 @@ def _interact(main: types.ModuleType, *, plain: bool) -> None:
     import code
 
     with contextlib.suppress(ImportError):
-        import readline
         import rlcompleter
 
+        # Windows has this module only through packages such as pyreadline3.
+        readline = importlib.import_module("readline")
         readline.set_completer(rlcompleter.Completer(vars(main)).complete)
         readline.parse_and_bind("bind ^I rl_complete" if "libedit" in (readline.__doc__ or "") else "tab: complete")
     code.interact(banner="", local=vars(main), exitmsg="")

@@ -78,7 +78,7 @@ class Board:
 
 def read_board(uid: str) -> Board:
     """Read `data/UID.toml`."""
-    table = tomllib.loads((resources.files("pytikv.tools.monitoring") / "data" / f"{uid}.toml").read_text())
+    table = tomllib.loads((resources.files("pytikv.tools.monitoring") / "data" / f"{uid}.toml").read_text("utf-8"))
     rows = tuple(Row(row["title"], tuple(map(_panel, row["panels"]))) for row in table.pop("rows"))
     return Board(rows=rows, **table)
 

@@ -53,7 +53,7 @@ class Alert:
 
 
 def _read() -> dict[str, Any]:
-    text = (resources.files("pytikv.tools.monitoring") / "data" / "rules.toml").read_text()
+    text = (resources.files("pytikv.tools.monitoring") / "data" / "rules.toml").read_text("utf-8")
     return tomllib.loads(text.replace("$failures", FAILURES))
 
 

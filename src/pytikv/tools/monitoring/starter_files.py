@@ -82,7 +82,7 @@ def files(kit: Kit) -> dict[str, str]:
 
 
 def _data(name: str, package: str = "pytikv.tools.monitoring") -> str:
-    return (resources.files(package) / "data" / name).read_text()
+    return (resources.files(package) / "data" / name).read_text("utf-8")
 
 
 def _targets(role: str, addresses: tuple[str, ...]) -> str:
@@ -96,11 +96,11 @@ def write(directory: Path, made: Mapping[str, str], *, force: bool = False) -> l
     """
     texts = {directory / name: text for name, text in made.items()}
     present = {path for path in texts if path.exists()}
-    differing = sorted(str(path) for path in present if not path.is_file() or path.read_text() != texts[path])
+    differing = sorted(str(path) for path in present if not path.is_file() or path.read_text("utf-8") != texts[path])
     if differing and not force:
         raise FileExistsError(f"would replace {', '.join(differing)}")
     written = [path for path in texts if path not in present or str(path) in differing]
     for path in written:
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(texts[path])
+        path.write_text(texts[path], "utf-8", newline="\n")
     return written

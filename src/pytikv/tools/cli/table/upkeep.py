@@ -6,7 +6,6 @@ import contextlib
 import dataclasses
 import functools
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any
@@ -228,7 +227,8 @@ def sweep(
             # A sweeper starts with a sweep, and the first one has just ended.
             time.sleep(every)
             with Sweeper(db, [table], every_s=every, batch=batch, on_sweep=show):
-                threading.Event().wait()
+                while True:
+                    time.sleep(every)
 
 
 # --- split ------------------------------------------------------------------------------------------------------------

@@ -1,0 +1,87 @@
+"""A pytest plugin for Windows, which skips the tests whose own means exist only on POSIX. Elsewhere it does nothing.
+
+A test that forks, sets an alarm or sends a signal to another process needs no mark. It is reported as skipped if *test
+code* misses such a function, or if it starts a local cluster. The same error in the library still fails the test.
+Use `posix_only` for a test that runs on Windows, but expects the behaviour of POSIX.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import sys
+import traceback
+from collections.abc import Generator
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+
+IS_WINDOWS = sys.platform == "win32"
+
+_MISSING = re.compile(
+    r"module '(os|signal|socket|select|time)' has no attribute '\w+'"
+    r"|<module '(os|signal|socket|select|time)'.*> has no attribute '\w+'"
+    r"|cannot import name '\w+' from '(os|signal)'"
+    r"|No module named '(fcntl|pty|pwd|resource|termios|uvloop)'"
+)
+_REFUSED = re.compile(r"needs? Linux or macOS|Unsupported signal|cannot find context for 'fork(server)?'")
+_REASON = "Skipped: the test needs POSIX"
+
+
+def posix_only(reason: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(IS_WINDOWS, reason=reason)
+
+
+def needs_posix(error: BaseException) -> bool:
+    if _REFUSED.search(str(error)) and not isinstance(error, AssertionError):
+        return True
+    if not isinstance(error, (AttributeError, ImportError)) or not _MISSING.search(str(error)):
+        return False
+    files = [Path(frame.filename) for frame in traceback.extract_tb(error.__traceback__)]
+    ours = [file for file in files if file.is_relative_to(ROOT / "tests") or file.is_relative_to(ROOT / "src")]
+    return bool(ours) and ours[-1].is_relative_to(ROOT / "tests")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if not IS_WINDOWS:
+        return
+    patch, terminate = pytest.MonkeyPatch(), os.kill
+    config.add_cleanup(patch.undo)
+
+    def kill(pid: int, number: int) -> None:
+        """Windows' own `os.kill` ends the process whatever the signal, and sends Ctrl-C to the console for 0."""
+        if pid == os.getpid():
+            signal.raise_signal(number)
+        elif number == signal.SIGTERM:
+            terminate(pid, number)
+        else:
+            raise ValueError(f"Unsupported signal: {number}")
+
+    patch.setattr(os, "kill", kill)
+    config.pluginmanager.register(_Skipper())
+
+
+class _Skipper:
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(self) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+        report = yield
+        if report.failed:
+            error = report.call.excinfo.value
+            _skip_if_explained(report, error.__cause__ or error)
+        return report
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self, call: pytest.CallInfo) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        if report.failed and call.excinfo is not None:
+            _skip_if_explained(report, call.excinfo.value)
+        return report
+
+
+def _skip_if_explained(report: pytest.CollectReport | pytest.TestReport, error: BaseException) -> None:
+    if needs_posix(error):
+        report.outcome = "skipped"
+        report.longrepr = (__file__, 1, _REASON)

@@ -1,0 +1,230 @@
+"""What depends on the operating system: paths, file locks, pipes, encodings and Ctrl-C. `make windows` runs it too."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+
+import pytikv
+from pytikv._support import files
+from pytikv._support.daemon_threads import map_in_daemons
+from pytikv.cluster import ClusterError, LocalCluster
+from pytikv.errors import ConfigError, StorageError
+from pytikv.model.migrations.files import read_text
+from pytikv.rt import sockets
+from pytikv.settings.url import parse_target
+from pytikv.testing import ServerProcess
+from tests.support.command_line import run, url
+from tests.support.serving import Serving
+from tests.support.windows import IS_WINDOWS
+
+__all__ = ["run", "url"]
+
+windows_only = pytest.mark.skipif(not IS_WINDOWS, reason="a rule of Windows")
+TEXT = "Zoë 東京 🙂"
+PATIENCE_S = 100
+
+WRITER = """
+import itertools, sys, pytikv
+db = pytikv.connect(sys.argv[1])
+for number in itertools.count():
+    with db.begin() as txn:
+        txn.put(b"%09d" % number, b"a\\r\\n\\x1a")
+    print(number, flush=True)
+"""
+
+MIGRATION = '''
+from pytikv.model.migrations import Backfill
+
+parent = None
+NOTE = """two
+lines"""
+
+
+def fill(row):
+    return {"note": NOTE + \\
+        "."}
+
+
+before = [Backfill("user", fill)]
+'''
+
+
+def command(*words: str) -> list[str]:
+    return [sys.executable, "-m", "pytikv", *words]
+
+
+# --- stores on disk ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("name", ["with spaces", TEXT])
+def test_each_form_of_a_path_opens_the_same_store(tmp_path, name):
+    path = tmp_path / name
+    forms = [str(path), path.as_posix(), path.as_uri().removeprefix("file://")]
+    for number, form in enumerate(forms):
+        with pytikv.RawClient.connect(f"embedded://{form}") as kv:
+            assert len(list(kv.scan())) == number
+            kv.put(b"%d" % number, b"v")
+    assert os.listdir(tmp_path) == [name]
+    assert re.fullmatch(rb"MANIFEST-\d+ \d+ \d+\n", (path / "pytikv.manifest").read_bytes())
+    assert re.fullmatch(rb"\d{20}\n", (path / "pytikv.durable").read_bytes())
+
+
+@pytest.mark.parametrize("path", [r"C:\data", "c:/data", r".\data", r"\\host\share"])
+def test_a_windows_path_is_not_taken_for_a_host(path):
+    with pytest.raises(ConfigError, match="the URL is a path"):
+        parse_target(path)
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_second_process_is_refused_and_a_kill_loses_no_commit(tmp_path):
+    target = f"embedded://{tmp_path / 'store'}"
+    with subprocess.Popen([sys.executable, "-c", WRITER, target], stdout=subprocess.PIPE) as writer:
+        try:
+            lines = [writer.stdout.readline() for _ in range(50)]
+            with pytest.raises(StorageError, match=r"in use by process \d+"):
+                pytikv.connect(target)
+        finally:
+            writer.kill()
+        lines += writer.stdout.readlines()
+    with pytikv.connect(target) as db, db.begin() as txn:
+        assert dict(txn.scan()).items() >= {b"%09d" % int(line): b"a\r\n\x1a" for line in lines}.items()
+
+
+@windows_only
+def test_a_file_is_replaced_after_its_reader_has_closed_it(tmp_path, monkeypatch):
+    old, new = tmp_path / "old", tmp_path / "new"
+    old.write_bytes(b"old")
+    new.write_bytes(b"new")
+    with old.open("rb") as reader:
+        monkeypatch.setattr(time, "sleep", lambda _: reader.close())
+        files.replace(new, old)
+        assert reader.closed
+    assert old.read_bytes() == b"new"
+
+
+def test_a_migration_keeps_its_digests_with_crlf(tmp_path):
+    path = tmp_path / "0002_fill.py"
+    [with_lf], [with_crlf] = (read_text(path, MIGRATION.replace("\n", end)).steps for end in ("\n", "\r\n"))
+    assert with_lf.content() == with_crlf.content()
+
+
+# --- commands ---------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_arguments_and_pipes_carry_any_text(tmp_path):
+    (tmp_path / "matches the star").touch()
+
+    def output(*words: str, stdin: str = "") -> bytes:
+        options = {"input": stdin.encode(), "capture_output": True, "cwd": tmp_path}
+        return subprocess.run(command(*words, "--url", server.url), check=True, **options).stdout
+
+    with Serving("2") as server:
+        output("put", "*", TEXT)
+        assert output("shell", stdin=f"print({TEXT!r})") == f"{TEXT}\n".encode()
+        output("txn", "-", stdin=f"put key '{TEXT}'{os.linesep}")
+        with pytikv.RawClient.connect(server.url) as kv:
+            assert kv.get(b"*") == TEXT.encode()
+        with pytikv.connect(server.url) as db, db.begin() as txn:
+            assert txn.get(b"key") == TEXT.encode()
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_command_ends_silently_if_its_reader_is_gone():
+    with Serving("2") as server, pytikv.RawClient.connect(server.url) as kv:
+        kv.batch_put({b"%05d" % number: b"v" * 1000 for number in range(2000)})
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        with subprocess.Popen(command("scan", "--url", server.url), **pipes) as scan:
+            scan.stdout.readline()
+            scan.stdout.close()
+            assert scan.stderr.read() == b""
+    assert scan.returncode == 141
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_server_stops_in_order_and_keeps_its_data(tmp_path):
+    with ServerProcess(str(tmp_path / "a store")) as server:
+        with server.client() as kv:
+            kv.put(b"k", b"v")
+        server.restart(kill=True)
+        with server.client() as kv:
+            assert kv.get(b"k") == b"v"
+        if IS_WINDOWS:
+            with pytest.raises(RuntimeError, match="needs Linux or macOS"):
+                server.pause()
+        server.heal()
+        assert server.stop() == 0
+
+
+@windows_only
+def test_local_clusters_are_refused(run):
+    with pytest.raises(ClusterError, match="need Linux or macOS"), LocalCluster():
+        pass
+    for word in ("up", "ps", "status", "down"):
+        done = run("cluster", word)
+        assert done.code != 0
+        assert "need Linux or macOS" in done.err
+
+
+# --- waits ------------------------------------------------------------------------------------------------------------
+
+
+def press_ctrl_c() -> None:
+    if IS_WINDOWS:
+        # As with the console's Ctrl-C, the handler runs in another thread, and no system call is interrupted.
+        signal.raise_signal(signal.SIGINT)
+    else:
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+
+def test_ctrl_c_ends_the_wait_for_a_silent_server():
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        accepted = []
+
+        def interrupt() -> None:
+            accepted.append(silent.accept()[0])
+            accepted[0].recv(1)
+            press_ctrl_c()
+
+        thread = threading.Thread(target=interrupt)
+        thread.start()
+        with pytest.raises(KeyboardInterrupt):
+            pytikv.connect(f"tikv://127.0.0.1:{silent.getsockname()[1]}", timeout=1000, connect_timeout=1000)
+        thread.join()
+        accepted[0].close()
+
+
+def test_ctrl_c_ends_the_wait_for_threads():
+    is_interrupted = threading.Event()
+    ended_in_time = []
+
+    def hang(_: int) -> None:
+        press_ctrl_c()
+        ended_in_time.append(is_interrupted.wait(PATIENCE_S))
+
+    with pytest.raises(KeyboardInterrupt):
+        map_in_daemons(hang, [0], 1)
+    assert ended_in_time == []
+    is_interrupted.set()
+
+
+def test_large_values_pass_through_sockets_that_never_block(monkeypatch):
+    """Windows and macOS have only such sockets."""
+    monkeypatch.setattr(sockets, "_MAY_BLOCK", False)
+    value = bytes(range(256)) * 16_000
+    with Serving("2") as server, pytikv.RawClient.connect(server.url) as kv:
+        kv.put(b"k", value)
+        assert kv.get(b"k") == value
