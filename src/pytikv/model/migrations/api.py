@@ -16,7 +16,7 @@ from pytikv.client.txn.for_tables.access import backend_of, core_of
 from pytikv.client.txn.state.nesting import check_write
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
-from pytikv.model.migrations.files import load, log_warnings
+from pytikv.model.migrations.files import load, log_warnings, split_at
 from pytikv.model.migrations.runner.calls import run_async, run_blocking
 from pytikv.model.migrations.runner.loop import Options
 from pytikv.model.migrations.runner.planning import Command
@@ -115,17 +115,20 @@ class Migrations:
 
     @overload  # generated
     def apply(
-        self, db: TransactionClient, *, stopped: bool = False, **options: Unpack[RunOptions]
+        self, db: TransactionClient, *, to: str | None = None, stopped: bool = False, **options: Unpack[RunOptions]
     ) -> list[StepStatus]: ...
     @overload
     def apply(
-        self, db: AsyncTransactionClient, *, stopped: bool = False, **options: Unpack[RunOptions]
+        self, db: AsyncTransactionClient, *, to: str | None = None, stopped: bool = False, **options: Unpack[RunOptions]
     ) -> Coroutine[Any, Any, list[StepStatus]]: ...
-    def apply(self, db: Any, *, stopped: bool = False, **options: Unpack[RunOptions]) -> Any:
+    def apply(self, db: Any, *, to: str | None = None, stopped: bool = False, **options: Unpack[RunOptions]) -> Any:
         """Run the steps in `before`, ahead of a deployment. Return the steps that this call has done.
 
         The old release goes on working. On a new store, and with `stopped=True` when no old release runs, this also
         does the work of `finish`. A store that has later files stays as it is.
+
+        `to` names the last migration to apply, such as "0001_initial". If the database has passed it, nothing is done.
+        A step that a later migration cancels is skipped, except that a new database gets exactly the schemas of `to`.
 
         With `dry_run=True`, nothing is written, and the result has the steps that are due. `on_plan` gets these before
         the first change. `on_progress` is called during a step, and at its end with `position` None. `skip` names data
@@ -142,7 +145,7 @@ class Migrations:
         the run after a converted row was written. Its message says how to convert the rows again. If the results are
         up to date, give `skip` the name of the step with the suffix `_again` instead.
         """
-        return self._run(db, "stopped" if _flag("stopped", stopped) else "apply", dict(options))
+        return self._run(db, "stopped" if _flag("stopped", stopped) else "apply", dict(options), to)
 
     @overload  # generated
     def finish(self, db: TransactionClient, **options: Unpack[RunOptions]) -> list[StepStatus]: ...
@@ -170,18 +173,23 @@ class Migrations:
         """
         return in_client(db, _status, self._loaded())
 
-    def _loaded(self) -> Folder:
-        folder = Folder(load(self.folder))
+    def _loaded(self, target: object = None) -> Folder:
+        if target is None:
+            folder = Folder(load(self.folder))
+        elif isinstance(target, str):
+            folder = Folder(*split_at(load(self.folder), target.removesuffix(".py")))
+        else:
+            raise WrongType(f"to needs the name of a migration, such as '0001_initial', not {shown(target)}")
         if not folder.names:
             logger.warning("%s has no migration files. Are they part of your package or image?", self.folder)
         log_warnings(folder.migrations)
         warn_of_prefixes(folder.places)
         return folder
 
-    def _run(self, db: object, command: Command, given: dict[str, Any]) -> Any:
+    def _run(self, db: object, command: Command, given: dict[str, Any], target: object = None) -> Any:
         if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
             raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
-        folder = self._loaded()
+        folder = self._loaded(target)
         options = _checked(folder, command, given)
         if folder.places and not options.dry_run:
             check_write(backend_of(core_of(db)), "a migration", folder.name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import difflib
 import logging
 import os
 import re
@@ -27,6 +28,8 @@ from pytikv.model.storage.place import Place
 logger: Final = logging.getLogger("pytikv")
 
 FILE_NAME: Final = re.compile(r"[0-9]+(_[\w-]+)?")
+SQUASHED: Final = "_squashed"
+"""After the name of a migration, this names the one that replaces all up to it."""
 
 _last_places: Final[dict[tuple[Path, ...], list[list[Place]]]] = {}
 """For the files of a folder that compute them, the tables with which its modules have last run."""
@@ -94,6 +97,23 @@ def unsquashed(migrations: Sequence[Migration]) -> tuple[Migration, ...] | None:
         return None
     history = History({})
     return tuple(map(history.add, [*_in_order(_read_all(paths)), *later]))
+
+
+def split_at(migrations: Sequence[Migration], target: str) -> tuple[Sequence[Migration], Sequence[Migration]]:
+    """Return the migrations up to a named one, which a squash may have replaced, and the rest. Raises SchemaError."""
+    names = [one.name for one in migrations]
+    if target in names:
+        count = names.index(target) + 1
+        return migrations[:count], migrations[count:]
+    replaced = migrations[0].replaced if migrations else ()
+    if replaced and (earlier := unsquashed(migrations)):
+        return split_at(earlier, target)
+    if target in replaced[-1:]:
+        return migrations[:1], migrations[1:]
+    if target in replaced:
+        raise SchemaError(f"{names[0]} replaces {target}, and the folder lacks the replaced files: name a later one")
+    close = difflib.get_close_matches(target, names, 1, cutoff=0) or ["0001_initial"]
+    raise SchemaError(f"the folder has no migration {target!r}: name one such as {close[0]}")
 
 
 def replay(migrations: Iterable[Migration], start: Mapping[str, StoredSchema] | None = None) -> dict[str, StoredSchema]:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from pytikv.errors import WrongType
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.migrations.drafting.draft import squash_text
-from pytikv.model.migrations.files import Migration, load, read_text, replay, save
+from pytikv.model.migrations.files import SQUASHED, Migration, load, read_text, replay, save
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.planning import plan
 from pytikv.model.migrations.runner.records import FolderRecord
@@ -39,7 +39,7 @@ def squash(folder: str | os.PathLike[str], name: str) -> Squashed:
         _refuse_computed_prefix(one)
     schemas, runs = _of_new_store(old)
 
-    path = old.migrations[-1].path.with_name(f"{old.names[-1]}_squashed.py")
+    path = old.migrations[-1].path.with_name(f"{old.names[-1]}{SQUASHED}.py")
     warnings = [_left_out(path, run) for run in runs]
     text = squash_text(old.names, _steps(old, schemas), warnings)
     try:

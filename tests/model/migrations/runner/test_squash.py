@@ -84,6 +84,32 @@ def test_old_stores_go_on_and_can_roll_back(shop, db, new_place):
         assert stored_schema(new) == stored_schema(db)
 
 
+def test_a_database_that_began_with_the_squash_can_roll_back(folder, db):
+    gone = 'CreateTable("gone", [Field("id", int)], key="id")'
+    folder.write(1, f"{USER % ''}, {gone}").write(2, NOTE, f'{BACKFILL}, DropTable("gone")', RAISE)
+    squashed = squash(folder, "0002_step")
+    squashed.apply(db)
+    fill(db)
+    stored = pairs(db)
+    assert (folder.deploy(db), folder.states(db)) == ([], ["finished"] * 2)
+    assert (folder.release(1).deploy(db), folder.release(1).states(db)) == ([], ["finished", "unknown"])
+    assert (folder.apply(db, to="0001_step", stopped=True), pairs(db)) == ([], stored)
+
+    # The release before the squash gets a further migration.
+    assert folder.write(3, "", BACKFILL, RAISE).deploy(db) == ["backfill user with add_one"]
+    follow(squashed, 3, "", BACKFILL, RAISE, parent="0002_step")
+    assert (squashed.deploy(db), squashed.states(db), column(db)) == ([], ["finished"] * 2, [1, 2, 3, 4, 5])
+
+
+def test_a_rollback_passes_two_squashes_but_not_another_history(folder, db):
+    once = squash(folder.write(1, USER % "").write(2, NOTE), "0002_step")
+    follow(once, 3, 'AddIndex("user", "email")', parent="0002_step")
+    squash(once, "0003_step").apply(db)
+    assert once.deploy(db) == folder.deploy(db) == []
+    with pytest.raises(SchemaError, match="0003_step_squashed"):
+        folder.write(3, 'AddIndex("user", "credit")', name="other").apply(db)
+
+
 @pytest.mark.parametrize("is_applied", [False, True])
 def test_a_store_that_is_behind_needs_the_replaced_files(shop, db, is_applied):
     shop.write(2, NOTE, BACKFILL, RAISE)
@@ -263,6 +289,12 @@ def test_generated_pull_requests_give_the_same_stored_schemas(folder, new_place,
     assert schemas_of_new_store(squash(first, last), new_place, TABLES) == schemas_of_new_store(
         first, new_place, TABLES
     )
+
+    with new_place().connect() as young:
+        squash(first, last).apply(young)
+        assert folder.release(team.rng.randint(1, count)).deploy(young) == []
+        folder.apply(young, stopped=True)
+        assert (squash(folder, last).deploy(young), set(folder.states(young))) == ([], {"finished"})
 
     first.apply(db)
     squash(folder, last).apply(db, stopped=True)

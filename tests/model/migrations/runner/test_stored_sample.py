@@ -96,6 +96,23 @@ def test_a_squashed_folder_serves_an_old_store_and_a_new_one(tmp_path, new_place
             assert stored_schema(new) == stored_schema(db)
 
 
+def write_from_squash(db):
+    """The database began with a squashed migration. The folder is that of a release with only the first file."""
+    folder = Folder("migrations").write(1, USER % "").write(2, 'AddField("user", "nick", str | None)')
+    folder.squash("0002_step")
+    folder.apply(db)
+    fill(db)
+    for path in folder.folder.glob("0002_*.py"):
+        path.unlink()
+
+
+def test_a_database_remembers_what_its_squashed_migration_replaces(tmp_path):
+    with opened(SAMPLES / "from_squash.json", tmp_path) as db:
+        folder = Folder("migrations")
+        assert (folder.deploy(db), folder.states(db), column(db)) == ([], ["finished", "unknown"], [0, 1, 2, 3, 4])
+
+
 if __name__ == "__main__":
     freeze(write_format_1, SAMPLES)
     freeze(write_squashed, SAMPLES)
+    freeze(write_from_squash, SAMPLES)

@@ -231,7 +231,7 @@ def announced(folder: Folder, state: State) -> State:
 
     The tables of a new store are opened when they have all steps.
     """
-    pending = [task for task in folder.tasks if task.is_after and state.is_pending(task)]
+    pending = [task for task in folder.tasks if task.is_after and _is_announced(folder, state, task)]
     for place, record in state.records.items():
         if record.is_closed and record.position.finished >= min(state.folder.initial, len(folder.names)):
             state = state.with_record(place, is_closed=False)
@@ -253,6 +253,19 @@ def announced(folder: Folder, state: State) -> State:
                 schema = step.in_names_of(schema).announce(schema)
             state = state.with_schema(schema).with_record(place, waiting={key: str(one) for key, one in steps.items()})
     return state
+
+
+def _is_announced(folder: Folder, state: State, task: Task) -> bool:
+    """A step that a later migration cancels stays announced until that is applied, because its release may run."""
+    if state.is_pending(task):
+        return True
+    record = state.records.get(task.place) if task.places else None
+    if record is None or task.key not in record.skipped or task.is_data:
+        return False
+    canceller = folder.canceller_of(task)
+    if canceller is None or canceller.file < record.position.applied:
+        return False
+    return task.key in record.waiting or canceller.file >= len(folder.names)
 
 
 def with_version(folder: Folder, state: State) -> State:

@@ -25,6 +25,8 @@ Command = Literal["apply", "stopped", "finish"]
 
 def plan(folder: Folder, state: State, command: Command, skip: Collection[str] = ()) -> list[Task]:
     """Return the tasks in their order. `skip` has the `skip_name` of data steps. Raises SchemaError."""
+    if state.is_past_folder or (folder.later and state.folder.position.applied > len(folder.names)):
+        return []
     if command == "apply":
         refuse_plain_apply(folder, state)
         if is_superseded(folder, state):
@@ -73,11 +75,14 @@ def pending_tasks(folder: Folder, state: State, files: int, skipped_keys: Collec
 
 
 def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
-    """Tell whether one of the first `files` lets the store skip a step."""
+    """Return True if one of the first `files`, or a migration behind the target, lets the database skip a step."""
     # The steps in between may need an index or a reference of `before`, so it is tried first.
     if not (task.is_after or task.is_data or state.error_of(task)):
         return False
     canceller = folder.canceller_of(task)
+    if canceller is not None and canceller.file >= len(folder.names):
+        # It stands behind the target. A new database has no rows to protect, and gets the schema of the target.
+        return task.is_data or task.file >= state.folder.initial
     # A removal could not be taken back in time when the later file is applied.
     removes = bool(task.loss or (task.step and task.step.frees))
     return canceller is not None and (canceller.file < files or removes)

@@ -10,10 +10,12 @@ import itertools
 from collections.abc import Collection, Mapping, Sequence
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.files import SQUASHED
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder
-from pytikv.model.migrations.steps.tables import CreateTable
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.storage.place import Place
 
 # --- merged branches --------------------------------------------------------------------------------------------------
 
@@ -157,7 +159,7 @@ def stored_table(folder: Folder, record: TableRecord, replaced: tuple[str, ...])
 def stored_folder(folder: Folder, record: FolderRecord, replaced: tuple[str, ...]) -> FolderRecord:
     """The reverse of `squashed_folder`."""
     if not replaced or not record.position.finished:
-        return record
+        return record.replace(replaces=folder.migrations[0].replaced)
     dropped = {name: _without_first(folder, one) for name, one in record.dropped.items()}
     initial = record.initial and record.initial + len(replaced) - 1
     return record.replace(position=_expanded(record.position, replaced), dropped=dropped, initial=initial)
@@ -195,3 +197,66 @@ def _behind(folder: Folder, subject: str) -> BehindSquash:
         f"{subject} has not finished the files up to {first.replaced[-1]}, which {first.name} replaces. First deploy "
         "a release that still has these files, with its apply and finish. Or put them back into this folder"
     )
+
+
+# --- a release from before the squash ---------------------------------------------------------------------------------
+#
+# A database that began with a squashed migration counts as one that has run the replaced ones. If such a release
+# changes the records, it stores them in that form, which the squashed folder reads too.
+
+
+def is_past_folder(folder: Folder, record: FolderRecord) -> bool:
+    """Return True if the database began with a squashed migration that replaces the whole folder, and more."""
+    if not record.position.finished or not record.replaces or record.replaces[-1] in folder.names:
+        return False
+    return folder.names[0] != record.position.files[0] and _count_among(folder, record.replaces) == len(folder.names)
+
+
+def _count_among(folder: Folder, replaced: Collection[str]) -> int:
+    """Return how many of the folder's first migrations are among `replaced`, or are replaced by one of these."""
+    by_squash = [at for at, name in enumerate(folder.names, 1) if name + SQUASHED in replaced]
+    start = max(by_squash, default=0)
+    return start + len(list(itertools.takewhile(replaced.__contains__, folder.names[start:])))
+
+
+def without_squash(
+    folder: Folder, own: FolderRecord | None, tables: Mapping[Place, TableRecord]
+) -> tuple[FolderRecord | None, dict[Place, TableRecord]]:
+    """Return stored records with the folder's first migrations in place of a squashed one that the folder lacks."""
+    recorded = {own.position.files[0]: own.replaces} if own and own.position.files else {}
+    is_past = own is not None and is_past_folder(folder, own)
+
+    def replaced_files(position: Position) -> tuple[str, ...]:
+        if not position.finished or position.files[0] in folder.names:
+            return ()
+        # A restore of tables lacks the list, and so does a record of pytikv 0.6. The name tells the last of the files.
+        listed = recorded.get(position.files[0], ())
+        count = _count_among(folder, {position.files[0], *listed})
+        if is_past and count:
+            return (*folder.names, position.files[0])
+        return folder.names[:count] if not listed or listed[-1] in folder.names[:count] else ()
+
+    found = dict(tables)
+    for place, record in tables.items():
+        if files := replaced_files(record.position):
+            record = _with_steps_of(folder, files, record, record.position.files[0])
+            found[place] = record.replace(position=_expanded(record.position, files))
+    if own is None or not (files := replaced_files(own.position)):
+        return own, found
+    dropped = {name: TableRecord(folder.name, name) for name in _tables_dropped_by(folder, files)} | dict(own.dropped)
+    dropped = {name: _with_steps_of(folder, files, record, own.position.files[0]) for name, record in dropped.items()}
+    initial = own.initial and own.initial + len(files) - 1
+    return own.replace(position=_expanded(own.position, files), dropped=dropped, initial=initial), found
+
+
+def _with_steps_of(folder: Folder, files: Sequence[str], record: TableRecord, squashed: str) -> TableRecord:
+    """Return a record in which the steps of the folder's first `files` are done, and not those of `squashed`."""
+    tasks = [task for task in folder.tasks if task.file < len(files) and task.step and record.table in task.step.tables]
+    later = {key: text for key, text in record.done.items() if file_of(key) != squashed}
+    return record.replace(done={task.key: str(task) for task in tasks} | later)
+
+
+def _tables_dropped_by(folder: Folder, files: Sequence[str]) -> list[str]:
+    steps = [task.step for task in folder.tasks if task.file < len(files)]
+    last = {step.table: step for step in steps if isinstance(step, (CreateTable, DropTable))}
+    return [table for table, step in last.items() if isinstance(step, DropTable)]

@@ -22,8 +22,9 @@ the first `apply` of a new store has yet to finish, and `versions` has checksums
 A restore of tables does not bring this record. If it is missing, or contradicts the folder by a file that no table has,
 the records of the tables and the files give a new one. A store that has run files keeps their names and steps when they
 are squashed. After a merge, the positions get the folder's order, and a table that has the later branch is ahead of the
-folder, whose position lists those files as `merged`. A running call keeps `holder` and `until` under `migrations/KEY`
-among the keys of jobs, where `KEY` is that record's key in hex.
+folder, whose position lists those files as `merged`. If its first file is a squashed one, it lists the files that this
+`replaces`. A running call keeps `holder` and `until` under `migrations/KEY` among the keys of jobs,
+where `KEY` is that record's key in hex.
 
 During `apply --stopped`, each table also has a `StoppedRun` at `stopped` among its job keys, with `format`, `files` and
 `steps`. It has its own key because pytikv 0.6.0 refuses or drops unknown members of the other records.
@@ -147,6 +148,7 @@ class FolderRecord:
         versions: The `Folder.version` of the last folders that were applied.
         merged: The files that are applied although a merge has put them behind the position, each with whether it is
             finished too.
+        replaces: The migrations for which the first one of the position stands, if that is a squashed one.
     """
 
     position: Position = dataclasses.field(default_factory=Position)
@@ -155,6 +157,7 @@ class FolderRecord:
     dropped: Mapping[str, TableRecord] = dataclasses.field(default_factory=dict)
     versions: tuple[str, ...] = ()
     merged: Mapping[str, bool] = dataclasses.field(default_factory=dict, compare=False)
+    replaces: tuple[str, ...] = dataclasses.field(default=(), compare=False)
 
     def replace(self, **changes: Any) -> Self:
         """Return a record with other attributes."""
@@ -166,8 +169,8 @@ class FolderRecord:
         finished = self.position.files[: self.position.finished]
         merged = {file: is_finished for file, is_finished in self.merged.items() if file not in finished}
         # Only within the position does pytikv 0.5 accept a member that it does not know.
-        position = self.position._asdict() | without_empty({"merged": merged})
-        return without_empty({**vars(self), "position": position, "dropped": dropped, "merged": None})
+        position = self.position._asdict() | without_empty({"merged": merged, "replaces": self.replaces})
+        return without_empty({**vars(self), "position": position, "dropped": dropped, "merged": None, "replaces": None})
 
     @classmethod
     def from_json(cls, held: Mapping[str, Any]) -> Self:
@@ -175,7 +178,8 @@ class FolderRecord:
         dropped = {name: TableRecord.from_json(one) for name, one in held.get("dropped", {}).items()}
         versions = tuple(held.get("versions", ()))
         record = cls(**{**held, "position": _position(held["position"]), "dropped": dropped, "versions": versions})
-        return record.replace(merged=dict(held["position"].get("merged", {})))
+        position = held["position"]
+        return record.replace(merged=dict(position.get("merged", {})), replaces=tuple(position.get("replaces", ())))
 
 
 @dataclasses.dataclass(frozen=True)

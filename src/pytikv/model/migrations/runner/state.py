@@ -24,8 +24,9 @@ class State:
         stopped_runs: What an unfinished `apply --stopped` has stored for the managed tables.
         incomplete: The managed tables whose catalog does not have exactly the schema's indexes and references ready.
         empty: The tables without rows that a `Run` has opened, while the store `is_being_created`.
-        reordered: The tables whose stored record has another order of files; see `positions`.
+        reordered: The tables whose stored record has other files, or another order of them; see `positions`.
         replaced: The stored files for which the folder has its first one.
+        is_past_folder: Whether the database began with a squashed migration that replaces more than this folder has.
     """
 
     folder: FolderRecord
@@ -38,6 +39,7 @@ class State:
     empty: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
     reordered: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
     replaced: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+    is_past_folder: bool = dataclasses.field(default=False, compare=False)
 
     def is_applied(self, folder: Folder, file: int) -> bool:
         """Tell whether the store has applied a file. After a merge, it may lack earlier ones."""

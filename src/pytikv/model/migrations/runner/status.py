@@ -98,6 +98,9 @@ def _state_of(state: State, task: Task) -> str:
 
 def status_of(folder: Folder, state: State, *, is_behind_squash: bool = False) -> list[MigrationStatus]:
     """Return the status of all files of the folder and of the store. Raises SchemaError."""
+    unknown = [MigrationStatus(name, "unknown") for name in state.folder.position.files[len(folder.names) :]]
+    if state.is_past_folder:
+        return [MigrationStatus(name, "finished") for name in folder.names] + unknown
     check_history(folder, state)
     passed = [task for task in folder.tasks if not state.is_pending(task)]
     tasks = [*passed, *pending_tasks(folder, state, len(folder.names)), *upkeep_tasks(folder, state, purges=True)]
@@ -113,4 +116,4 @@ def status_of(folder: Folder, state: State, *, is_behind_squash: bool = False) -
             found.append(MigrationStatus(name, "pending", tuple(steps)))
         else:
             found.append(MigrationStatus(name, "applied" if due or number in awaited else "finished", tuple(steps)))
-    return found + [MigrationStatus(name, "unknown") for name in state.folder.position.files[len(folder.names) :]]
+    return found + unknown

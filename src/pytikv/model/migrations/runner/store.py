@@ -81,15 +81,20 @@ async def folder_and_state(db: AsyncTransactionClient, folder: Folder) -> tuple[
         try:
             return folder, await read_state(await db.snapshot(), folder)
         except positions.BehindSquash:
-            earlier = unsquashed(folder.migrations)
-            if earlier is None:
+            files = unsquashed([*folder.migrations, *folder.later])
+            if files is None:
                 raise
-            folder = Folder(earlier)
+            count = len(files) - len(folder.later)
+            folder = Folder(files[:count], files[count:])
 
 
 def _state_of_records(
     folder: Folder, stored: FolderRecord | None, found: Mapping[Place, TableRecord], *, has_tables: bool
 ) -> State:
+    is_past_folder = stored is not None and positions.is_past_folder(folder, stored)
+    stored, expanded = positions.without_squash(folder, stored, found)
+    rewritten = frozenset(place for place, record in found.items() if record is not expanded[place])
+    found = expanded
     tables = {place: positions.squashed_table(folder, record) for place, record in found.items()}
     squashed = stored and positions.squashed_folder(folder, stored)
     own = _folder_record(folder, squashed, tables, has_tables=has_tables)
@@ -97,7 +102,7 @@ def _state_of_records(
     if stored is not None and own is squashed:
         reached.insert(0, stored.position)
     replaced = next(filter(None, (positions.replaced_in(folder, position) for position in reached)), ())
-    return State(own, tables, {}, replaced=replaced)
+    return State(own, tables, {}, reordered=rewritten, replaced=replaced, is_past_folder=is_past_folder)
 
 
 async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-import itertools
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
 from pytikv.model.migrations.files import Migration
@@ -81,12 +80,24 @@ class Task:
 
 
 class Folder:
-    """The files of a folder, with a task for each of their steps."""
+    """The files of a folder, with a task for each of their steps.
 
-    def __init__(self, migrations: Sequence[Migration]) -> None:
+    `later` has the migrations behind the target of `apply(to=)`. They are not run, but they can cancel steps.
+    """
+
+    def __init__(self, migrations: Sequence[Migration], later: Sequence[Migration] = ()) -> None:
         self.migrations = migrations
+        self.later = later
         self.names = tuple(one.name for one in migrations)
-        self.tasks = list(_tasks_of(migrations))
+        self._all_tasks = list(_tasks_of([*migrations, *later]))
+        self._positions = {task.key: at for at, task in enumerate(self._all_tasks)}
+        self._cancellers: dict[str, Task | None] = {}
+        self._by_table = defaultdict[str, list[Task]](list)
+        for task in self._all_tasks:
+            # `Cancel` names no table.
+            for table in [place.name for place in task.places] or [""]:
+                self._by_table[table].append(task)
+        self.tasks = [task for task in self._all_tasks if task.file < len(migrations)]
         self.places = list(dict.fromkeys(place for task in self.tasks for place in task.places))
         self.first_run = next((task.file for task in self.tasks if isinstance(task.step, Run)), len(migrations))
         """The number of the first file with a `Run`, or else the number of files."""
@@ -105,12 +116,17 @@ class Folder:
 
     def canceller_of(self, task: Task) -> Task | None:
         """Return the first step of a later file that makes a step needless."""
+        if task.key not in self._cancellers:
+            self._cancellers[task.key] = self._find_canceller(task)
+        return self._cancellers[task.key]
+
+    def _find_canceller(self, task: Task) -> Task | None:
         found = self._first_opposite(task)
         # A field that is not dropped after all needs the steps that its drop has made needless.
         if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
             return None
         if found is not None and task.step is not None and (task.step.frees or task.step.supersedes):
-            between = self.tasks[self.tasks.index(task) + 1 : self.tasks.index(found)]
+            between = self._all_tasks[self._positions[task.key] + 1 : self._positions[found.key]]
             if any(needs_rule_gone(one, task) and not self.canceller_of(one) for one in between):
                 return None
         return found
@@ -128,9 +144,12 @@ class Folder:
         return [one.file for one, later, step in self._later_steps(task) if later.awaits(step)]
 
     def _later_steps(self, task: Task) -> Iterator[tuple[Task, MigrationStep, MigrationStep]]:
-        """Yield each task of a later file, its step, and the given task's step with the names that hold there."""
+        """Yield each later file's task that can affect a task, its step, and the task's step with the names there."""
         step = task.step
-        for later in itertools.dropwhile(lambda one: one.key != task.key, self.tasks):
+        related = self._by_table["" if step and step.is_data else task.place.name] if task.places else []
+        for later in related:
+            if self._positions[later.key] < self._positions.get(task.key, 0):
+                continue
             if step is None or later.step is None:
                 continue
             if later.file > task.file:

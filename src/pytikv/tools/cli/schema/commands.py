@@ -212,8 +212,13 @@ class RunFlags:
     as_json: JsonOption = False
 
 
-@command("pytikv schema apply --folder shop/migrations", "pytikv schema apply --stopped --yes")
+@command(
+    "pytikv schema apply --folder shop/migrations",
+    "pytikv schema apply --to 0001_initial",
+    "pytikv schema apply --stopped --yes",
+)
 def apply(
+    to: Annotated[str | None, typer.Option(metavar="MIGRATION", help="Stop after this migration.")] = None,
     stopped: Annotated[bool, typer.Option("--stopped", help="No old release runs, so also finish.")] = False,
     flags: RunFlags = RunFlags(),
     pace: PaceFlags = PaceFlags(),
@@ -224,7 +229,7 @@ def apply(
     On a new store it runs all steps. Several replicas may run it at once. After an interruption, run it again. The exit
     code is 1 if a step fails, or if an earlier release must be finished first.
     """
-    _run("apply", flags, workers, {"stopped": stopped, **vars(pace)})
+    _run("apply", flags, workers, {"to": to, "stopped": stopped, **vars(pace)})
 
 
 @command("pytikv schema finish --folder shop/migrations", "pytikv schema finish --processes 4 --yes")
