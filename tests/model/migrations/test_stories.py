@@ -137,7 +137,7 @@ def test_a_store_that_skips_a_conversion_loses_no_value(db, migrations, deploy):
     path = migrations.make([table(shade=(int, 1), rgb=(str, "ccc"))], "rgb")
     path.write_text(path.read_text() + BACKFILL)
     migrations.make([third], "no_shade", drops=["t.shade"])
-    with pytest.raises(SchemaError, match=r"0002_rgb.*--stopped"):
+    with pytest.raises(SchemaError, match=r"(?s)0002_rgb.*--stopped"):
         migrations.apply(db)
     with pytest.raises(SchemaError, match="rgb"):
         third.get(db, 1)

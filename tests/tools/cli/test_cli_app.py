@@ -85,17 +85,17 @@ def test_unknown_command_and_option_are_usage_errors(run: Run) -> None:
         (errors.ConnectionFailed("does the port require TLS?"), 3, "error: does the port require TLS?\n"),
         (errors.DeadlineExceeded("late."), 3, "error: late; try again"),
         (errors.DeadlineExceeded("late", outcome=errors.Outcome.UNDETERMINED), 4, "error: late; the write may"),
-        (errors.StorageError("two\nlines"), 1, "error: two lines\n"),
+        (errors.StorageError("two\nlines"), 1, "error: two\n  lines\n"),
         (errors.ServerError(""), 1, "error: ServerError\n"),
         (PermissionError(13, "denied", "f"), 1, "error: f: denied\n"),
     ],
 )
-def test_errors_are_one_line(error: Exception, code: int, text: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_errors_have_no_traceback(error: Exception, code: int, text: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert failures.fail(error, as_json=False) == code
     out, err = capsys.readouterr()
     assert out == ""
     assert err.startswith(text)
-    assert err.count("\n") == 1
+    assert err.count("\n") - err.count("\n  ") == 1
 
 
 @pytest.mark.long(after=1)

@@ -1,5 +1,7 @@
 """`pytikv schema make`: its settings, its questions and its exit codes."""
 
+import json
+import re
 import sys
 
 import pytest
@@ -112,6 +114,51 @@ def test_questions_and_options_give_the_same_steps(run, module, monkeypatch):
     asked = run("schema", "make", "tidy", stdin='y\nn\ny\n""\n"Oslo"\n')
     assert asked.out.endswith(f"wrote steps/0002_tidy.py\n{told.out}")
     assert 'AddField("guest", "city", str, missing="Oslo")' in (module.parent / "steps/0002_tidy.py").read_text()
+
+
+def test_a_rename_is_one_question_in_short_lines(run, module):
+    declare(module, "email: str; fax: str")
+    assert run("schema", "make", "email").err.splitlines() == [
+        "error: no class has the field guest.mail any more. Was it renamed to email?",
+        "  If so, add --rename guest.mail=email",
+        "  If not, add --drop guest.mail, which deletes its values",
+    ]
+    (line,) = run("schema", "make", "email", "--json").err.splitlines()
+    assert json.loads(line)["error"].keys() == {"code", "message"}
+    assert run("schema", "make", "--dry-run", "--rename", "guest.mail=email").code == 0
+    dropping = run("schema", "make", "--dry-run", "--drop", "guest.mail").err
+    assert re.findall(r"--value (\S+)=", dropping) == ["guest.mail", "guest.email"]
+
+
+def test_a_renamed_protobuf_field_is_one_question_too(run, module):
+    text = "from pytikv.model import Table\nfrom tests.support.messages import message\n"
+    text += "notes = Table('note', message('int64 id = 1; string %s = 2'), key='id')"
+    module.write_text(text % "mail")
+    run("schema", "make", "notes")
+    module.write_text(text % "email")
+    asked = run("schema", "make", "email").err
+    assert len(asked.splitlines()) == 3
+    assert run("schema", "make", "email", *re.search(r"--rename \S+", asked)[0].split()).code == 0
+
+
+def test_the_advised_time_fits_a_later_index(run, module):
+    declare(module, "mail: str; fax: str")
+    run("schema", "apply")
+    run("table", "put", "guest", '{"id": 1, "mail": "", "fax": ""}')
+    declare(module, "mail: str; fax: str; seen: __import__('datetime').datetime")
+    refused = run("schema", "make", "seen", "--value", "guest.seen=2020-01-01")
+    assert (refused.code, "has no time zone" in refused.err) == (1, True)
+    assert run("schema", "make", "seen", *refused.err.split()[-2:]).code == 0
+    module.write_text(module.read_text().replace("key='id'", "key='id', index=['seen']"))
+    run("schema", "make", "index")
+    assert "build the index seen of guest (1 seen, 1 written)" in run("schema", "apply").out
+
+
+def test_a_terminal_asks_again_for_a_time_without_a_zone(run, module, monkeypatch):
+    declare(module, "mail: str; fax: str; seen: __import__('datetime').datetime")
+    monkeypatch.setattr(confirmation, "_is_interactive", lambda: True)
+    asked = run("schema", "make", "seen", stdin="2020-01-01\n2020-01-01T00:00:00Z\n")
+    assert (asked.code, "has no time zone" in asked.err) == (0, True)
 
 
 def test_values_are_read_by_their_types_and_all_missing_ones_are_named(run, module):

@@ -57,7 +57,7 @@ def test_finish_says_first_that_earlier_versions_are_shut_out(run, folder, db):
     folder.write(2, 'AddIndex("user", "email")')
     refused = run("schema", "apply")
     assert (refused.code, "--stopped" in refused.err) == (1, True)
-    assert run("schema", "apply", "--stopped").err.startswith("warning: after this command, only programs that")
+    assert run("schema", "apply", "--stopped").err.startswith("warning: after this command, pytikv 0.4 and")
 
 
 @pytest.mark.parametrize("text", ["", "[tool.pytikv]\nfolder = 1", "[tool"])

@@ -39,6 +39,7 @@ class RunOptions(TypedDict, total=False):
     skip: Iterable[str]
     on_plan: Callable[[list[StepStatus]], object] | None
     on_progress: Callable[[StepStatus, Progress], object] | None
+    on_wait: Callable[[str | None], object] | None
     batch: int
     jobs: int
     rate: float | None
@@ -227,5 +228,5 @@ def _checked(folder: Folder, command: Command, given: dict[str, Any]) -> Options
                 f"cannot skip {name!r}: name a file and the function of its step, as in FILE.FUNCTION"
             )
     dry_run = _flag("dry_run", given.pop("dry_run", False))
-    on_plan, on_progress = given.pop("on_plan", None), given.pop("on_progress", None)
-    return Options(command, Pace(**given), skip, dry_run, on_plan, on_progress)
+    on_plan, on_progress, on_wait = (given.pop(name, None) for name in ("on_plan", "on_progress", "on_wait"))
+    return Options(command, Pace(**given), skip, dry_run, on_plan, on_progress, on_wait)

@@ -8,7 +8,7 @@ import logging
 import os
 import re
 import traceback
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from pytikv._support.interrupts import pass_interrupt
 from pytikv.jobs.source_modules import ModuleSource, loading_lock
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.prefixes import has_fixed_prefixes
+from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Cancel, DataStep
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
@@ -29,7 +30,7 @@ logger: Final = logging.getLogger("pytikv")
 
 FILE_NAME: Final = re.compile(r"[0-9]+(_[\w-]+)?")
 SQUASHED: Final = "_squashed"
-"""After the name of a migration, this names the one that replaces all up to it."""
+"""`squash` names its migration like the last one that it replaces, with this suffix."""
 
 _last_places: Final[dict[tuple[Path, ...], list[list[Place]]]] = {}
 """For the files of a folder that compute them, the tables with which its modules have last run."""
@@ -111,9 +112,22 @@ def split_at(migrations: Sequence[Migration], target: str) -> tuple[Sequence[Mig
     if target in replaced[-1:]:
         return migrations[:1], migrations[1:]
     if target in replaced:
-        raise SchemaError(f"{names[0]} replaces {target}, and the folder lacks the replaced files: name a later one")
+        raise SchemaError(
+            f"{names[0]} replaces {target}, and the folder lacks the replaced migrations: name a later one"
+        )
     close = difflib.get_close_matches(target, names, 1, cutoff=0) or ["0001_initial"]
     raise SchemaError(f"the folder has no migration {target!r}: name one such as {close[0]}")
+
+
+def lost_replaces(migration: Migration, known: Collection[str | None]) -> SchemaError | None:
+    """Return an error if a squashed migration no longer says that it replaces one of the `known` migrations."""
+    last = migration.name.removesuffix(SQUASHED)
+    if migration.replaced or migration.parent is not None or last == migration.name or last not in known:
+        return None
+    return Principle.ONE_HISTORY.refusal(
+        f"{migration.name} has no `replaces`, so it no longer stands for the migrations up to {last}",
+        f'Put `replaces = "{last}"` and the list `replaced_files` back into it, as squash wrote them',
+    )
 
 
 def replay(migrations: Iterable[Migration], start: Mapping[str, StoredSchema] | None = None) -> dict[str, StoredSchema]:
@@ -242,15 +256,18 @@ def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
     names = {one.name for one in migrations}
     children: dict[str | None, Migration] = {}
     squashes = {name: one for one in migrations for name in one.replaced}
+    known = names | {one.parent for one in migrations}
+    for error in filter(None, (lost_replaces(one, known) for one in migrations)):
+        raise error
     for one in migrations:
         parent = _present_parent(one, squashes)
         if parent is not None and parent not in names:
-            raise SchemaError(f"{one.path} has the parent {one.parent!r}, which is not in its folder")
+            raise SchemaError(f"{one.path} has the parent {one.parent!r}, which is not in its folder: put it back")
         if (other := children.setdefault(parent, one)) is not one:
-            raise SchemaError(
-                f"the migrations {other.name} and {one.name} both have the parent {one.parent}. In the one that no "
-                "store has applied, set `parent` to the last migration of the other branch. If both change the same "
-                "field, delete that file instead, and run pytikv schema make again"
+            raise Principle.ONE_HISTORY.refusal(
+                f"the migrations {other.name} and {one.name} both have the parent {one.parent}",
+                "In the one that production has not applied, set `parent` to the last migration of the other branch. "
+                "If both change the same field, delete it instead, and run pytikv schema make again",
             )
     name = None
     while child := children.pop(name, None):
@@ -267,7 +284,7 @@ def _present_parent(migration: Migration, squashes: Mapping[str, Migration]) -> 
     if migration.parent != squash.replaced[-1]:
         raise SchemaError(
             f"{migration.path} has the parent {migration.parent!r}, which {squash.name} replaces together with later "
-            "files: set `parent` to the last migration of the folder"
+            "migrations: set `parent` to the last migration of the folder"
         )
     return squash.name
 
@@ -276,14 +293,14 @@ def _check_pair(migration: Migration, earlier: MigrationStep, step: MigrationSte
     """Raise SchemaError if a data step must not follow another step of its file and table."""
     if loss := migration.loss_of(earlier):
         # On an empty test store, nothing would show that the function needs them.
-        raise SchemaError(
-            f"the file first drops {loss}, so the function would not get them. List it before the step `{earlier}`, "
-            "or leave it to a later release if it does not need them"
+        raise Principle.DROP_LAST.refusal(
+            f"the migration first drops {loss}, so the data migration would not get them",
+            f"List the data migration before the step `{earlier}`",
         )
     if not isinstance(earlier, Backfill) or not isinstance(step, Backfill):
         return
     if earlier.function.__name__ == step.function.__name__ and earlier.function is not step.function:
-        raise SchemaError("stores keep the progress of a backfill by the name of its function: give each its own name")
+        raise SchemaError("two backfills share a function name, which identifies their progress: rename one function")
 
 
 def _with_nested_steps(steps: Iterable[MigrationStep], old: Iterable[str], new: Iterable[str]) -> list[str]:

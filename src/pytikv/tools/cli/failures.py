@@ -1,8 +1,8 @@
-"""Error messages and exit codes of the commands. An error is one line on standard error, with advice.
+"""Error messages and exit codes of the commands. An error goes to standard error, with advice.
 
 Exit codes: 0 success; 1 not found, or an error of the store; 2 wrong usage or configuration; 3 the data cannot be
 reached (connection, timeout, overload, region); 4 a write with an unknown outcome; 130 interrupted; 141 the reader of
-the output was closed. With `--json`, the line is a JSON object.
+the output was closed. With `--json`, the error is a JSON object on one line.
 """
 
 from __future__ import annotations
@@ -104,14 +104,20 @@ class Failure(Exception):
 def fail(error: BaseException, *, as_json: bool) -> int:
     """Print an error on standard error, and return its exit code."""
     # --time-zone helps only with the bad rows of a load, and `table load` prints those itself.
-    message = for_commands(" ".join(_text(error).split())).replace(_FOR_FILES, "") or type(error).__name__
+    message = for_commands(_tidied(_text(error))).replace(_FOR_FILES, "") or type(error).__name__
     code, advice = judge(error)
     if as_json:
         line = json.dumps({"error": _describe(error, message, advice)})
     else:
         line = f"error: {message.rstrip('.')}" + (f"; {advice}" if advice else "")
+        # Only the first line begins in the first column, so a quoted value cannot pass for another message.
+        line = line.replace("\n", "\n  ")
     sys.stderr.write(printable(line) + "\n")
     return code
+
+
+def _tidied(text: str) -> str:
+    return "\n".join(line.rstrip() for line in text.strip().splitlines() if line.strip())
 
 
 def _text(error: BaseException) -> str:

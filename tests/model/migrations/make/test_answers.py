@@ -5,14 +5,15 @@ import decimal
 import enum
 from typing import Literal
 
+import pydantic
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv.model import SchemaError
 from pytikv.model.migrations import Field
-from pytikv.model.migrations.drafting.answers import FieldGone, ValueText, value_of
-from tests.model.migrations.make.folders import record, table
+from pytikv.model.migrations.drafting.answers import FieldGone, ValueNeeded, ValueText, value_of
+from tests.model.migrations.make.folders import model, record, table
 
 Level = enum.IntEnum("Level", {"LOW": 1, "HIGH": 2})
 Price = record("Price", net=decimal.Decimal, weight=float)
@@ -62,6 +63,23 @@ def test_a_text_that_fits_in_no_way_is_refused(folder, hint, text):
         folder.make(table({"x": hint}), values={"made.x": ValueText(text)})
 
 
+@pytest.mark.parametrize("text", ["2020-01-01", "2020-01-01T00:00:00", "2020-01-01 00:00"])
+@pytest.mark.parametrize("hint", [datetime.datetime, datetime.datetime | None])
+def test_a_time_without_a_zone_is_refused_unless_it_is_quoted(folder, hint, text):
+    folder.make(table({}))
+    with pytest.raises(ValueNeeded, match="has no time zone") as raised:
+        folder.make(table({"x": hint}), values={"made.x": ValueText(text)})
+    assert raised.value.for_command.endswith("--value made.x=2020-01-01T00:00:00Z")
+    folder.make(table({"x": hint}), values={"made.x": ValueText(raised.value.need.rpartition(" ")[2])})
+    assert folder.finished["made"].fields["x"].missing == ("2020-01-01T00:00:00",)
+
+
+def test_a_field_that_is_declared_naive_needs_no_zone(folder):
+    folder.make(table(model(id=int)))
+    folder.make(table(model(id=int, x=pydantic.NaiveDatetime)), values={"made.x": ValueText("2020-01-01")})
+    assert folder.finished["made"].fields["x"].missing == ("2020-01-01T00:00:00",)
+
+
 def test_all_missing_answers_are_named_at_once_and_suffice(folder):
     folder.make(table({"mail": str, "at": record("At", zip=str, town=str)}), table({"fax": str}, "other"))
     tables = (
@@ -71,8 +89,10 @@ def test_all_missing_answers_are_named_at_once_and_suffice(folder):
     with pytest.raises(FieldGone) as raised:
         folder.make(*tables)
     for option in ("--rename made.mail=email", "--drop made.at.zip", "--value made.at.zip=", "--value other.n="):
-        assert option in str(raised.value)
-    assert "unless it is a renamed one, the new field made.email" in str(raised.value)
+        assert option in raised.value.for_command
+    assert "--value made.mail" not in raised.value.for_command
+    assert "--value made.email" not in raised.value.for_command
+    assert "--" not in str(raised.value)
     folder.make(
         *tables, renames={"made.mail": "email"}, drops=["made.at.zip"], values={"made.at.zip": "", "other.n": 1}
     )

@@ -22,7 +22,7 @@ def test_a_union_cannot_gain_a_type_that_is_stored_like_its_values(folder, old, 
 
 def test_the_fill_of_a_text_is_not_guessed(folder):
     folder.make(table(model(id=int, site=pydantic.HttpUrl)))
-    with pytest.raises(SchemaError, match=r"its class must accept.*--value made\.site="):
+    with pytest.raises(SchemaError, match=r"its class must accept.*\nPass values={'made\.site'"):
         folder.make(table({}), drops=["made.site"])
     _, after = folder.make(table({}), drops=["made.site"], values={"made.site": "https://example.org/"})
     assert after == ['DropField("made", "site", fill="https://example.org/")']

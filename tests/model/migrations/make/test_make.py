@@ -65,7 +65,7 @@ def test_defaults_code_order_and_names_of_classes_are_no_changes(folder):
 
 def test_a_rename_or_drop_is_never_guessed(folder):
     folder.make(table({"mail": str}))
-    with pytest.raises(SchemaError, match=r"--rename made.mail=email.*--drop made.mail"):
+    with pytest.raises(SchemaError, match=r"renames={'made.mail': 'email'}\n.*drops=\['made.mail'\]"):
         folder.make(table({"email": str}))
     assert len(list(folder.path.iterdir())) == 1
     before, _ = folder.make(table({"email": str}, renamed={"mail": "email"}))

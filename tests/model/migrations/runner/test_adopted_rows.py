@@ -27,7 +27,7 @@ def test_a_new_required_field_is_refused_and_the_advice_works(folder, db):
     new, stored = with_fields(("name", str)), pairs(db)
     path = folder.make([new], "initial")
     for options in ({}, {"dry_run": True}, {"stopped": True}):
-        with pytest.raises(SchemaError, match=r"is unchanged.*'name' is required.*--from-store"):
+        with pytest.raises(SchemaError, match=r"(?s)is unchanged.*'name' is required.*--from-store"):
             folder.apply(db, **options)
     assert pairs(db) == stored
 

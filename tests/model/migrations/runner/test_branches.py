@@ -74,9 +74,7 @@ def test_finish_is_not_advised_for_a_file_behind_one_that_the_store_lacks(shop, 
     merged = merge(shop.write(2, HOTFIX), feature, 1).release(None)
     later = "from pytikv.model.migrations import *\nparent = '0002_feature'\nbefore = [AddIndex('user', 'credit')]"
     (shop.folder / "0003_later.py").write_text(later)
-    with pytest.raises(
-        SchemaError, match=r"First deploy the release with 0002_feature, with its apply and finish\. [^M]"
-    ):
+    with pytest.raises(SchemaError, match=r"First deploy the release with 0002_feature, with its apply and finish\.\n"):
         shop.apply(db)
     merged.deploy(db)
     assert shop.deploy(db) == ["build the index credit of user"]
@@ -114,12 +112,12 @@ def test_a_restored_table_counts_the_other_branch_as_done_before(shop, db, tmp_p
     assert column(db) == [0, 1, 2, 3, 4]
 
 
-def test_branches_on_the_same_table_are_refused_in_two_sentences(shop, db):
+def test_branches_on_the_same_table_are_refused_in_three_lines(shop, db):
     feature = shop.release(1).write(2, 'AddField("order", "other", str | None)', name="feature")
     feature.deploy(db)
     with pytest.raises(SchemaError, match=r"0002_feature without 0002_step.*the same table") as raised:
         merge(shop.write(2, HOTFIX), feature, 1).apply(db)
-    assert str(raised.value).count(". ") == 1
+    assert len(str(raised.value).splitlines()) == 3
 
 
 def start(folder, commit, db):

@@ -38,7 +38,7 @@ def test_apply_refuses_before_its_first_change_and_the_advice_works(folder, db, 
     new, stored = lowering(**fields), pairs(db)
     folder.write(2, before, after)
     for dry_run in (True, False):
-        with pytest.raises(SchemaError, match=r"not applied.*index 'email'.*Backfill"):
+        with pytest.raises(SchemaError, match=r"(?s)not applied.*index 'email'.*Backfill"):
             folder.apply(db, dry_run=dry_run)
     assert pairs(db) == stored
 

@@ -113,7 +113,7 @@ def test_the_advice_after_an_abandoned_drop_keeps_the_values(shop, db, new_place
 
 @pytest.mark.parametrize(
     ("first", "reason"),
-    [('DropField("user", "credit")', "first drops"), ('Backfill("user", lambda row: {})', "own name")],
+    [('DropField("user", "credit")', "first drops"), ('Backfill("user", lambda row: {})', "rename one function")],
 )
 def test_a_backfill_must_not_follow_a_drop_or_a_namesake(shop, db, first, reason):
     with pytest.raises(SchemaError, match=reason):
@@ -172,7 +172,7 @@ def test_a_dry_run_and_a_current_store_write_nothing(shop, db):
 def test_apply_does_not_pass_a_step_that_a_later_file_needs(shop, db, after, later, caplog):
     shop.write(2, NOTE, after, RAISE).write(3, later, code=RAISE)
     before = pairs(db)
-    with pytest.raises(SchemaError, match=r"irst deploy the release with 0002_step.*--stopped"):
+    with pytest.raises(SchemaError, match=r"(?s)irst deploy the release with 0002_step.*--stopped"):
         shop.apply(db)
     assert pairs(db) == before
     shop.release(2).apply(db)
@@ -188,7 +188,7 @@ def test_apply_does_not_pass_a_step_that_a_later_file_needs(shop, db, after, lat
 def test_a_backfill_and_a_drop_in_one_deployment_need_stopped(shop, db):
     code = "def to_note(row): return {'note': str(row['credit'])}"
     shop.write(2, NOTE, 'Backfill("user", to_note), DropField("user", "credit")', code)
-    with pytest.raises(SchemaError, match=r"one deployment would backfill .*--stopped"):
+    with pytest.raises(SchemaError, match=r"(?s)one deployment would backfill .*--stopped"):
         shop.apply(db)
     shop.apply(db, stopped=True)
     assert column(db, "note") == list("01234")

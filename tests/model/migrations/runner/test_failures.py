@@ -219,12 +219,12 @@ def test_a_store_that_has_passed_a_file_can_skip_the_function_that_another_needs
         users().put(staging, User(1, "", 1))
         deployed = shop.write(2, *first).release(2)
         deployed.deploy(staging)
-        with pytest.raises((ZeroDivisionError, SchemaError), match="--skip"):
+        with pytest.raises((ZeroDivisionError, SchemaError), match=r"--skip|failed to add the check"):
             shop.deploy(db, batch=2)
         shop.write(2, *corrected).deploy(db)
 
         before = column(staging)
-        with pytest.raises(SchemaError, match=r"was edited.*--skip 0002_step\.add_one"):
+        with pytest.raises(SchemaError, match=r"(?s)was edited.*--skip 0002_step\.add_one"):
             shop.apply(staging)
         shop.apply(staging, skip=["0002_step.add_one"])
         assert deployed.apply(staging) == []

@@ -27,6 +27,29 @@ def beside_old_client(folder, monkeypatch):
     return lambda work: simulate(lambda db, rt: prepared(work, db, rt))
 
 
+def test_a_call_says_what_it_waits_for(folder, beside_old_client):
+    async def join(other, rt, told):
+        await rt.sleep(1)
+        await folder.apply(other, on_wait=told.append)
+
+    async def work(db, other, rt):
+        folder.write(2, 'AddIndex("user", "email")')
+        told, second = [], []
+        start = rt.now()
+        rt.spawn(join(other, rt, second), name="second replica")
+        await folder.apply(db, on_wait=lambda text: told.append((rt.now(), text)))
+        waited = sum(end - begin for (begin, _), (end, _) in zip(told[::2], told[1::2], strict=True))
+        share = waited / (rt.now() - start)
+        await rt.sleep(5)
+        return [text for _, text in told], second, share
+
+    told, second, share = beside_old_client(work)
+    assert set(told[::2]) == {"waiting for other processes to see the new schema"}
+    assert set(second[::2]) == {"waiting for another process that runs the migrations"}
+    assert set(told[1::2]) == set(second[1::2]) == {None}
+    assert share > 0.9
+
+
 def test_after_apply_every_client_keeps_a_new_field(folder, beside_old_client):
     new = Table("user", dataclass("User", id=int, level=int), key="id")
 

@@ -47,9 +47,9 @@ def hotel(folder, db):
 def test_nothing_is_deleted_ahead_of_a_function(hotel, db, loss, function):
     (step, read), before = LOSSES[loss], pairs(db)
     for lists in (("", f"{step}, {function}"), (step, function)):
-        with pytest.raises(SchemaError, match="the file first drops"):
+        with pytest.raises(SchemaError, match="the migration first drops"):
             hotel.write(2, *lists, CODE % read).apply(db, stopped=True)
-    with pytest.raises(SchemaError, match=r"0003_step cannot be applied.*That deletes.*--stopped"):
+    with pytest.raises(SchemaError, match=r"(?s)0003_step cannot be applied.*That deletes.*--stopped"):
         hotel.write(2, step).write(3, "", function, CODE % read).apply(db)
     assert pairs(db) == before
 
@@ -75,7 +75,7 @@ def test_finish_runs_the_function_of_a_later_file_first(hotel, db, loss, functio
 )
 def test_values_cannot_move_to_a_new_place_within_one_deployment(hotel, db, target, function):
     step, read = LOSSES["nested field"]
-    with pytest.raises(SchemaError, match=r"That deletes the values.*--stopped"):
+    with pytest.raises(SchemaError, match=r"(?s)That deletes the values.*--stopped"):
         hotel.write(2, target, step).write(3, "", function, CODE % read).apply(db)
 
 

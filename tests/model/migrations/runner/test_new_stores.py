@@ -97,7 +97,7 @@ def test_a_row_from_a_program_with_an_older_schema_is_indexed_or_refused(folder,
     folder.write(3, 'AddIndex("user", "email")', 'AddCheck("user", "some", c.credit >= 0)')
     with ThreadPoolExecutor(1) as pool:
         if credit < 0:
-            with pytest.raises(SchemaError, match=r"written table 'user' while apply created it.*Correct the rows"):
+            with pytest.raises(SchemaError, match=r"(?s)written table 'user' while apply created it.*Correct the rows"):
                 folder.apply(db, on_progress=write_late)
             users().update(db, 1, credit=1)
         folder.apply(db, on_progress=write_late)

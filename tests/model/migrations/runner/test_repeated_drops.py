@@ -48,7 +48,7 @@ def test_apply_refuses_and_its_advice_keeps_the_data(shop, db, saved, tmp_path, 
     users().put(db, User(7, "new", 70))
     wanted, stored = rows(db), pairs(db)
     for dry_run in (True, False):
-        with pytest.raises(SchemaError, match=r"drop the .*0002_step.* a second time.*--stopped") as refusal:
+        with pytest.raises(SchemaError, match=r"(?s)drop the .*0002_step.* a second time.*--stopped") as refusal:
             shop.apply(db, dry_run=dry_run)
     assert pairs(db) == stored
 
@@ -64,7 +64,7 @@ def test_apply_refuses_and_its_advice_keeps_the_data(shop, db, saved, tmp_path, 
 def test_the_refusal_names_a_drop_that_would_run_along_with_the_needed_one(shop, db, saved):
     drop_and_add(shop, db, (f'DropTable("order"), {FIELD[0]}', FIELD[1]))
     restore(saved, db, tables=["user", "order"], replace=True)
-    with pytest.raises(SchemaError, match=r"table order .* field user.credit .*order_kept.*user_kept"):
+    with pytest.raises(SchemaError, match=r"(?s)table order .* field user.credit .*order_kept.*user_kept"):
         shop.apply(db)
 
 
@@ -125,7 +125,7 @@ def test_a_file_that_follows_the_restore_gets_the_same_refusal(shop, db, saved, 
     shop.write(2, after=steps[0]).deploy(db)
     restore(saved, db, tables=["user"], replace=True)
     shop.apply(db)
-    with pytest.raises(SchemaError, match=r"a second time.*To keep the data"):
+    with pytest.raises(SchemaError, match=r"(?s)a second time.*To keep the data"):
         shop.write(3, steps[1]).apply(db)
 
 
@@ -133,5 +133,5 @@ def test_a_file_that_follows_the_restore_gets_the_same_refusal(shop, db, saved, 
 def test_the_refusal_names_every_drop_that_its_advice_would_run(shop, db, saved):
     shop.write(2, after=f'DropTable("order"), {FIELD[0]}').deploy(db)
     restore(saved, db, tables=["user", "order"], replace=True)
-    with pytest.raises(SchemaError, match=r"order_kept.*user_kept.*cancels="):
+    with pytest.raises(SchemaError, match=r"(?s)order_kept.*user_kept.*cancels="):
         shop.write(3, FIELD[1]).apply(db)

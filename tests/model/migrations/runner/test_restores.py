@@ -109,7 +109,7 @@ def test_a_step_over_several_tables_is_refused_for_one_of_them(shop, db, saved):
     backup(db, saved, kind="txn")
     shop.write(2, 'Run(move, ["user", "order"])', code="def move(db): pass").deploy(db)
     restore(saved, db, tables=["user"], replace=True)
-    with pytest.raises(SchemaError, match=r"finished for table 'order', but not for 'user'.*--skip 0002_step.move"):
+    with pytest.raises(SchemaError, match=r"(?s)finished for table 'order', but not for 'user'.*--skip 0002_step.move"):
         shop.apply(db)
     shop.apply(db, skip=["0002_step.move"])
     assert shop.deploy(db) == []
@@ -169,7 +169,7 @@ def test_a_store_with_another_order_of_files_follows_once_all_its_tables_are_res
             f'from pytikv.model.migrations import *\nparent = "0002_step"\nbefore = [{feature}]'
         )
         for name in ("user", "order"):
-            with pytest.raises(SchemaError, match=r"0002_feature without 0002_step.*restore all"):
+            with pytest.raises(SchemaError, match=r"(?s)0002_feature without 0002_step.*restore all"):
                 shop.apply(staging)
             restore(saved, staging, tables=[name], replace=True)
         assert shop.deploy(staging)[0] == "add the field user.note"
@@ -213,7 +213,7 @@ def test_a_store_of_restored_tables_is_new_again_without_them(shop, db, saved, n
 @pytest.mark.long
 def test_the_advice_for_a_table_that_got_another_name_works(shop, db):
     shop.write(2, ORDER.replace("order", "coupon") % "").deploy(db)
-    with pytest.raises(SchemaError, match="instead drop all its tables"):
+    with pytest.raises(SchemaError, match="starts over when you drop all its tables"):
         shop.write(2, ORDER.replace("order", "voucher") % "").apply(db)
     for table in (users(), orders(), Table("coupon", Order, key="id")):
         drop_stored_table(db, table)

@@ -117,7 +117,9 @@ def test_a_store_that_is_behind_needs_the_replaced_files(shop, db, is_applied):
         shop.apply(db)
     squashed, stored = squash(shop, "0002_step"), pairs(db)
     for call in (squashed.apply, squashed.finish, squashed.status):
-        with pytest.raises(SchemaError, match=r"the store has not finished the files up to 0002_step.*First deploy"):
+        with pytest.raises(
+            SchemaError, match=r"the database has not finished the migrations up to 0002_step.*\nPut these"
+        ):
             call(db)
     assert pairs(db) == stored
 
@@ -142,7 +144,7 @@ def test_a_table_that_is_restored_from_before_needs_them_too(shop, db, tmp_path,
     squashed = follow(squash(shop, "0002_step"), 3, 'AddIndex("user", "email")', parent="0002_step")
     squashed.deploy(db)
     restore(tmp_path / "saved", db, tables=["user"], replace=True)
-    with pytest.raises(SchemaError, match=r"table 'user', which may have been restored.*First deploy"):
+    with pytest.raises(SchemaError, match=r"(?s)table 'user', which may have been restored.*Put these"):
         squashed.apply(db)
     shop.deploy(db)
     assert (squashed.deploy(db), column(db)) == (["build the index email of user"], [1, 2, 3, 4, 5])
@@ -159,7 +161,7 @@ def test_a_store_that_lacks_a_merged_branch_has_not_finished_the_files(shop, db)
     branch = follow(shop.release(1), 3, NOTE, parent="0001_step")
     branch.deploy(db)
     shop.write(2, 'AddIndex("order", "id")').write(3, NOTE)
-    with pytest.raises(SchemaError, match="has not finished the files"):
+    with pytest.raises(SchemaError, match="has not finished the migrations"):
         squash(shop, "0003_step").apply(db)
     shop.deploy(db)
     assert squash(shop, "0003_step").deploy(db) == []

@@ -295,10 +295,10 @@ def test_later_steps_on_the_other_tables_of_a_function_are_repeated_too(shop, db
 
 def test_a_row_that_was_corrected_for_a_failed_step_needs_no_edit_of_the_migration(shop, db):
     shop.write(2, "", 'Backfill("user", add_one), AddCheck("user", "small", c.credit < 5)', RAISE)
-    with pytest.raises(SchemaError, match=r"Correct the rows.*--skip 0002_step\.add_one_again"):
+    with pytest.raises(SchemaError, match=r"(?s)Correct the rows.*--skip 0002_step\.add_one_again"):
         shop.apply(db, stopped=True)
     users().update(db, 4, credit=0)
-    with pytest.raises(SchemaError, match=r"out of date.*If you know.*--skip 0002_step\.add_one_again"):
+    with pytest.raises(SchemaError, match=r"(?s)out of date.*If you know.*--skip 0002_step\.add_one_again"):
         shop.apply(db, stopped=True)
     shop.apply(db, stopped=True, skip=["0002_step.add_one_again"])
     assert (column(db), leftovers(db), shop.states(db)) == ([1, 2, 3, 4, 0], [], ["finished"] * 2)

@@ -67,7 +67,7 @@ def test_apply_refuses_unreadable_rows_and_a_stop_with_a_backfill_works(folder, 
     put(old, db, unreadable)
     stored = pairs(db)
     for dry_run in (True, False):
-        with pytest.raises(SchemaError, match=r"could not read all rows of table 'trip'.*the key 1.*--stopped"):
+        with pytest.raises(SchemaError, match=r"(?s)could not read all rows of table 'trip'.*the key 1.*--stopped"):
             folder.apply(db, dry_run=dry_run)
     assert pairs(db) == stored
 
@@ -332,7 +332,7 @@ def test_expired_rows_need_no_stop(folder, db):
 @pytest.mark.parametrize("after", [BACKFILL, ""])
 def test_a_file_without_a_narrower_type_needs_its_stop_if_there_are_rows(shop, db, new_place, after):
     shop.write(2, "", after, f"stopped = True{RAISE}")
-    with pytest.raises(SchemaError, match=r"0002_step has stopped = True, and table 'user' has rows.*--stopped"):
+    with pytest.raises(SchemaError, match=r"(?s)0002_step has stopped = True, and table 'user' has rows.*--stopped"):
         shop.apply(db)
     shop.apply(db, stopped=True)
     assert (shop.deploy(db), column(db)[0]) == ([], bool(after))

@@ -201,7 +201,7 @@ def test_a_reference_that_waits_for_finish(shop, db, said, is_moved):
     assert "has no effect until" in said(shop.apply, db)
     assert "has no effect until" in said(children.put, db, Order(1, 1))
     assert said(children.put, db, Order(2, 99)) == said(orders().get, db, 1) == ""
-    with pytest.raises(SchemaError, match=r"99.*Correct the rows"):
+    with pytest.raises(SchemaError, match=r"(?s)99.*Correct the rows"):
         shop.finish(db)
     children.delete(db, 2)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 import decimal
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -16,38 +17,52 @@ from pytikv.model.schema.definition.types import Type, arms_of
 from pytikv.model.schema.definition.values import as_json, fault_of, typed, with_field_names
 
 
-class FieldGone(SchemaError):
-    """No class has the field at `path` any more. `candidates` are the new fields beside it."""
+class Question(SchemaError):
+    """`make` needs an answer about the field at `path`. The message names the argument that gives it."""
 
-    def __init__(self, message: str = "", *, path: str = "", candidates: Sequence[str] = ()) -> None:
+    def __init__(self, message: str = "", *, path: str = "") -> None:
         super().__init__(message)
         self.path = path
-        self.candidates = candidates
+        self.for_command = message
+        """The same message with the options of `pytikv schema make`."""
+
+
+class FieldGone(Question):
+    """No class has the field any more. `candidates` are the new fields beside it."""
+
+    candidates: Sequence[str] = ()
 
     @classmethod
     def at(cls, path: str, candidates: Sequence[str]) -> FieldGone:
         """Return the error with its advice."""
-        text = f"no class has the field {path} any more. "
-        if candidates:
-            new = candidates[0] if len(candidates) == 1 else "NEW"
-            text += f"If it is now {' or '.join(candidates)}, pass renames={ {path: new} } or --rename {path}={new}. "
-        text += f"To delete its values, pass drops={[path]} or --drop {path}"
-        return cls(text, path=path, candidates=candidates)
+        new = candidates[0] if len(candidates) == 1 else "NEW"
+
+        def text(rename: str, drop: str) -> str:
+            if not candidates:
+                return f"no class has the field {path} any more.\nTo delete its values, {drop}"
+            return (
+                f"no class has the field {path} any more. Was it renamed to {' or '.join(candidates)}?\n"
+                f"If so, {rename}\nIf not, {drop}, which deletes its values"
+            )
+
+        error = cls(text(f"pass renames={ {path: new} }", f"pass drops={[path]}"), path=path)
+        error.for_command = text(f"add --rename {path}={new}", f"add --drop {path}")
+        error.candidates = candidates
+        return error
 
 
-class ValueNeeded(SchemaError):
-    """The field at `path` needs a value for the rows that do not bring one. `need` says why."""
+class ValueNeeded(Question):
+    """The field needs a value for the rows that do not bring one. `need` says why."""
 
-    def __init__(self, message: str = "", *, path: str = "", need: str = "") -> None:
-        super().__init__(message)
-        self.path = path
-        self.need = need
+    need = ""
 
     @classmethod
-    def at(cls, path: str, need: str, other_way: str, condition: str = "") -> ValueNeeded:
-        """Return the error with its advice. A `condition` says how the need depends on another missing answer."""
-        text = f"{condition}{need}. Pass values={{{path!r}: ...}} or --value {path}=JSON. Or {other_way}"
-        return cls(text, path=path, need=need)
+    def at(cls, path: str, need: str, example: str = "VALUE") -> ValueNeeded:
+        """Return the error with its advice."""
+        error = cls(f"{need}.\nPass values={{{path!r}: ...}}", path=path)
+        error.for_command = f"{need}.\nAdd --value {path}={example}"
+        error.need = need
+        return error
 
 
 class ValueText(NamedTuple):
@@ -71,19 +86,28 @@ class Answers:
         self.renames = dict(renames or {})
         self.drops = dict.fromkeys([drops] if isinstance(drops, str) else drops, True)
         self.values = dict(values or {})
-        self.questions: list[FieldGone | ValueNeeded] = []
+        self.questions: list[Question] = []
         """The answers that were needed, and not given."""
 
     def take_value(self, path: str, type_: Type, default: object = ...) -> object:
-        """Return the value for a field of some type, or else the default."""
+        """Return the value for a field of some type, or else the default. Raises ValueNeeded for an ambiguous time."""
         value = self.values.pop(path, default)
-        return value_of(value.text, type_) if isinstance(value, ValueText) else value
+        if not isinstance(value, ValueText):
+            return value
+        if (time := _time_without_zone(value.text, type_)) is not None:
+            need = (
+                f"the value for {path} has no time zone, so an index would refuse it. A time without a zone is "
+                f'accepted only as a JSON string, with its quotes: "{time.isoformat()}"'
+            )
+            raise ValueNeeded.at(path, need, f"{time.isoformat()}Z")
+        return value_of(value.text, type_)
 
     def check_none_missing(self) -> None:
         """Raise the first question, with a message that has them all."""
         if len(self.questions) > 1:
-            lines = "".join(f"\n  - {one}" for one in self.questions)
-            self.questions[0].args = (f"make needs {len(self.questions)} answers:{lines}",)
+            first = self.questions[0]
+            first.args = (_listed([str(one) for one in self.questions]),)
+            first.for_command = _listed([one.for_command for one in self.questions])
         for question in self.questions:
             raise question
 
@@ -95,6 +119,11 @@ class Answers:
             raise SchemaError(f"cannot drop {path!r}: name a TABLE or TABLE.FIELD that only the migrations still have")
         for path in self.values:
             raise SchemaError(f"{path!r} needs no value: it is no TABLE.FIELD that is added or dropped")
+
+
+def _listed(questions: Sequence[str]) -> str:
+    items = ["- " + text.replace("\n", "\n  ") for text in questions]
+    return "\n".join([f"make needs {len(questions)} answers:", *items])
 
 
 # --- value text -------------------------------------------------------------------------------------------------------
@@ -117,6 +146,18 @@ def value_of(text: str, type_: Type) -> Any:
         exact = json.loads(text, parse_float=decimal.Decimal)
         return _with_exact_digits(with_field_names(type_, typed(type_, stored)), parsed, exact)
     return _of_cell(text, type_, parsed)
+
+
+def _time_without_zone(text: str, type_: Type) -> datetime.datetime | None:
+    """Return the datetime without a zone that a text stands for, unless its type or JSON's quotes say that is meant."""
+    if text.lstrip().startswith('"'):
+        return None
+    value = value_of(text, type_)
+    if isinstance(value, str) and fault_of(type_, value) is None:
+        value = typed(type_, value)
+    if not isinstance(value, datetime.datetime) or value.tzinfo is not None:
+        return None
+    return value if fault_of(type_, as_json(value.replace(tzinfo=datetime.UTC))) is None else None
 
 
 def _with_exact_digits(shown: Any, parsed: Any, exact: Any) -> Any:

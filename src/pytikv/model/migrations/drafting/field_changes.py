@@ -110,7 +110,6 @@ class FieldChanges:
             if field in matches.values():
                 continue
             full_name = self._full_name(*path, field.name)
-            condition = ""
             if field.number and field.name in declared.fields:
                 self._refuse_number(declared.fields[field.name], stored, path)
             if not self._answers.drops.pop(full_name, False):
@@ -118,8 +117,10 @@ class FieldChanges:
                 candidates = [one.name for one in unmatched if one.number == field.number]
                 self._answers.questions.append(FieldGone.at(full_name, candidates))
                 self._may_be_renamed.update((*path, name) for name in candidates)
-                condition = "if you drop it, "
-            self._drop(field, (*path, field.name), condition)
+                if candidates:
+                    # The answer decides whether the field needs a value.
+                    continue
+            self._drop(field, (*path, field.name))
 
     def _refuse_number(self, own: Field, stored: Record, path: Path) -> None:
         if reason := number_conflict(own, stored):
@@ -136,7 +137,7 @@ class FieldChanges:
             raise self.schema.error(f"cannot rename {name!r}, because a class still has it. {advice}")
         self._expand(RenameField(self.schema.name, name, new_name), "Both names work until finish.")
 
-    def _drop(self, field: Field, path: Path, condition: str) -> None:
+    def _drop(self, field: Field, path: Path) -> None:
         full_name, note = self._full_name(*path), ""
         fill = self._answers.take_value(full_name, field.type)
         if fill is ... and field.is_required and path == (self.schema.expires,):
@@ -150,8 +151,7 @@ class FieldChanges:
                     f"the old release needs {full_name} ({type_text(field.type)}) in the rows that the new one adds, "
                     "and its class must accept that value"
                 )
-                other_way = "allow None in it now, and drop it in a later release"
-                self._answers.questions.append(ValueNeeded.at(full_name, need, other_way, condition))
+                self._answers.questions.append(ValueNeeded.at(full_name, need))
                 return
         if fill is not ...:
             fill = file_value(field.type, checked_value(field, "fill", fill)[0])
@@ -210,15 +210,15 @@ class FieldChanges:
         need = f"the new field {full_name} ({type_text(field.type)}) has no constant default for the stored rows"
         if any(view.expires == ".".join(path) for view in self._views):
             need += ", which will all expire at the time that you give"
-        other_way = "allow None in it, backfill it, and require it in a later release"
-        condition = "unless it is a renamed one, " if path in self._may_be_renamed else ""
-        self._answers.questions.append(ValueNeeded.at(full_name, need, other_way, condition))
+        # A renamed field needs no value, so that question comes first.
+        if path not in self._may_be_renamed:
+            self._answers.questions.append(ValueNeeded.at(full_name, need))
 
     def _note_on_old_values(self, field: Field, path: Path) -> str:
         if field.number:
             return ""
         if any(one.name == path[-1] for one in self._stored(path[:-1]).dropped):
-            return "It does not get the values of the dropped field. To keep these, add cancels= with its file."
+            return "It does not get the values of the dropped field. To keep these, add cancels= with its migration."
         if self.schema.has_extras and len(path) == 1:
             return "It gets the values of any extra member of this name."
         if tag_in(field) and path[-2:-1] == (self._stored(path[:-1]).name,):
@@ -259,7 +259,7 @@ class FieldChanges:
         for stored, one, other in rivals(own.type, field.type):
             raise self.schema.error(
                 f"in the field {name!r}, each stored {stored} could be a {one} or a {other}. To choose, call that "
-                f"class {stored} while you make this file"
+                f"class {stored} while you make this migration"
             )
         scope = {record.name: record.type for record in records_along(self.schema.record, path[:-1])}
         type_ = aligned(own.type, field.type, scope)

@@ -32,6 +32,7 @@ from pytikv.model.binding.automatic.earlier_types import comparable, without_rec
 from pytikv.model.binding.binding import shared_rows
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.errors import RowError, SchemaError, shown
+from pytikv.model.migrations.principles import UNLESS_RESET, Principle
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
 from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
@@ -101,12 +102,12 @@ async def check_adoption(
     past = await read_past(await db.snapshot(), schema)
     refusal = f"{step.migration} cannot adopt table {schema.name!r}, which is unchanged"
     advice = (
-        "The file must describe the table as it is, for all its services. Leave changes to a later file, and make "
-        "this one with the deployed classes. If it has those, and only some older rows differ, rewrite these rows first"
+        "Make this migration from the deployed classes of all services, and leave changes to a later one. If it has "
+        "those classes, and only some older rows differ, rewrite these rows first"
     )
     reason = "; ".join(_differences(schema, past, step.upgrade))
     if past.schema is not None:
-        advice = "Write the file again with pytikv schema make initial --from-store, and leave changes to a later one"
+        advice = "Write the migration again with pytikv schema make initial --from-store, and leave changes to the next"
     upgrade = step.upgrade if not reason and await _has_due_rows(db, step, past, pace) else {}
     # These rows get their own error, because the advice to rewrite them would lose the conversion.
     if not reason and (unconverted := await _unconverted_rows(db, schema, past, upgrade, pace)):
@@ -118,9 +119,8 @@ async def check_adoption(
     if not reason:
         _warn_of_new_fields(schema, _of_writers(past))
         return bool(upgrade)
-    if not is_last:
-        advice += ". If this is a test store that a later release has written before any `apply`, use a new store"
-    raise SchemaError(f"{refusal}: {reason}. {advice}")
+    # A later release may have written the table before any `apply`.
+    raise Principle.ONE_HISTORY.refusal(f"{refusal}: {reason}", advice, "" if is_last else UNLESS_RESET)
 
 
 async def _scan(db: AsyncTransactionClient, schema: StoredSchema, make_test: Callable[[], RowTest], pace: Pace) -> str:
@@ -178,8 +178,8 @@ def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> 
     new = [name for name, field in schema.fields.items() if field.is_required and name not in known]
     if new:
         logger.warning(
-            "the file that adopts table %r requires %s, which the table's class has lacked so far. From apply on, a "
-            "release with that class cannot add rows: replace it at once, or give these fields a missing value",
+            "the migration that adopts table %r requires %s, which the table's class has lacked so far. From apply on, "
+            "a release with that class cannot add rows: give these fields a missing value",
             schema.name,
             ", ".join(map(repr, new)),
         )
@@ -209,8 +209,8 @@ async def _faults_of_rows(
     if reason := await faults(least):
         return reason
     logger.warning(
-        "some rows of table %r break a check or a type of the file that adopts it. From apply on, all writes must keep "
-        "these rules, and finish fails until the rows are corrected. table.check(db) lists them",
+        "some rows of table %r break a check or a type of the migration that adopts it. From apply on, all writes must "
+        "satisfy them, and finish fails until the rows are corrected. table.check(db) lists the rows",
         schema.name,
     )
     return ""

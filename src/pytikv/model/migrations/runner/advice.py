@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Iterator, Sequence
 
 from pytikv.model.errors import SchemaError
-from pytikv.model.migrations.runner.history import place_for_function
+from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
@@ -95,7 +95,7 @@ def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Tas
             yield (
                 f"`{task}` of {name} runs again now, because a restore has undone it, and finish will not repeat it. "
                 f"It misses what a release without {name} writes from now on. If such a release runs, correct those "
-                "rows with a step in the `after` of a new file"
+                "rows with a step in `after` of a new migration"
             )
 
 
@@ -107,7 +107,7 @@ def _interrupted_stops(folder: Folder, state: State, pending: Sequence[Task]) ->
         if has_begun and folder.migrations[file].is_stopped:
             yield (
                 f"{folder.names[file]} has stopped = True, and its steps were interrupted, so its release may meet "
-                "rows that it cannot read. Run apply with --stopped again, or pytikv schema finish"
+                "rows that it cannot read. Run pytikv schema finish again"
             )
 
 
@@ -120,8 +120,8 @@ def _repeated_backfills(folder: Folder, state: State) -> Iterator[str]:
         if canceller is not None and canceller.file == new.file:
             yield (
                 f"`{new}` of {folder.names[new.file]} also gets the rows that the cancelled `{old}` of "
-                f"{folder.names[old.file]} has changed in this store. If they must not be converted twice, correct "
-                "that function in its own file instead"
+                f"{folder.names[old.file]} has changed in this database. If they must not be converted twice, correct "
+                "that backfill in its own migration instead"
             )
 
 
@@ -150,17 +150,18 @@ def refuse_past_expiry(folder: Folder, state: State, now: datetime.datetime) -> 
         for value in step.field.missing if isinstance(step, AddField) else (step.fill,):
             time = datetime.datetime.fromisoformat(value) if isinstance(value, str) else value
             if task.place in state.existing and task.file >= state.folder.initial and is_expired(time, now):
-                raise SchemaError(
+                raise Principle.BOTH_RELEASES.refusal(
                     f"`{task}` of {folder.names[task.file]} gives the expiry {time} to the rows of a release without "
-                    "that field, so they would vanish at once: choose a time in the future, such as the year 9999"
+                    "that field, so they would vanish at once",
+                    "Choose a time in the future, such as the year 9999",
                 )
 
 
 def within_step(error: str) -> str:
     """Replace the advice that is meant for programs. The function of a step is itself a part of `apply`."""
     own_table = (
-        "a function gets the schema of its own step, so declare its Table in the file, with only the fields that it "
-        "needs, and do not import that of the application"
+        "a data migration gets the schema of its own step, so declare its Table in the migration, with only the "
+        "fields that it needs, and do not import that of the application"
     )
     return error.replace(MIGRATE, own_table).replace(f": {LET_COMPLETE}", ". ")
 
@@ -169,21 +170,28 @@ def after_failure(folder: Folder, state: State, task: Task) -> str:
     """Return what to do about a step that has failed and was taken back."""
     advice = _how_to_correct(folder, state, task)
     if converted := [one for place in task.places for one in conversions(folder, state, place)]:
-        advice += f". If you correct a converted row while all programs stay stopped, pass {waiver_options(converted)}"
+        advice += (
+            f".\nIf you correct a converted row while all processes stay stopped, pass {waiver_options(converted)}"
+        )
     return advice
 
 
+def _usable_declaration(folder: Folder, state: State, task: Task) -> str:
+    """The newest declaration cannot use a table until all its steps in `before` have succeeded."""
+    name = folder.names[task.file]
+    if not task.is_after:
+        return f" with the tables as they were declared before {name}, as in the running release"
+    later = [one for one in folder.tasks if one.file > task.file and not one.is_after and task.place in one.places]
+    return f" with the tables as they were declared for {name}" if any(map(state.is_pending, later)) else ""
+
+
 def _how_to_correct(folder: Folder, state: State, task: Task) -> str:
-    advice = "Correct the rows or the step, and run the command again"
     if task.kind is not Kind.STEP:
-        return advice
+        return "Correct the rows, and run the command again"
     if not task.is_data:
-        place = place_for_function(folder, state, task) or (
-            "before this step, in the same file, and a store that has finished that file then needs --skip for it"
-        )
-        return (
-            f"Correct the rows, and run the command again. A Backfill that corrects them must stand {place}. Edit the "
-            "step itself only if no store has finished it, and otherwise undo it in a new file"
-        )
-    advice += f". After an edit, a store that has finished the step needs apply with --skip {skip_name(task)}"
-    return f"{advice}. The backfill {_PASSED_ROWS}" if _has_changed_rows(state, task) else advice
+        return f"Correct the rows{_usable_declaration(folder, state, task)}, and run the command again"
+    advice = (
+        "Correct the rows or the data migration, and run the command again.\n"
+        f"After an edit, a database that has finished the step needs apply with --skip {skip_name(task)}"
+    )
+    return f"{advice}.\nThe backfill {_PASSED_ROWS}" if _has_changed_rows(state, task) else advice

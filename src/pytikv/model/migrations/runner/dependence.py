@@ -32,7 +32,7 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
     waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
     narrowings = _pending_narrowings(folder, state) if waiting else []
     for task in waiting:
-        files = [later.file for later in due if later.file > task.file and _needs(later, task)]
+        files = [later.file for later in due if later.file > task.file and _needs(state, later, task)]
         # A task checks the rows in place of the narrower types that it replaces.
         replaced = [one for one in narrowings if folder.canceller_of(one) == task]
         for one in (task, *replaced):
@@ -77,7 +77,7 @@ def with_checks_dropped_early(folder: Folder, state: State, pending: Sequence[Ta
 # --- functions, adoptions and expiry ----------------------------------------------------------------------------------
 
 
-def _needs(later: Task, waiting: Task) -> bool:
+def _needs(state: State, later: Task, waiting: Task) -> bool:
     if later.step is None:
         return False
     shares_table = not set(later.places).isdisjoint(waiting.places)
@@ -91,6 +91,9 @@ def _needs(later: Task, waiting: Task) -> bool:
     # One file would go straight to the later option, and delete no rows on the way.
     if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True
+    # A reference that has failed on orphans cannot be finished until a data migration has deleted them.
+    if isinstance(waiting.step, AddReference) and not waiting.step.cascade_from and state.error_of(waiting):
+        return False
     return later.is_data and not later.is_after and waiting.step.prepares(later.step)
 
 

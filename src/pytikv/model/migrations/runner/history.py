@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.files import lost_replaces
+from pytikv.model.migrations.principles import UNLESS_RESET, Principle
 from pytikv.model.migrations.runner.records import Position, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
@@ -12,10 +14,8 @@ from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.storage.place import Place
 
-_ONE_OWNER = "One folder owns a table, so give the classes of all services to the `make` of that folder"
-_DROP = "drop all its tables, which makes it new again"
-_RESET = f"restore all its tables from a store that fits the files and drop those that the backup lacks, or {_DROP}"
-_NEW_FILE = "Undo the edit, and put the change into a new file. If this is a test store, you can instead"
+_ONE_OWNER = "Give the classes of all services to `make` in the folder that owns the table"
+_UNDO_EDIT = "Undo the edit, and put the change into a new migration"
 
 
 def is_ahead(folder: Folder, position: Position) -> bool:
@@ -71,14 +71,14 @@ def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> N
 
 def _check_owner(folder: Folder, place: Place, record: TableRecord) -> None:
     if record.table != place.name:
-        raise SchemaError(
-            f"table {place.name!r} is a copy of the managed table {record.table!r}, so no migration can adopt it: "
-            "create a table of another name, and copy the rows"
+        raise Principle.ONE_HISTORY.refusal(
+            f"table {place.name!r} is a copy of the managed table {record.table!r}, so no migration can adopt it",
+            "Create a table of another name, and copy the rows",
         )
     if record.folder != folder.name:
-        raise SchemaError(
-            f"table {place.name!r} belongs to another folder of migrations, whose first table is {record.folder!r}. "
-            + _ONE_OWNER
+        raise Principle.ONE_HISTORY.refusal(
+            f"table {place.name!r} belongs to another folder of migrations, whose first table is {record.folder!r}",
+            _ONE_OWNER,
         )
 
 
@@ -89,29 +89,36 @@ def _check_files(folder: Folder, state: State) -> None:
     for position in (state.folder.position, *(record.position for record in records)):
         for number, (stored, own) in enumerate(zip(position.files, folder.names, strict=False)):
             if stored != own and (number < position.applied or stored in used):
-                raise _other_file(folder, stored, own)
+                raise lost_replaces(folder.migrations[0], position.files) or _other_file(folder, stored, own)
 
 
 def _other_file(folder: Folder, stored: str, own: str) -> SchemaError:
     if stored in folder.names:
-        return SchemaError(
-            f"the store has applied the migration {stored} without {own}, which comes first in this folder, and their "
-            f"branches change the same table. Keep the order of production, and in a store with another order {_RESET}"
+        return Principle.ONE_HISTORY.refusal(
+            f"the database has applied the migration {stored} without {own}, which comes first in this folder, and "
+            "their branches change the same table",
+            "Keep the order of production in the folder. If this database is not production, restore all its tables "
+            "from there, and drop those that production lacks",
+            UNLESS_RESET,
         )
-    return SchemaError(
-        f"the store has applied the migration {stored} where this folder has {own}. If that file was renamed or "
-        f"removed, put it back as the parent of {own}. If its release was abandoned, also empty its `after`, and undo "
-        f"its `before` with pytikv schema make before the next finish. If only this store has had the file, you can "
-        f"instead {_RESET}. Otherwise table {folder.name!r} belongs to another folder. {_ONE_OWNER}"
+    return Principle.ONE_HISTORY.refusal(
+        f"the database has applied the migration {stored} where this folder has {own}. {_unless_changed(folder)}",
+        f"Put {stored} back as the parent of {own}. If its release was abandoned, also empty its `after`, and undo "
+        "its `before` with pytikv schema make before the next finish",
+        UNLESS_RESET,
     )
+
+
+def _unless_changed(folder: Folder) -> str:
+    """Two folders with the same first table share a record, so each takes the other's migrations for edits."""
+    return f"If you have not changed that migration, table {folder.name!r} belongs to another folder of migrations"
 
 
 def _check_created(folder: Folder, state: State) -> None:
     created = {task.place.name for task in folder.tasks if isinstance(task.step, CreateTable)}
     for table, file in state.folder.created.items():
         if file in folder.names and table not in created:
-            # A restore would not help, because the folder's record outlasts it.
-            raise _edited(file, f"create the table {table}", _DROP)
+            raise _edited(folder, file, f"create the table {table}")
 
 
 def _edited_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Iterator[tuple[Task, str]]:
@@ -128,19 +135,17 @@ def _edited_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Ite
         new = [task for task in folder.tasks if task.is_data and task.key not in record.done]
         corrected = [task for task in new if task.is_recorded_as(key, text)]
         if not corrected:
-            raise _edited(file, text)
+            raise _edited(folder, file, text)
         yield from ((task, _edit(file, text)) for task in corrected if task.key in keys - record.skipped.keys())
 
 
 def _edit(file: str, step: str) -> str:
-    return f"{file} was edited after the store had finished its step `{step}`"
+    return f"{file} was edited after the database had finished its step `{step}`"
 
 
-def _edited(file: str, step: str, reset: str = _RESET) -> SchemaError:
-    return SchemaError(
-        f"{_edit(file, step)}. {_NEW_FILE} {reset}. If the file is unchanged, the table belongs to another folder of "
-        "migrations"
-    )
+def _edited(folder: Folder, file: str, step: str) -> SchemaError:
+    problem = _edit(file, step) + (f". {_unless_changed(folder)}" if file == folder.names[0] else "")
+    return Principle.ONE_HISTORY.refusal(problem, _UNDO_EDIT, UNLESS_RESET)
 
 
 def _before_drop(tasks: list[Task], record: TableRecord) -> list[Task]:
@@ -156,7 +161,7 @@ def _new_steps(
     for task in tasks:
         is_overtaken = task.file < finished or (not task.is_after and task.file < applied - 1)
         if is_overtaken and not record.has_passed(task.key) and not _is_cancelled(folder, task):
-            yield task, f"{folder.names[task.file]} was edited after the store had passed it: `{task}` is new"
+            yield task, f"{folder.names[task.file]} was edited after the database had passed it: `{task}` is new"
 
 
 def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Collection[str]) -> None:
@@ -165,12 +170,10 @@ def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Co
     # The name covers each use of the function in its file, and the store may still need one of them.
     uses = [one for one in folder.tasks if skip_name(one) == name and not is_later_use(folder, state, one)]
     if not name or not all(_is_behind(state, one) for one in uses):
-        raise SchemaError(f"{edit}. {_NEW_FILE} {_RESET}")
+        raise Principle.ONE_HISTORY.refusal(edit, _UNDO_EDIT, UNLESS_RESET)
     if name not in skip:
-        raise SchemaError(
-            f"{edit}. If only the rows of another store needed that, leave the step out here: run apply with "
-            f"--skip {name} (skip=[...]). Otherwise undo the edit, and put the change into a new file"
-        )
+        exemption = f"If only another database needs the edited step, run apply here with --skip {name} (skip=[...])."
+        raise Principle.ONE_HISTORY.refusal(edit, _UNDO_EDIT, exemption)
 
 
 def is_later_use(folder: Folder, state: State, task: Task) -> bool:
@@ -198,28 +201,33 @@ def _is_cancelled(folder: Folder, task: Task) -> bool:
     return task.is_data and folder.canceller_of(task) is not None
 
 
-def place_for_function(folder: Folder, state: State, task: Task) -> str:
-    """Tell where a function belongs if a later file has renamed fields of a pending step's table. Empty: none has."""
+def _applied_rename(folder: Folder, state: State, task: Task) -> Task | None:
+    """Return the step of a later migration that has already renamed a field in a table of a pending step."""
     for later in folder.tasks:
         is_rename = later.file > task.file and isinstance(later.step, RenameField) and later.place in task.places
         if is_rename and not state.is_pending(later) and later.place not in state.passed_by(task):
-            return f"in `before` of a new file, because {folder.names[later.file]} has already renamed a field"
-    return ""
+            return later
+    return None
 
 
 def _check_names(folder: Folder, state: State, tasks: list[Task], skip: Collection[str]) -> None:
     """Raise SchemaError for a function that was added too late to get the names of its own step."""
     for task in tasks:
         is_due = task.is_data and state.is_pending(task) and skip_name(task) not in skip
-        if is_due and not _is_cancelled(folder, task) and (place := place_for_function(folder, state, task)):
-            raise SchemaError(f"`{task}` of {folder.names[task.file]} must stand {place}. Give it the new names")
+        if is_due and not _is_cancelled(folder, task) and (rename := _applied_rename(folder, state, task)):
+            raise Principle.ONE_HISTORY.refusal(
+                f"`{task}` was added to {folder.names[task.file]}, but {folder.names[rename.file]} has already renamed "
+                "a field of its table",
+                "Move the step to `before` of a new migration, and let it use the new names",
+            )
 
 
 def _check_backfills(tasks: list[Task], record: TableRecord) -> None:
     for job in set(record.backfills) - {task.job for task in tasks}:
         for task in tasks:
             if file_of(task.job) == file_of(job) and not record.has_passed(task.key):
-                raise SchemaError(
-                    f"the backfill {job} has changed some rows, and its file no longer has it, so `{task}` might "
-                    "change them twice. Keep the name of the function: the corrected one continues with the other rows"
+                raise Principle.ONE_HISTORY.refusal(
+                    f"the backfill {job} has changed some rows, and its migration no longer has it, so `{task}` might "
+                    "change them twice",
+                    "Keep the name of the function, so that the corrected one continues with the other rows",
                 )

@@ -17,6 +17,7 @@ from pytikv.jobs.crews import check_workers
 from pytikv.jobs.errors import JobCancelled
 from pytikv.model.binding.binding import program_tables
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
+from pytikv.model.migrations.principles import APPLY_STOPPED, Principle
 from pytikv.model.migrations.runner import effects, stopped_runs
 from pytikv.model.migrations.runner.adoption import check_adoption, first_repair, read_past
 from pytikv.model.migrations.runner.advice import after_failure, refuse_past_expiry, warnings_for, within_step
@@ -50,6 +51,8 @@ _FIRST_POLL_S: Final = 0.02
 _LAST_POLL_S: Final = 1.0
 _REPAIRS: Final = 3
 _ERROR_LENGTH: Final = 1000
+_FOR_LOCK: Final = "waiting for another process that runs the migrations"
+_FOR_LEASES: Final = "waiting for other processes to see the new schema"
 _REFUSALS: Final = (SchemaError, RowError, UniqueViolation, TransactionTooLarge, WrongType, JobCancelled)
 """The errors after which a step has failed. After any other, it was interrupted, and the next call continues it."""
 
@@ -63,6 +66,7 @@ class Options(NamedTuple):
     dry_run: bool
     on_plan: Callable[[list[StepStatus]], object] | None
     on_progress: Callable[[StepStatus, Progress], object] | None
+    on_wait: Callable[[str | None], object] | None = None
 
 
 class FunctionCall(NamedTuple):
@@ -142,14 +146,37 @@ class Runner:
             if not tasks:
                 return None
             if self._lock.is_held:
-                with contextlib.suppress(StateChanged):
+                with contextlib.suppress(StateChanged), self._reporting_waits():
                     if call := await self._advance(state, tasks):
                         return call
             elif not await self._lock.acquire():
                 if pause_s < _LAST_POLL_S <= 2 * pause_s:
-                    logger.warning("waiting for another program that runs the migrations")
-                await backend_of(self._db).rt.sleep(pause_s)
+                    logger.warning(_FOR_LOCK)
+                with self._waiting(_FOR_LOCK):
+                    await backend_of(self._db).rt.sleep(pause_s)
                 pause_s = min(2 * pause_s, _LAST_POLL_S)
+
+    @contextlib.contextmanager
+    def _waiting(self, text: str) -> Iterator[None]:
+        on_wait = self._options.on_wait or (lambda text: None)
+        on_wait(text)
+        try:
+            yield
+        finally:
+            on_wait(None)
+
+    @contextlib.contextmanager
+    def _reporting_waits(self) -> Iterator[None]:
+        """Builds and drops wait for leases too, so the leases report the waits themselves."""
+        places = self._folder.places if self._options.on_wait else ()
+        own = [leases.Leases.of(backend_of(self._db), place.catalog_key) for place in places]
+        for one in own:
+            one.around_wait = functools.partial(self._waiting, _FOR_LEASES)
+        try:
+            yield
+        finally:
+            for one in own:
+                one.around_wait = contextlib.nullcontext
 
     async def try_classes(self) -> None:
         """Warn if the program's classes misread the first rows of their tables."""
@@ -212,9 +239,9 @@ class Runner:
         # No row changes until all tables are known to be adoptable.
         for step in upgrading:
             if self._options.command != "stopped":
-                raise SchemaError(
-                    f"{step.migration} must upgrade rows of table {step.table!r}, which is unchanged, while no program "
-                    "uses it: stop them, and run pytikv schema apply --stopped"
+                raise Principle.BOTH_RELEASES.refusal(
+                    f"{step.migration} must upgrade rows of table {step.table!r}, which is unchanged so far",
+                    APPLY_STOPPED,
                 )
             if not self._options.dry_run:
                 past = await read_past(await self._db.snapshot(), step.schema)
@@ -261,7 +288,7 @@ class Runner:
 
     async def _begin(self, state: State, task: Task) -> None:
         if task.kind is Kind.END_ADOPTION and self._options.on_plan is None:
-            logger.warning("from now on, table %r is only for programs that support migrations", task.place.name)
+            logger.warning("from now on, pytikv 0.4 and earlier cannot use table %r", task.place.name)
         await self._commit(state, effects.begun(self._folder, state, task, int(await self._db.current_timestamp())))
 
     def _skips_waits(self, state: State, task: Task) -> bool:
@@ -303,7 +330,7 @@ class Runner:
             except SchemaError as error:
                 await self._require(state)
                 raise SchemaError(
-                    f"a program has written table {place.name!r} while apply created it: {str(error).rstrip('.')}. "
+                    f"a process has written table {place.name!r} while apply created it: {str(error).rstrip('.')}. "
                     "Correct the rows, and run the command again"
                 ) from error
         await self._commit(state, effects.completed(self._folder, state, task))
@@ -336,7 +363,7 @@ class Runner:
     def _count_repair(self, task: Task) -> None:
         self._repairs[task] += task.kind is Kind.REPAIR
         if self._repairs[task] > _REPAIRS:
-            raise SchemaError(f"cannot {task}, because another program keeps changing them: stop it, and run again")
+            raise SchemaError(f"cannot {task}, because another process keeps changing them: stop it, and run again")
 
     async def end_call(self, call: FunctionCall, error: Exception | None) -> None:
         """Record that the function of a `Run` has returned, or has raised an error. That is raised again."""
@@ -369,7 +396,7 @@ class Runner:
             return
         logger.warning(
             "`%s` has raised %s. Storing checksums of the rows now, so that the next apply --stopped can tell whether "
-            "a program has written them. Ctrl-C skips this",
+            "a process has written them. Ctrl-C skips this",
             call.task,
             type(error).__name__,
         )
@@ -392,8 +419,8 @@ class Runner:
             return
         advice = after_failure(self._folder, failed, task)
         if is_refusal and not isinstance(error, JobCancelled):
-            raise SchemaError(f"{name} failed to {task}: {reason} {advice}") from error
-        error.add_note(f"{name} failed to {task}. {advice}.")
+            raise SchemaError(f"{name} failed to {task}: {reason}\n{advice}") from error
+        error.add_note(f"{name} failed to {task}.\n{advice}.")
         raise error
 
     async def _withdraw(self, state: State, task: Task, reason: str) -> State:

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.principles import UNLESS_STOPPED, Principle
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, needs_rule_gone
 from pytikv.model.migrations.steps.base import Subject
@@ -19,8 +20,6 @@ from pytikv.model.migrations.steps.fields import DropField, FieldStep
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, DropTable
-
-_STOPPED: Final = "Or stop all programs that use the tables, and run apply with --stopped (stopped=True)"
 
 
 def with_losses_last(state: State, tasks: Sequence[Task]) -> list[Task]:
@@ -94,18 +93,20 @@ def _needs_own_release(folder: Folder, earlier: Task, function: Task) -> bool:
 
 def _drop_behind_function(folder: Folder, function: Task, drop: Task) -> SchemaError:
     """No release would write both the source and the result of a function, so its result could be out of date."""
-    return SchemaError(
-        f"one deployment would {function} ({folder.names[function.file]}) and {drop} ({folder.names[drop.file]}), "
-        "which loses what programs write meanwhile if the function reads the dropped values. Leave the drop to a "
-        f"later release. {_STOPPED}"
+    return Principle.DROP_LAST.refusal(
+        f"one deployment would {function} ({folder.names[function.file]}) and {drop} ({folder.names[drop.file]}). "
+        "If the data migration reads the dropped values, it misses what is written during the deployment",
+        "Leave the drop to a later release",
+        UNLESS_STOPPED,
     )
 
 
 def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Task) -> SchemaError:
-    return SchemaError(
+    return Principle.DROP_LAST.refusal(
         f"{folder.names[function.file]} cannot be applied, because {folder.names[loss.file]} has yet to {loss}. That "
-        f"deletes {loss.loss}: if `{function}` needs them, move that step behind it. If not, you have two ways. "
-        + _ways_past(folder, state, loss.file)
+        f"deletes {loss.loss}: if `{function}` needs them, move the destructive step after it",
+        _how_to_finish(folder, state, loss.file),
+        UNLESS_STOPPED,
     )
 
 
@@ -119,9 +120,10 @@ class _Release(NamedTuple):
 def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
     for release, text in _skipped_releases(folder, state, drop):
         if release.is_likely:
-            raise SchemaError(
-                f"{folder.names[drop.file]} cannot be applied, because it would {drop}. {text}. "
-                + _ways_past(folder, state, release.file)
+            raise Principle.DROP_LAST.refusal(
+                f"{folder.names[drop.file]} cannot be applied, because it would {drop}. {text}",
+                _how_to_finish(folder, state, release.file),
+                UNLESS_STOPPED,
             )
 
 
@@ -215,20 +217,20 @@ def _was_done(folder: Folder, state: State, task: Task) -> bool:
 def refuse_repeated_drops(folder: Folder, state: State, tasks: Sequence[Task]) -> None:
     """Raise SchemaError if `apply` would delete restored data. The restore may be meant to bring it back."""
     if repeated_drops(folder, state, tasks):
-        raise SchemaError(_how_to_keep_restored(folder, state))
+        raise _restored_data_at_risk(folder, state)
 
 
-def _how_to_keep_restored(folder: Folder, state: State) -> str:
+def _restored_data_at_risk(folder: Folder, state: State, remark: str = "") -> SchemaError:
     # The advised --stopped also runs the drops that this call would leave out.
     drops = repeated_drops(folder, state, [task for task in folder.tasks if state.is_pending(task)])
     steps = " and ".join(f"{task} ({folder.names[task.file]})" for task in drops)
     tables = dict.fromkeys(task.place.name for task in drops)
     copies = " and ".join(f"`pytikv restore FOLDER --table {name} --as {name}_kept`" for name in tables)
-    return (
-        f"apply has changed nothing, because the files would {steps} a second time. That deletes what a restore has "
-        "brought back, and what was written there since. First stop all programs that use the tables. To keep the "
-        f"data, save it with `pytikv backup FOLDER` and {copies}. Then run apply with --stopped (stopped=True), which "
-        "does the drops, and copy the saved rows or values back"
+    return Principle.DROP_LAST.refusal(
+        f"apply has changed nothing, because the migrations would {steps} a second time. That deletes what a restore "
+        "has brought back, and what was written there since",
+        f"To keep the data, stop all processes, and save it with `pytikv backup FOLDER` and {copies}.\n"
+        f"Then run apply with --stopped (stopped=True), which drops it, and copy the saved data back{remark}",
     )
 
 
@@ -237,28 +239,29 @@ def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> Schema
     name, step, caution = folder.names[waiting.file], waiting.step, ""
     # The usual advice, to run finish, would delete the restored data.
     if repeated_drops(folder, state, [waiting]):
-        text = _how_to_keep_restored(folder, state)
-        if isinstance(step, DropField):
-            text += f". To keep only this field without a stop, give cancels={name!r} to the later AddField"
-        return SchemaError(text)
+        remark = f".\nTo keep only this field without a stop, give cancels={name!r} to the later AddField"
+        return _restored_data_at_risk(folder, state, remark if isinstance(step, DropField) else "")
     # After a rollback, the later file may only be meant to take a drop back.
     if isinstance(step, DropField):
-        caution = f"That deletes its values: to keep them, give cancels={name!r} to the later AddField. "
+        caution = f". That deletes its values: to keep them, give cancels={name!r} to the later AddField"
     elif isinstance(step, (DropIndex, DropTable)):
-        caution = "To keep it, remove the drop and the step that adds it again, unless a store has done them. "
+        caution = ". To keep it, remove the drop and the step that adds it again, unless a database has run them"
     elif isinstance(step, AlterTable) and waiting.loss:
         earlier = step.replaced["expires"]
-        caution = f"That deletes {waiting.loss}: to keep them, let the next file go back to expires={earlier!r}. "
-    return SchemaError(
-        f"{folder.names[file]} cannot be applied, because {name} has yet to {waiting}. {caution}"
-        + _ways_past(folder, state, waiting.file)
+        caution = f". That deletes {waiting.loss}: to keep them, let the next migration go back to expires={earlier!r}"
+    drops = [task for task in folder.tasks if task.file == file and task.is_drop and task.place in waiting.places]
+    principle = Principle.DROP_LAST if waiting.is_data and drops else Principle.FINISH_FIRST
+    return principle.refusal(
+        f"{folder.names[file]} cannot be applied, because {name} has yet to {waiting}{caution}",
+        _how_to_finish(folder, state, waiting.file),
+        UNLESS_STOPPED,
     )
 
 
-def _ways_past(folder: Folder, state: State, file: int) -> str:
-    # `finish` stops at the first file that the store lacks, even if a merged branch has applied later ones.
+def _how_to_finish(folder: Folder, state: State, file: int) -> str:
+    # `finish` stops at the first migration that the database lacks, even if a merged branch has applied later ones.
     if file < state.folder.position.applied:
-        return f"When the release with {folder.names[file]} runs everywhere, run pytikv schema finish. {_STOPPED}"
+        return f"When the release with {folder.names[file]} runs everywhere, run pytikv schema finish"
     merged = ", ".join(name for name in folder.names[file + 1 :] if name in state.folder.merged)
-    also = f"Merge {merged} into it, which the store already has. " if merged else ""
-    return f"First deploy the release with {folder.names[file]}, with its apply and finish. {also}{_STOPPED}"
+    also = f". Merge {merged} into it, which the database already has" if merged else ""
+    return f"First deploy the release with {folder.names[file]}, with its apply and finish{also}"

@@ -9,7 +9,7 @@ import dataclasses
 from collections.abc import Collection, Iterator, Sequence
 from typing import Literal
 
-from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.runner.dependence import blockers, with_checks_dropped_early
 from pytikv.model.migrations.runner.effects import announced, is_being_created
 from pytikv.model.migrations.runner.history import check_history, is_ahead, is_later_use, is_superseded
@@ -164,10 +164,11 @@ def _refuse_partial(folder: Folder, state: State, task: Task) -> None:
         return
     others = ", ".join(repr(place.name) for place in passed)
     behind = ", ".join(repr(place.name) for place in task.places if place not in passed)
-    raise SchemaError(
+    raise Principle.ONE_HISTORY.refusal(
         f"the step `{task}` of {folder.names[task.file]} is finished for table {others}, but not for {behind}, which "
-        "was restored or dropped. Restore all of these tables from one backup. Or correct the rows yourself, and "
-        f"leave the step out with --skip {skip_name(task)} (skip=[...])"
+        "was restored or dropped",
+        "Restore all of these tables from one backup",
+        f"If you have corrected the rows yourself, --skip {skip_name(task)} (skip=[...]) leaves the step out.",
     )
 
 

@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.files import SQUASHED
+from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder
@@ -180,7 +181,7 @@ def refuse_behind_squash(folder: Folder, state: State) -> None:
     if not first.replaced:
         return
     if state.folder.position.files[:1] not in ((), (first.name,)):
-        raise _behind(folder, "the store")
+        raise _behind(folder, "the database")
     for place, record in state.records.items():
         if record.folder == folder.name and record.position.files[:1] != (first.name,):
             raise _behind(folder, f"table {place.name!r}, which may have been restored,")
@@ -193,10 +194,8 @@ def refuse_behind_squash(folder: Folder, state: State) -> None:
 
 def _behind(folder: Folder, subject: str) -> BehindSquash:
     first = folder.migrations[0]
-    return BehindSquash(
-        f"{subject} has not finished the files up to {first.replaced[-1]}, which {first.name} replaces. First deploy "
-        "a release that still has these files, with its apply and finish. Or put them back into this folder"
-    )
+    problem = f"{subject} has not finished the migrations up to {first.replaced[-1]}, which {first.name} replaces"
+    return BehindSquash(Principle.ONE_HISTORY.explain(problem, "Put these migrations back into the folder"))
 
 
 # --- a release from before the squash ---------------------------------------------------------------------------------

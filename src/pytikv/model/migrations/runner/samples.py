@@ -13,6 +13,7 @@ from pytikv.errors import TikvError
 from pytikv.model.binding.binding import program_tables
 from pytikv.model.binding.rows import BoundRows
 from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.runner.dependence import schemas_after
 from pytikv.model.migrations.runner.planning import pending_tasks
 from pytikv.model.migrations.runner.state import State
@@ -57,7 +58,8 @@ async def refuse_changing_validators(
         except SchemaError:
             continue  # the class is of another release
         if (change := await _first_change(await db.snapshot(), rows)) is not None:
-            error = SchemaError(f"the migrations were not applied, because {change}. table.check(db) tests all rows")
+            problem = f"the migrations were not applied, because {change}"
+            error = Principle.BOTH_RELEASES.refusal(problem, "To list all such rows, call table.check(db)")
             strict = backend_of(db).config.strict
             report(Hazard.CHANGED_BY_VALIDATOR, free_of_values(error), strict=strict, text=str(change))
 

@@ -12,6 +12,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from pytikv.model.errors import SchemaError
+from pytikv.model.migrations.principles import APPLY_STOPPED, Principle
 from pytikv.model.migrations.runner.dependence import has_release
 from pytikv.model.migrations.runner.records import StoppedRun, file_of
 from pytikv.model.migrations.runner.state import State
@@ -143,9 +144,9 @@ def refuse_plain_apply(folder: Folder, state: State) -> None:
         # The release of a migration that was applied before the run may be deployed, and must be able to start.
         files = _unfinished_files(folder, state, place, run.files) if run else []
         if files and not _is_undone(folder, state, files):
-            raise SchemaError(
-                f"{files[0]} belongs to an unfinished apply --stopped, so its release cannot start yet: stop all "
-                "programs that use the tables, and run apply with --stopped (stopped=True) again"
+            raise Principle.FINISH_FIRST.refusal(
+                f"{files[0]} belongs to an unfinished apply --stopped, so its release cannot start yet",
+                f"{APPLY_STOPPED} again",
             )
 
 
@@ -220,12 +221,13 @@ def stale_conversion(folder: Folder, state: State, stale: Sequence[Task], eviden
     steps = " and ".join(map(_repetition, stale))
     file, position = _position_behind(folder, state, stale[-1])
     skips = " ".join(f"--skip {file}.{_function_name(task)}{AGAIN}" for task in stale)
-    return SchemaError(
-        f"the result of {done} may be out of date: apply --stopped was interrupted, and {evidence}. To convert the "
-        f"rows again, add {steps} to {file} {position}, and run apply with --stopped (stopped=True). The new function "
-        "also gets the rows that are already converted, so it must not convert a value twice. A database that has "
-        f"finished {file} then needs {skips} once. If you know that the results are up to date, as after your own "
-        f"correction of a row, add no step and pass {waiver_options(stale)} (skip=[...])"
+    return Principle.DROP_LAST.refusal(
+        f"the result of {done} may be out of date: apply --stopped was interrupted, and {evidence}",
+        f"To convert the rows again, add {steps} to {file} {position}, and run apply with --stopped (stopped=True).\n"
+        "The new function also gets the rows that are already converted, so it must not convert a value twice. A "
+        f"database that has finished {file} then needs {skips} once",
+        "If you know that the results are up to date, as after your own correction of a row, add no step and pass "
+        f"{waiver_options(stale)} (skip=[...]).",
     )
 
 

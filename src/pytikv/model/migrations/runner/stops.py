@@ -13,6 +13,7 @@ from pytikv.codec.tuples import prefix_range
 from pytikv.model.binding.binding import program_tables, shared_rows
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.errors import RowError, SchemaError
+from pytikv.model.migrations.principles import APPLY_STOPPED, Principle
 from pytikv.model.migrations.runner import effects
 from pytikv.model.migrations.runner.dependence import schemas_after
 from pytikv.model.migrations.runner.planning import pending_tasks
@@ -29,8 +30,6 @@ from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Pace
-
-_STOP = "stop all programs that use the tables, and run apply with --stopped (stopped=True)"
 
 
 async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state: State, pace: Pace) -> None:
@@ -57,17 +56,19 @@ async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: Sta
     own = [place for task in folder.tasks if task.file == file for place in task.places]
     for place in dict.fromkeys(own or folder.places):
         if not await is_empty(await db.snapshot(), [prefix_range(place.rows_head)]):
-            raise SchemaError(f"{folder.names[file]} has stopped = True, and table {place.name!r} has rows: {_STOP}")
+            problem = f"{folder.names[file]} has stopped = True, and table {place.name!r} has rows"
+            raise Principle.BOTH_RELEASES.refusal(problem, APPLY_STOPPED)
 
 
 async def _refuse_unreadable(db: AsyncTransactionClient, folder: Folder, state: State, file: int, pace: Pace) -> None:
     due = [task for task in pending_tasks(folder, state, len(folder.names)) if task.kind is not Kind.SKIP]
     for task in due_narrowings(folder, state, [file]):
         if faults := await _unreadable_rows(db, state, due[: due.index(task) + 1], pace):
-            raise SchemaError(
+            raise Principle.BOTH_RELEASES.refusal(
                 f"{folder.names[file]} cannot be applied, because its release could not read all rows of table "
-                f"{task.place.name!r}: {faults.rstrip('.')}. First correct these rows, as by a Backfill in an earlier "
-                f"release. Or let a Backfill stand before the step `{task}`, {_STOP}"
+                f"{task.place.name!r}: {faults.rstrip('.')}",
+                "First correct these rows, for example with a Backfill in an earlier release",
+                f"With all processes stopped and --stopped (stopped=True), a Backfill before `{task}` is enough.",
             )
 
 

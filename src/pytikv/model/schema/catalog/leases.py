@@ -141,6 +141,8 @@ class Leases:
         """The rows of a stored schema for those who have no class; see `binding.binding`."""
         self.ending_cascades: list[tuple[str, ...]] = []
         """The fields of the references whose `on_delete` must not change rows, once for each running `Run` step."""
+        self.around_wait: Callable[[], contextlib.AbstractContextManager[object]] = contextlib.nullcontext
+        """Encloses each wait for other processes, so that a migration can report it."""
         self.waits_for_others = True
         """False while a migration works on a new store's table, which it checks after one wait at its end."""
 
@@ -246,9 +248,10 @@ class Leases:
         now, waited = await now_ts(backend), self._waited
         if step is None or waited is None or waited[0] != step:
             waited = self._waited = (step, now + lease())
-        while now < waited[1]:
-            await self._sleep(backend, Timestamp(waited[1] - now).physical_ms / 1000 + _POLL_S, deadline)
-            now = await now_ts(backend)
+        with self.around_wait():
+            while now < waited[1]:
+                await self._sleep(backend, Timestamp(waited[1] - now).physical_ms / 1000 + _POLL_S, deadline)
+                now = await now_ts(backend)
 
     @staticmethod
     async def _sleep(backend: TxnBackend, seconds: float, deadline: float) -> None:

@@ -77,7 +77,12 @@ def fit(declared: StoredSchema, stored: StoredSchema) -> Fit:
     if difference := layout_difference(own, stored):
         raise stored.error(f"{difference}. Declare the table as it is stored")
     for rule in _unknown_rules(own, stored):
-        raise stored.error(f"its schema does not have {rule}. If it is new, {MIGRATE}. If it was dropped, remove it")
+        advice = f"If it is new, {MIGRATE}. If it was dropped, remove it"
+        if any(one.is_unique and not rules.same_index(one, stored.indexes) for one in own.indexes.values()):
+            advice += (
+                ".\nIf apply has failed on duplicates, declare the table without that index while you correct them"
+            )
+        raise stored.error(f"its schema does not have {rule}. {advice}")
     indexes = {name: rules.same_index(index, stored.indexes) for name, index in own.indexes.items()}
     return Fit(record, names, indexes)
 

@@ -76,6 +76,7 @@ def make(
     first write. Then run make again for the changes.
     """
     from pytikv.model import SchemaError
+    from pytikv.model.migrations.drafting.answers import Question
     from pytikv.model.migrations.make import Maker, check_migration_name, require_no_changes
 
     if name is not None:
@@ -90,7 +91,7 @@ def make(
         if empty:
             require_no_changes(draft)
     except SchemaError as error:
-        raise Failure(str(error)) from error
+        raise Failure(error.for_command if isinstance(error, Question) else str(error)) from error
     for table in sorted(set(maker.undeclared).difference(answers.drop or ())):
         output.warn(f"table {table!r} has no class here, so it stays as it is. To delete it, add --drop {table}")
 
@@ -256,7 +257,8 @@ def _run(name: str, flags: RunFlags, workers: WorkerFlags, options: dict[str, An
             refuse_stopping(db, folder, tables, flags.skip or ())
         options = {**options, "executor": stack.enter_context(workers.executor()), "skip": flags.skip or ()}
         report = _Report(name, flags, stack)
-        steps = call(db, dry_run=flags.dry_run, on_plan=report.begin, on_progress=report.show, **options)
+        options |= {"on_plan": report.begin, "on_progress": report.show, "on_wait": report.show_wait}
+        steps = call(db, dry_run=flags.dry_run, **options)
     for step in steps if flags.dry_run else ():
         output.result(step, str(step), as_json=flags.as_json)
     if not steps and not flags.as_json:
@@ -283,20 +285,26 @@ class _Report:
         self._name = name
         self._flags = flags
         self._stack = stack
+        self._rows = ""
 
     def begin(self, steps: list[StepStatus]) -> None:
         if adopted := [step.tables[0] for step in steps if step.ends_adoption]:
             names = ", ".join(adopted)
-            output.warn(f"after this command, only programs that support migrations can use these tables: {names}")
+            output.warn(f"after this command, pytikv 0.4 and earlier cannot use these tables: {names}")
         drops = [step.description.removeprefix("drop ") for step in steps if step.deletes_data]
         if drops and not self._flags.yes and not self._flags.dry_run:
             confirm_deletion(" and ".join(drops), self._flags.url)
         # A progress bar would overwrite the question.
         self._update = self._stack.enter_context(output.task(self._name))
 
+    def show_wait(self, text: str | None) -> None:
+        self._update(detail=text or self._rows)
+
     def show(self, step: StepStatus, progress: Progress) -> None:
-        self._update(description=str(step), detail=output.amount(progress.rows, "row"))
-        if progress.position is not None:
+        is_running = progress.position is not None
+        self._rows = output.amount(progress.rows, "row") if is_running and progress.rows else ""
+        self._update(description=str(step) if is_running else self._name, detail=self._rows)
+        if is_running:
             return
         record = {**vars(step), "rows": progress.rows, "written": progress.changed}
         counts = f" ({progress.rows:,} seen, {progress.changed:,} written)" if progress.rows else ""

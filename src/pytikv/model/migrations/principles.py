@@ -1,0 +1,33 @@
+"""The principles from which the refusals of `apply` and `finish` follow, and the layout of those errors. No I/O.
+
+The reference of migrations explains each principle under the same name.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+from pytikv.model.errors import SchemaError
+
+UNLESS_STOPPED: Final = "It does not apply if you stop all processes and use --stopped (stopped=True)."
+UNLESS_RESET: Final = "A development database starts over when you drop all its tables."
+APPLY_STOPPED: Final = "Stop all processes that use the tables, and run apply with --stopped (stopped=True)"
+
+
+class Principle(enum.Enum):
+    """Each value is a name and a statement."""
+
+    BOTH_RELEASES = "Both releases work", "until finish, the old and the new release must both be able to use all rows"
+    FINISH_FIRST = "Finish first", "a migration waits for the unfinished steps that it depends on"
+    DROP_LAST = "Drop last", "data is deleted only when nothing can still need it"
+    ONE_HISTORY = "One history", "a table's migrations must agree with what has already happened in the database"
+
+    def explain(self, problem: str, action: str, exemption: str = "") -> str:
+        """Return three lines: what has happened, what to do, and this principle with its `exemption`."""
+        name, statement = self.value
+        return f'{problem}.\n{action}.\nPrinciple "{name}": {statement}. {exemption}'.rstrip()
+
+    def refusal(self, problem: str, action: str, exemption: str = "") -> SchemaError:
+        """Return an error with the message of `explain`."""
+        return SchemaError(self.explain(problem, action, exemption))
