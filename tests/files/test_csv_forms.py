@@ -14,17 +14,17 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_head import DELIMITERS, Wanted, find_head, head_of_columns
-from pytikv.files.csv_rows import BadRow, CsvRecords, QuotedText, escapes_by_backslash, null_texts
+from pytikv.files.csv_layout import DELIMITERS, ExpectedColumns, detect_layout, layout_without_header
+from pytikv.files.csv_rows import BadRow, CsvRecords, QuotedText, escapes_by_backslash, null_markers
 from pytikv.files.csv_writer import CsvWriter
 from pytikv.files.opening import check_encoding
-from pytikv.files.readers import Row, RowSource, open_source, read_rows
+from pytikv.files.readers import PairOptions, Row, open_source, read_rows
 
-PEOPLE = Wanted(("id", "name", "city"), ("id",))
+PEOPLE = ExpectedColumns(("id", "name", "city"), ("id",))
 
 
-def head_of(text: str, wanted: Wanted = PEOPLE) -> tuple[str, tuple[str, ...], int]:
-    head = find_head(text.splitlines(keepends=True), wanted)
+def head_of(text: str, wanted: ExpectedColumns = PEOPLE) -> tuple[str, tuple[str, ...], int]:
+    head = detect_layout(text.splitlines(keepends=True), wanted)
     return head.delimiter, head.columns, head.lines
 
 
@@ -49,7 +49,7 @@ def test_the_header_is_found(text: str, delimiter: str, lines: int) -> None:
 
 
 def test_lines_above_the_header_are_reported() -> None:
-    assert find_head(["Customers,,\n", "id,name\n"], PEOPLE).above == ((1, ["Customers", "", ""]),)
+    assert detect_layout(["Customers,,\n", "id,name\n"], PEOPLE).above == ((1, ["Customers", "", ""]),)
 
 
 def test_an_exact_name_is_preferred_to_another_case() -> None:
@@ -59,9 +59,9 @@ def test_an_exact_name_is_preferred_to_another_case() -> None:
 
 
 def test_column_names_of_the_caller_determine_the_separator() -> None:
-    assert head_of_columns(["1;Ann\n", "2;Bob\n"], ("id", "name")).delimiter == ";"
+    assert layout_without_header(["1;Ann\n", "2;Bob\n"], ("id", "name")).delimiter == ";"
     with pytest.raises(InvalidArgument, match="',' or ';': pass delimiter="):
-        head_of_columns(["1;2,3\n"], ("id", "name"))
+        layout_without_header(["1;2,3\n"], ("id", "name"))
 
 
 CELLS = st.sampled_from(["a", "b c", "12,50", "a;b", "x\ny"])
@@ -84,7 +84,7 @@ ROWS = st.lists(st.tuples(st.tuples(st.just("key"), CELLS, CELLS).map(list), END
 def test_the_separator_of_a_file_without_a_header_is_found_or_asked_for(rows, delimiter):
     lines = written(rows, delimiter).splitlines(keepends=True)
     try:
-        found = head_of_columns(lines, ("id", "name", "price")).delimiter
+        found = layout_without_header(lines, ("id", "name", "price")).delimiter
     except InvalidArgument as error:
         found = str(error)
     has_others = any(one in "".join(lines) for one in DELIMITERS if one != delimiter)
@@ -93,13 +93,13 @@ def test_the_separator_of_a_file_without_a_header_is_found_or_asked_for(rows, de
 
 def test_a_separator_that_fits_one_row_but_splits_fewer_is_not_taken():
     with pytest.raises(InvalidArgument, match="pass delimiter="):
-        head_of_columns(["1;Desk\n", "2;red,green,blue\n"], ("id", "name", "price"))
+        layout_without_header(["1;Desk\n", "2;red,green,blue\n"], ("id", "name", "price"))
 
 
 def records(text: str, width: int = 3, **options: object) -> list[object]:
     lines = iter(io.StringIO(text, newline=""))
     found: list[object] = []
-    for piece in CsvRecords(lines, delimiter=",", width=width, **options).pieces():  # type: ignore[arg-type]  # as the test says
+    for piece in CsvRecords(lines, delimiter=",", width=width, **options).chunks():  # type: ignore[arg-type]  # as the test says
         found += [piece] if isinstance(piece, BadRow) else zip(*piece, strict=True)
     return found
 
@@ -145,14 +145,14 @@ def test_quotes_escaped_by_a_backslash() -> None:
 
 
 def test_quoted_cells_that_look_like_null_are_text() -> None:
-    ((_, cells),) = records('"",,"NULL"\n', nulls=null_texts(None))  # type: ignore[misc]  # a record
+    ((_, cells),) = records('"",,"NULL"\n', nulls=null_markers(None))  # type: ignore[misc]  # a record
     assert [type(cell) for cell in cells] == [QuotedText, str, QuotedText]
 
 
 def test_written_lines_round_trip() -> None:
     cells = ["", None, "NULL", 'a"b', "x,y", "line\nend", "carriage\rreturn", " spaces "]
     line = CsvWriter(",", "").line(cells)
-    ((_, found),) = records(line, width=8, nulls=null_texts(None))  # type: ignore[misc]  # a record
+    ((_, found),) = records(line, width=8, nulls=null_markers(None))  # type: ignore[misc]  # a record
     assert [None if type(cell) is str and cell == "" else str(cell) for cell in found] == cells
 
 
@@ -167,7 +167,7 @@ def rows_of_file(path: Path, encoding: str | None = None, **options: object) -> 
     notes: list[str] = []
     source = open_source(str(path), encoding)
     try:
-        rows = list(read_rows(source, RowSource(**options), notes.append))  # type: ignore[arg-type]  # as the test says
+        rows = list(read_rows(source, PairOptions(**options), notes.append))  # type: ignore[arg-type]  # as the test says
     finally:
         source.close()
     return rows, notes
@@ -218,7 +218,7 @@ def test_a_damaged_gzip_file_is_named(tmp_path: Path, damage: Callable[[bytes], 
 
 @pytest.mark.parametrize(("header", "is_padded"), [('id,"city, state"\n', False), ('id, "city, state"\n', True)])
 def test_a_separator_inside_a_name_is_no_sign_of_padding(header, is_padded):
-    assert find_head([header], PEOPLE).is_padded == is_padded
+    assert detect_layout([header], PEOPLE).is_padded == is_padded
 
 
 @pytest.mark.long

@@ -14,10 +14,10 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.dialects import DUMP, Given
-from pytikv.files.dump_text import as_plain_csv, csv_lines
+from pytikv.files.database_dumps import as_plain_csv, csv_lines
+from pytikv.files.dialects import DUMP, DialectOptions
 from pytikv.files.opening import open_source
-from pytikv.files.readers import BadRow, RowSource, read_rows
+from pytikv.files.readers import BadRow, PairOptions, read_rows
 
 ESCAPES = {"\\": r"\\", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\v": r"\v"}
 END = "\\.\n\n\n"  # as pg_dump writes it
@@ -55,7 +55,7 @@ def read(
     path.write_text(text, newline="")
     notes: list[str] = []
     with contextlib.closing(open_source(str(path))) as opened:
-        source = as_plain_csv(opened, Given("dump" if is_dump else None, delimiter, None, null), notes.append)
+        source = as_plain_csv(opened, DialectOptions("dump" if is_dump else None, delimiter, None, null), notes.append)
         return "".join(source.lines()), notes
 
 
@@ -134,15 +134,15 @@ def test_null_cells_of_a_dump_are_null_in_json_and_refused_elsewhere(tmp_path: P
     path = tmp_path / "x.tsv"
     path.write_text("id\tcity\n1\t\\N\n2\t\\\\N\n", newline="")
 
-    def rows(source: RowSource) -> list[Any]:
+    def rows(source: PairOptions) -> list[Any]:
         opened = open_source(str(path))
-        dump = as_plain_csv(opened, Given(), lambda text: None)
+        dump = as_plain_csv(opened, DialectOptions(), lambda text: None)
         with contextlib.closing(opened):
             return list(read_rows(dump, source))
 
-    whole = rows(RowSource(key="id", whole_row=True))
+    whole = rows(PairOptions(key="id", whole_row=True))
     assert [json.loads(row.value) for row in whole] == [{"id": "1", "city": None}, {"id": "2", "city": "\\N"}]
-    null, text = rows(RowSource(key="id", value="{city}!"))
+    null, text = rows(PairOptions(key="id", value="{city}!"))
     assert null == BadRow(2, "column 'city' is null")
     assert text.value == b"\\N!"
 
@@ -173,7 +173,7 @@ def streamed(path, text, **options):
     path.write_text(text)
     with contextlib.closing(open_source(str(path))) as stream:
         stream.again = None
-        return "".join(as_plain_csv(stream, Given(**options), lambda _: None).lines())
+        return "".join(as_plain_csv(stream, DialectOptions(**options), lambda _: None).lines())
 
 
 def test_a_stream_with_escapes_and_another_separator_names_the_option(tmp_path):

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from pytikv._support.atomic_files import replace_atomically
 from pytikv.errors import InvalidArgument
-from pytikv.files.dumper import Checkpoint, dump
-from pytikv.files.readers import Row, RowSource, open_source, read_rows
+from pytikv.files.raw_export import Checkpoint, dump
+from pytikv.files.readers import PairOptions, Row, open_source, read_rows
 
 PAIRS = [(b"a\x00", b"1,2"), (b"b", b'"quoted"\n'), (b"c", b"")]
 
@@ -22,7 +22,7 @@ PAIRS = [(b"a\x00", b"1,2"), (b"b", b'"quoted"\n'), (b"c", b"")]
 def read_back(path: Path, **options: str) -> list[tuple[bytes, bytes]]:
     source = open_source(str(path))
     try:
-        rows = list(read_rows(source, RowSource(**options)))  # type: ignore[arg-type]  # as the test says
+        rows = list(read_rows(source, PairOptions(**options)))  # type: ignore[arg-type]  # as the test says
     finally:
         source.close()
     assert all(isinstance(row, Row) for row in rows)

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pytikv import TikvError
-from pytikv.files import large
-from pytikv.files.large import LargeList, LargeMap
+from pytikv.files import spilling
+from pytikv.files.spilling import SpillList, SpillMap
 
 short = st.sampled_from([b"", b"\0", b"1", b"1\0", b"a", b"\xff"])
 limits = st.sampled_from([0, 250, 1 << 20])
@@ -17,9 +17,9 @@ limits = st.sampled_from([0, 250, 1 << 20])
 @pytest.mark.long
 @given(limits, st.lists(st.dictionaries(short, short, max_size=3)), st.sets(short))
 def test_a_map_is_like_a_dict(memory_bytes, updates, asked):
-    with pytest.MonkeyPatch.context() as patch, contextlib.closing(LargeMap()) as pairs:
-        patch.setattr(large, "MEMORY_BYTES", memory_bytes)
-        patch.setattr(large, "_KEYS_PER_QUERY", 2)
+    with pytest.MonkeyPatch.context() as patch, contextlib.closing(SpillMap()) as pairs:
+        patch.setattr(spilling, "MEMORY_BYTES", memory_bytes)
+        patch.setattr(spilling, "_KEYS_PER_QUERY", 2)
         model = {}
         for update in updates:
             if len(update) == 1:
@@ -35,8 +35,8 @@ def test_a_map_is_like_a_dict(memory_bytes, updates, asked):
 @pytest.mark.long
 @given(limits, st.lists(st.none() | st.tuples(st.integers(), st.lists(short))))
 def test_a_list_is_like_a_list(memory_bytes, steps):
-    with pytest.MonkeyPatch.context() as patch, contextlib.closing(LargeList()) as items:
-        patch.setattr(large, "MEMORY_BYTES", memory_bytes)
+    with pytest.MonkeyPatch.context() as patch, contextlib.closing(SpillList()) as items:
+        patch.setattr(spilling, "MEMORY_BYTES", memory_bytes)
         model = []
         for item in steps:
             if item is not None:
@@ -48,8 +48,8 @@ def test_a_list_is_like_a_list(memory_bytes, steps):
 
 
 def test_a_full_disk_gives_an_error_with_advice(monkeypatch):
-    monkeypatch.setattr(large, "MEMORY_BYTES", 0)
-    with contextlib.closing(LargeMap()) as pairs:
+    monkeypatch.setattr(spilling, "MEMORY_BYTES", 0)
+    with contextlib.closing(SpillMap()) as pairs:
         pairs.put(b"first", b"")
         pairs._file.execute("PRAGMA max_page_count = 1")
         with pytest.raises(TikvError, match=r"disk is full\): make room in TMPDIR"):

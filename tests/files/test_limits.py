@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
 from pytikv.files import csv_rows, readers
-from pytikv.files.csv_head import Wanted
-from pytikv.files.readers import RowSource, open_source, read_objects, read_rows
+from pytikv.files.csv_layout import ExpectedColumns
+from pytikv.files.readers import PairOptions, open_source, read_objects, read_rows
 from pytikv.files.workbooks import read_sheet
 
 
@@ -61,14 +61,14 @@ def test_a_mistake_far_into_a_line_names_its_column():
 )
 def test_the_size_of_the_pieces_changes_nothing(objects, piece, indent):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(readers, "_PIECE_CHARS", piece)
+        patch.setattr(readers, "_CHUNK_CHARS", piece)
         for text in (json.dumps(objects, indent=indent), "\n".join(map(json.dumps, objects))):
             assert [json.loads(record) for _, record in read_objects(io.StringIO(text))] == objects
 
 
 def rows_of(path, **options):
     with contextlib.closing(open_source(str(path))) as opened:
-        return list(read_rows(opened, RowSource(**options)))
+        return list(read_rows(opened, PairOptions(**options)))
 
 
 @pytest.mark.parametrize("columns", [None, ("key", "value")])
@@ -131,7 +131,7 @@ def test_a_stray_cell_is_refused_only_if_it_is_far_away(tmp_path, format, write)
     path = tmp_path / f"in.{format}"
 
     def read():
-        return read_sheet(str(path), format, Wanted(), print, sheet=None, columns=None)
+        return read_sheet(str(path), format, ExpectedColumns(), print, sheet=None, columns=None)
 
     write(path, 100, 20)
     assert read().head.names[0] == "id"

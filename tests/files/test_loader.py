@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pytikv.errors import BatchError, DeadlineExceeded, InvalidArgument, Outcome, TikvError
-from pytikv.files.loader import Loader, LoadOptions
+from pytikv.files.raw_import import Loader, LoadOptions
 from pytikv.files.readers import BadRow, Row
 
 
@@ -279,7 +279,7 @@ def test_waiting_for_a_slow_batch_takes_no_processor_time_when_a_later_one_is_do
         may_finish.set()
         return concurrent.futures.wait(futures, **options)
 
-    monkeypatch.setattr("pytikv.files.loader.wait", wait)
+    monkeypatch.setattr("pytikv.files.raw_import.wait", wait)
     first, *others = rows(3)
     assert Loader(put, LoadOptions(batch_rows=1, jobs=2)).run([first, *others]).acknowledged == 3
     assert blocks[0]

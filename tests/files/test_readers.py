@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows
+from pytikv.files.readers import BadRow, PairOptions, Row, Source, guess_format, open_source, read_rows
 
 
 def rows_of(text: str | bytes, **options: object) -> list[Row | BadRow]:
     data = text if isinstance(text, bytes) else text.encode()
     stream = io.TextIOWrapper(io.BytesIO(data), encoding="utf-8-sig", errors="surrogateescape", newline="")
-    return list(read_rows(Source(stream, None, lambda: 0, lambda: None), RowSource(**options)))  # type: ignore[arg-type]
+    return list(read_rows(Source(stream, None, lambda: 0, lambda: None), PairOptions(**options)))  # type: ignore[arg-type]
 
 
 def test_exported_csv() -> None:
@@ -64,7 +64,7 @@ def test_a_file_has_the_same_rows_as_a_stream(tmp_path: Path, odd: bytes, encodi
     file = tmp_path / "rows.csv"
     file.write_bytes(data)
     opened = open_source(str(file), keep_bytes=True)
-    found = list(read_rows(opened, RowSource(encoding=encoding)))
+    found = list(read_rows(opened, PairOptions(encoding=encoding)))
     opened.close()
     assert len(found) == 600
     assert found == rows_of(data, encoding=encoding)
@@ -152,7 +152,7 @@ def test_compressed_files(tmp_path: Path) -> None:
     for name in ("x.csv", "x.csv.gz", "x.csv.zip"):
         source = open_source(str(tmp_path / name))
         try:
-            assert list(read_rows(source, RowSource())) == [Row(2, b"a", b"1")]
+            assert list(read_rows(source, PairOptions())) == [Row(2, b"a", b"1")]
             assert source.size_bytes == (tmp_path / name).stat().st_size
             assert source.position() > 0
         finally:

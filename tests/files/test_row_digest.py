@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
 from pytikv.files import row_digest
-from pytikv.files.dumper import Checkpoint
+from pytikv.files.raw_export import Checkpoint
 from pytikv.files.row_digest import RowDigest
 
 ROWS = st.lists(st.sampled_from([b"a", b"b", b"ab"]), max_size=5)
@@ -39,7 +39,7 @@ def test_a_forgotten_checksum_is_not_guessed(monkeypatch):
 def test_the_stored_checksum_never_changes():
     digest = RowDigest()
     digest.begin(["id", "name"])
-    list(digest.of_pieces([([2, 3], [["1", "Zoë"], ["2", ""]])], "\x1f".join))
+    list(digest.of_chunks([([2, 3], [["1", "Zoë"], ["2", ""]])], "\x1f".join))
     assert digest.at(2) == [2, 780976709]
 
 

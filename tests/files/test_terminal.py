@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from pytikv.files.dumper import dump
+from pytikv.files.raw_export import dump
 from pytikv.model import Table
 from pytikv.model.export import export
 

@@ -266,7 +266,7 @@ def write_load(db, in_store=False):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(parallel_load, "STEP_ROWS", 4)
         patch.setattr(bookmarks, "_ROWS_BETWEEN_MARKS", 2)
-        patch.setattr(csv_rows, "_PIECE_LINES", 2)
+        patch.setattr(csv_rows, "_CHUNK_LINES", 2)
         interrupt(load_files, db, in_store=in_store, after=6)
 
 

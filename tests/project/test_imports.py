@@ -50,7 +50,7 @@ sys.argv = ["pytikv", "put", "k", "v", "--url", "embedded://:memory:"]
 with contextlib.suppress(SystemExit):
     main()
 assert "pytikv.embedded.raw" in sys.modules
-""": f"{NETWORK} pytikv.model pytikv.tools.cli.table pytikv.files.loader",
+""": f"{NETWORK} pytikv.model pytikv.tools.cli.table pytikv.files.raw_import",
 }
 
 

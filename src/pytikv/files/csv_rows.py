@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
 
-_PIECE_LINES: Final = 256
+_CHUNK_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
 """Cells that mean null by default."""
 _AROUND_NAME: Final = '\ufeff" \t'
@@ -36,7 +36,7 @@ def allow_large_cells() -> None:
     csv.field_size_limit(MAX_ROW_CHARS)
 
 
-def null_texts(null: str | None) -> frozenset[str]:
+def null_markers(null: str | None) -> frozenset[str]:
     """Return the unquoted cells that mean null: only the text `null` if it is given."""
     return FILE_NULLS if null is None else frozenset((null,))
 
@@ -64,7 +64,7 @@ class QuotedText(str):
     __slots__ = ()
 
 
-Piece = tuple[Sequence[int], Sequence[list[str]]]
+Chunk = tuple[Sequence[int], Sequence[list[str]]]
 """Some records in a row: the lines on which they end, and their cells."""
 
 
@@ -73,15 +73,15 @@ def is_blank(cell: object) -> bool:
     return type(cell) is str and not cell
 
 
-def refusing(
-    pieces: Iterable[Piece | BadRow], find: Callable[[Piece], Sequence[int]], reason: str
-) -> Iterator[Piece | BadRow]:
+def with_bad_rows(
+    chunks: Iterable[Chunk | BadRow], find: Callable[[Chunk], Sequence[int]], reason: str
+) -> Iterator[Chunk | BadRow]:
     """Yield the records of some pieces, with a `BadRow` for each at the positions that `find` returns, in order."""
-    for piece in pieces:
-        if isinstance(piece, BadRow) or not (positions := find(piece)):
-            yield piece
+    for chunk in chunks:
+        if isinstance(chunk, BadRow) or not (positions := find(chunk)):
+            yield chunk
             continue
-        lines, rows = piece
+        lines, rows = chunk
         start = 0
         for at in (*positions, len(rows)):
             if start < at:
@@ -101,7 +101,7 @@ REORDERED_HEADER: Final = (
 )
 
 
-class Header:
+class HeaderMatcher:
     """Recognizes the records that have the names of the columns, in any order. `quotes`: how many its line has."""
 
     def __init__(self, names: Sequence[str], quotes: int = 0) -> None:
@@ -242,7 +242,7 @@ class CsvRecords:
     is_padded: bool = False
     nulls: frozenset[str] = frozenset()
     is_pipe: bool = False
-    header: Header = dataclasses.field(default_factory=lambda: Header(()))
+    header: HeaderMatcher = dataclasses.field(default_factory=lambda: HeaderMatcher(()))
 
     def __post_init__(self) -> None:
         self._reader = _Reader(self.lines, self.delimiter, by_backslash=self.by_backslash, skips_spaces=self.is_padded)
@@ -251,12 +251,12 @@ class CsvRecords:
         self._order: list[int] | None = None
         """Where the latest header has the columns, if that differs from the first one."""
 
-    def pieces(self) -> Iterator[Piece | BadRow]:
+    def chunks(self) -> Iterator[Chunk | BadRow]:
         """Yield records by the hundreds, as long as each is one complete line, and all others one by one."""
         if self.is_pipe:
             yield from self._one_by_one(math.inf)
             return
-        while lines := self._reader.take(_PIECE_LINES):
+        while lines := self._reader.take(_CHUNK_LINES):
             records = self._reader.one_a_line(lines, self.width) if self._is_usual and not self._order else None
             if records is None or self.header.is_among(records):
                 self._reader.push_back(lines)
@@ -268,7 +268,7 @@ class CsvRecords:
             self.line += len(lines)
             yield range(first, self.line + 1), records
 
-    def _one_by_one(self, end: float) -> Iterator[Piece | BadRow]:
+    def _one_by_one(self, end: float) -> Iterator[Chunk | BadRow]:
         """Read up to the record that contains the line `end`."""
         reader, kept = self._reader, self._reader.kept
         while self.line < end:
@@ -302,7 +302,7 @@ class CsvRecords:
             return False
         return "".join(lines).count(self.delimiter) >= self.width
 
-    def _record(self, cells: list[str], lines: Sequence[str]) -> Iterator[Piece | BadRow]:
+    def _record(self, cells: list[str], lines: Sequence[str]) -> Iterator[Chunk | BadRow]:
         """Yield the record that has just ended, unless it is blank."""
         width = self.width
         has_quoted_text = '"' in lines[0] and (self.nulls or any(cells))
@@ -399,7 +399,7 @@ def _fits_by_backslash(lines: list[str], delimiter: str, width: int) -> bool:
 
 MAX_ROW_CHARS: Final = 64 << 20
 """The limit for a line, a cell of CSV and an object of JSON, like that for the largest message."""
-_PIECE_CHARS: Final = 1 << 20
+_CHUNK_CHARS: Final = 1 << 20
 
 
 def too_long(what: str) -> InvalidArgument:
@@ -424,6 +424,6 @@ def first_lines(lines: Iterator[str], count: int) -> list[str]:
     for line in itertools.islice(lines, count):
         taken.append(line)
         chars += len(line)
-        if chars > _PIECE_CHARS:
+        if chars > _CHUNK_CHARS:
             break
     return taken

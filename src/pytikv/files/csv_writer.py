@@ -12,9 +12,9 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_head import DELIMITERS
-from pytikv.files.csv_rows import FILE_NULLS, Header
-from pytikv.files.formulas import is_formula, marked
+from pytikv.files.csv_layout import DELIMITERS
+from pytikv.files.csv_rows import FILE_NULLS, HeaderMatcher
+from pytikv.files.formulas import escape_formula, is_formula
 
 
 class _ByName(str):
@@ -42,7 +42,7 @@ class CsvWriter:
         null: str | None = None,
         *,
         spreadsheet: bool = True,
-        mark: Callable[[str], str] = marked,
+        mark: Callable[[str], str] = escape_formula,
     ) -> None:
         special = delimiter + '"\r\n'
         if null and not set(special).isdisjoint(null):
@@ -57,7 +57,7 @@ class CsvWriter:
         self._null = null or ""
         self._nulls = frozenset[str]() if null is None else FILE_NULLS | {null}
         self._mark = mark if spreadsheet else None
-        self._header = Header(())
+        self._header = HeaderMatcher(())
         # pytikv 0.6 has one apostrophe here, for marks that a load cannot undo.
         self.variant = delimiter.replace(",", "") + ("''" if spreadsheet else "") + (f" null={null}" if null else "")
         """Tells apart lines that must not be joined in one file."""
@@ -69,7 +69,7 @@ class CsvWriter:
         is_like_dump = (self._delimiter, self._null) == ("\t", r"\N") and len(names) > 1
         cells = [_quoted(name) if is_like_dump else self._cell(name, len(names) == 1) for name in names]
         line = self._delimiter.join(cells) + "\n"
-        self._header = Header(names, line.count('"'))
+        self._header = HeaderMatcher(names, line.count('"'))
         return line
 
     def line(self, cells: Sequence[str | None], key: Sequence[int] = ()) -> str:

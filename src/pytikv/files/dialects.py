@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import Note
-from pytikv.files.dump_signs import NULL, Signs
+from pytikv.files.dump_evidence import NULL, DumpEvidence
 
 
 class Dialect(NamedTuple):
@@ -35,7 +35,7 @@ _AS_IT_IS: Final = "to keep the backslashes, pass escapes='none'"
 
 
 @dataclasses.dataclass(frozen=True)
-class Given:
+class DialectOptions:
     """The user's options. Those that are None are detected. Raises InvalidArgument."""
 
     format: str | None = None
@@ -56,7 +56,7 @@ class Given:
         return self.format == "dump" or self.escapes == "none"
 
 
-def choose_dialect(files: Sequence[Signs], given: Given, note: Note) -> Dialect | None:
+def choose_dialect(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) -> Dialect | None:
     """Return the one dialect of some files with the same separator, or None for plain CSV. Raises InvalidArgument."""
     if given.format == "dump":
         return _named_dump(given.delimiter or "\t", given)
@@ -66,21 +66,21 @@ def choose_dialect(files: Sequence[Signs], given: Given, note: Note) -> Dialect 
         return _with_escapes(files, given)
     if found := _detected(files, given, note):
         return found
-    if doubt := doubt_about(files, given):
+    if doubt := ambiguity_note(files, given):
         note(doubt)
     return None
 
 
-def choose_dialects(files: Sequence[Signs], given: Given, note: Note) -> dict[str, Dialect | None]:
+def choose_dialects(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) -> dict[str, Dialect | None]:
     """Like `choose_dialect`, by the name of each file. Files that do not fit a dump among them decide without it."""
-    dump = None if given.escapes else next((file for file in files if _evident([file], given)), None)
+    dump = None if given.escapes else next((file for file in files if _certain_dialect([file], given)), None)
     others = {file.name: file for file in files if dump and not _fits(file, dump, given)}
     alike = [file for file in files if file.name not in others]
     dialect = choose_dialect(alike, given, note)
     chosen: dict[str, Dialect | None] = dict.fromkeys([file.name for file in alike], dialect)
     if dump is None:
         return chosen
-    if place := _first(alike, lambda file: 0 if _evident([file], given) else file.escape):
+    if place := _first(alike, lambda file: 0 if _certain_dialect([file], given) else file.escape):
         note(f"{place} is unescaped like {dump.name}: if another program wrote it, load the files separately")
     if others:
         advice = "pass escapes='backslash'" if dialect and dialect.has_quotes else "pass format='dump'"
@@ -93,9 +93,9 @@ def choose_dialects(files: Sequence[Signs], given: Given, note: Note) -> dict[st
     return chosen
 
 
-def refuse_text_dump(stream: Signs, given: Given) -> None:
+def refuse_text_dump(stream: DumpEvidence, given: DialectOptions) -> None:
     """Raise InvalidArgument if a file with the lines of a stream would be read as a dump with tabs."""
-    if _fit_tabs([stream]) and not stream.quoted and _evident([stream], given):
+    if _fit_tabs([stream]) and not stream.quoted and _certain_dialect([stream], given):
         raise InvalidArgument(
             rf"line {stream.null} has \N, like the text dump of a database, but a stream is not detected as one: "
             f"pass format='dump'; {_AS_IT_IS}"
@@ -112,7 +112,7 @@ def advice_for(dialect: Dialect | None) -> str:
     return f"pass format='csv' and pass escapes='backslash'{null}"
 
 
-def _evident(files: Sequence[Signs], given: Given) -> Dialect | None:
+def _certain_dialect(files: Sequence[DumpEvidence], given: DialectOptions) -> Dialect | None:
     """Return the dialect of files that are dumps beyond doubt."""
     try:
         return _detected(files, given, lambda _: None)
@@ -120,25 +120,25 @@ def _evident(files: Sequence[Signs], given: Given) -> Dialect | None:
         return None
 
 
-def _fits(file: Signs, dump: Signs, given: Given) -> bool:
-    alone, together = _evident([dump], given), _evident([dump, file], given)
+def _fits(file: DumpEvidence, dump: DumpEvidence, given: DialectOptions) -> bool:
+    alone, together = _certain_dialect([dump], given), _certain_dialect([dump, file], given)
     if alone is None or together is None or alone.has_quotes != together.has_quotes:
         return False
     # `INTO OUTFILE` with quotes encloses every text.
-    return not (alone.has_quotes and file.bare_escape) or _evident([file], given) is not None
+    return not (alone.has_quotes and file.bare_escape) or _certain_dialect([file], given) is not None
 
 
-def _first(files: Sequence[Signs], line_of: Callable[[Signs], int]) -> str:
+def _first(files: Sequence[DumpEvidence], line_of: Callable[[DumpEvidence], int]) -> str:
     """Return the first place with a sign, or an empty text."""
     return next((file.place(line_of(file)) for file in files if line_of(file)), "")
 
 
-def _named_dump(delimiter: str, given: Given) -> Dialect:
+def _named_dump(delimiter: str, given: DialectOptions) -> Dialect:
     null = NULL if given.null is None else given.null
     return Dialect(delimiter, False, given.escapes != "none", null, is_null_assumed=given.null is None)
 
 
-def _with_escapes(files: Sequence[Signs], given: Given) -> Dialect:
+def _with_escapes(files: Sequence[DumpEvidence], given: DialectOptions) -> Dialect:
     delimiter, quoted = files[0].delimiter, _first(files, lambda file: file.quoted or file.opened)
     if given.format != "csv":
         if quoted and (delimiter == "\t" or any(file.bare_escape for file in files)):
@@ -150,23 +150,23 @@ def _with_escapes(files: Sequence[Signs], given: Given) -> Dialect:
     return _outfile(files, given)
 
 
-def _outfile(files: Sequence[Signs], given: Given) -> Dialect:
+def _outfile(files: Sequence[DumpEvidence], given: DialectOptions) -> Dialect:
     null = given.null
     if null is None and any(file.null for file in files):
         null = NULL
     return Dialect(files[0].delimiter, True, True, null)
 
 
-def _fit_outfile(files: Sequence[Signs]) -> bool:
+def _fit_outfile(files: Sequence[DumpEvidence]) -> bool:
     return not any(file.foreign or file.unlike_outfile for file in files)
 
 
-def _fit_tabs(files: Sequence[Signs]) -> bool:
+def _fit_tabs(files: Sequence[DumpEvidence]) -> bool:
     is_excluded = any(file.foreign or file.escaped_quote or file.has_quoted_header for file in files)
     return files[0].delimiter == "\t" and not is_excluded
 
 
-def _detected(files: Sequence[Signs], given: Given, note: Note) -> Dialect | None:
+def _detected(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) -> Dialect | None:
     has_null = given.null in (None, NULL) and any(file.null for file in files)
     if _fit_tabs(files):
         return _text_dump(files, given, note) if has_null else None
@@ -182,7 +182,7 @@ def _detected(files: Sequence[Signs], given: Given, note: Note) -> Dialect | Non
     return None
 
 
-def _text_dump(files: Sequence[Signs], given: Given, note: Note) -> Dialect | None:
+def _text_dump(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) -> Dialect | None:
     quoted = _first(files, lambda file: file.quoted)
     if not quoted:
         subject = "the file is" if len(files) == 1 else "the files are"
@@ -198,7 +198,7 @@ def _text_dump(files: Sequence[Signs], given: Given, note: Note) -> Dialect | No
     return None
 
 
-def doubt_about(files: Sequence[Signs], given: Given, *, is_stream: bool = False) -> str | None:
+def ambiguity_note(files: Sequence[DumpEvidence], given: DialectOptions, *, is_stream: bool = False) -> str | None:
     """Return a note if files that are read as plain CSV would have other values as dumps."""
     if any(file.foreign for file in files):
         return None
@@ -206,7 +206,7 @@ def doubt_about(files: Sequence[Signs], given: Given, *, is_stream: bool = False
     if _fit_tabs(files) and has_null and not is_stream:
         # `_text_dump` has spoken of these.
         return None
-    if place := _first(files, lambda file: _unquoted_doubt(file, given)):
+    if place := _first(files, lambda file: _first_dump_like_line(file, given)):
         advice = _advice_for_dump(files, given)
         doubt = f"{place} is read as CSV, without unescaping"
         return f"{doubt}: if this is the text dump of a database, {advice}; {_AS_IT_IS}"
@@ -217,7 +217,7 @@ def doubt_about(files: Sequence[Signs], given: Given, *, is_stream: bool = False
     return None
 
 
-def _unquoted_doubt(file: Signs, given: Given) -> int:
+def _first_dump_like_line(file: DumpEvidence, given: DialectOptions) -> int:
     """Return the first line that suggests a dump without quotes."""
     if _fit_tabs([file]):
         # Quoted cells are usual in CSV, unless the user expects the null of a dump.
@@ -229,7 +229,7 @@ def _unquoted_doubt(file: Signs, given: Given) -> int:
     return file.bare_escape if is_likely and not file.escaped_quote and not file.has_quoted_header else 0
 
 
-def _advice_for_dump(files: Sequence[Signs], given: Given) -> str:
+def _advice_for_dump(files: Sequence[DumpEvidence], given: DialectOptions) -> str:
     advice = "pass format='dump'"
     if files[0].delimiter != "\t":
         advice += f" and pass delimiter={files[0].delimiter!r}"

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from pytikv.files.csv_rows import BadRow, Note, Piece, QuotedText
+from pytikv.files.csv_rows import BadRow, Chunk, Note, QuotedText
 
 _FORMULA: Final = re.compile(r"\s*[=+\-@]")
 _NUMBER: Final = re.compile(r"[+-](?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
@@ -24,7 +24,7 @@ def is_formula(text: str) -> bool:
     return _FORMULA.match(text) is not None and _NUMBER.fullmatch(text) is None
 
 
-def marked(text: str) -> str:
+def escape_formula(text: str) -> str:
     """Return a text that no spreadsheet runs.
 
     >>> [marked(text) for text in ("=A1", "'=A1", "'t Hooft", "-5")]
@@ -33,7 +33,7 @@ def marked(text: str) -> str:
     return "'" + text if is_formula(text.lstrip("'")) else text
 
 
-def escaped(text: str) -> str:
+def hex_escape_formula(text: str) -> str:
     r"""Like `marked`, for a result of `escape`. It needs no undoing beyond `unescape`.
 
     >>> print(escaped("=A1"))
@@ -42,21 +42,21 @@ def escaped(text: str) -> str:
     return f"\\x{ord(text[0]):02x}{text[1:]}" if is_formula(text) else text
 
 
-def without_marks(pieces: Iterable[Piece | BadRow], nulls: frozenset[str], note: Note) -> Iterator[Piece | BadRow]:
+def unescape_formulas(chunks: Iterable[Chunk | BadRow], nulls: frozenset[str], note: Note) -> Iterator[Chunk | BadRow]:
     """Undo `marked` in the records of a file, and report the first such line. A marked text is none of the `nulls`."""
     is_reported = False
-    for piece in pieces:
-        if not isinstance(piece, BadRow) and "'" in "".join(map("".join, piece[1])):
-            for line, cells in zip(*piece, strict=True):
-                plain = [_unmarked(cell, nulls) if cell[:1] == "'" else cell for cell in cells]
+    for chunk in chunks:
+        if not isinstance(chunk, BadRow) and "'" in "".join(map("".join, chunk[1])):
+            for line, cells in zip(*chunk, strict=True):
+                plain = [_unescape_formula(cell, nulls) if cell[:1] == "'" else cell for cell in cells]
                 if not is_reported and plain != cells:
                     note(f"from line {line} on, an apostrophe before a formula is removed: {_TO_KEEP}")
                     is_reported = True
                 cells[:] = plain
-        yield piece
+        yield chunk
 
 
-def _unmarked(cell: str, nulls: frozenset[str]) -> str:
+def _unescape_formula(cell: str, nulls: frozenset[str]) -> str:
     is_null = type(cell) is str and cell in nulls
     if is_null or not is_formula(cell.lstrip("'")):
         return cell

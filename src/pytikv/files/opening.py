@@ -23,7 +23,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import bounded_lines
 
 _FORMATS: Final = {".csv": "csv", ".tsv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "jsonl"}
-_PIECE_BYTES: Final = 1 << 17
+_CHUNK_BYTES: Final = 1 << 17
 _UTF_8: Final = "utf-8-sig"
 
 
@@ -115,9 +115,9 @@ def _stream(name: str) -> tuple[BinaryIO, Callable[[], None]]:
 def _has_escaped_quote(text: io.TextIOWrapper) -> bool:
     """Decode a whole text, and return True if it contains a backslash before a quote."""
     is_found, last = False, ""
-    while piece := text.read(_PIECE_BYTES):
-        is_found = is_found or '\\"' in last + piece
-        last = piece[-1]
+    while chunk := text.read(_CHUNK_BYTES):
+        is_found = is_found or '\\"' in last + chunk
+        last = chunk[-1]
     return is_found
 
 
@@ -139,13 +139,13 @@ class _Checked(io.RawIOBase):
 
 
 def _checked(data: Any, name: str) -> BinaryIO:
-    return cast("BinaryIO", io.BufferedReader(_Checked(data, name), _PIECE_BYTES))
+    return cast("BinaryIO", io.BufferedReader(_Checked(data, name), _CHUNK_BYTES))
 
 
 @contextlib.contextmanager
 def _unpacked(name: str) -> Iterator[tuple[BinaryIO, BinaryIO, str]]:
     """Open a file and decompress it. Yield the file on disk, its data and the name of the data."""
-    with Path(name).open("rb", _PIECE_BYTES) as raw:
+    with Path(name).open("rb", _CHUNK_BYTES) as raw:
         if name.lower().endswith(".gz"):
             with gzip.GzipFile(fileobj=raw) as data:
                 yield raw, _checked(data, name), name

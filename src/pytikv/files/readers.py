@@ -22,40 +22,40 @@ from typing import Any, Final, NamedTuple, TextIO
 
 from pytikv.errors import InvalidArgument
 from pytikv.files.cells import cell_text, check_digits
-from pytikv.files.csv_head import (
+from pytikv.files.csv_layout import (
     DELIMITERS,
-    Head,
-    Wanted,
-    find_head,
-    head_of_columns,
+    CsvLayout,
+    ExpectedColumns,
+    check_rows_above_header,
+    detect_layout,
+    join_names,
+    layout_without_header,
     match_names,
     noting_stray_quotes,
-    rows_above,
-    some_of,
     without_separator_lines,
     without_unexpected_header,
 )
 from pytikv.files.csv_rows import (
     MAX_ROW_CHARS,
     BadRow,
+    Chunk,
     CsvRecords,
-    Header,
+    HeaderMatcher,
     Note,
-    Piece,
     allow_large_cells,
     bounded_lines,
     escapes_by_backslash,
     first_lines,
     is_blank,
-    refusing,
     too_long,
+    with_bad_rows,
 )
-from pytikv.files.formulas import without_marks
+from pytikv.files.formulas import unescape_formulas
 from pytikv.files.opening import Source, guess_format, open_source
 from pytikv.files.template import DECODERS, ENCODED_AS, EXPIRES, compile_spec, json_object, spec_columns
 from pytikv.files.workbooks import Sheet
 
-__all__ = ["BadRow", "Row", "RowSource", "Source", "guess_format", "open_source", "read_rows", "sheet_rows"]
+__all__ = ["BadRow", "PairOptions", "Row", "Source", "guess_format", "open_source", "read_rows", "sheet_rows"]
 
 _SAMPLE_LINES: Final = 200
 _UNIX_TIME: Final = re.compile(r"[1-9][0-9]{0,19}")
@@ -72,7 +72,7 @@ class Row(NamedTuple):
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class RowSource:
+class PairOptions:
     """How to turn records into rows.
 
     `key` and `value` are field specs (see `template`). `whole_row` stores the whole row as a JSON object instead of
@@ -97,14 +97,14 @@ class RowSource:
         exported = self.key == "key" and self.value == "value" and not self.whole_row
         return self.encoding or ("escaped" if exported else "text")
 
-    def wanted(self) -> Wanted:
+    def wanted(self) -> ExpectedColumns:
         """Return the columns that the field specs use."""
         specs = [self.key] if self.whole_row else [self.key, self.value]
         names = tuple({column: None for spec in specs for column in spec_columns(spec)})
-        return Wanted(names, names)
+        return ExpectedColumns(names, names)
 
 
-def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None) -> Iterator[Row | BadRow]:
+def read_rows(opened: Source, source: PairOptions, note: Note = lambda text: None) -> Iterator[Row | BadRow]:
     """Yield a `Row` or a `BadRow` for each record. Raises InvalidArgument immediately if columns are missing.
 
     `note` receives remarks about how the file is read.
@@ -113,18 +113,18 @@ def read_rows(opened: Source, source: RowSource, note: Note = lambda text: None)
         return _json_rows(opened.text, source, note)
     null = opened.null
     nulls = frozenset[str]() if null is None else frozenset((null,))
-    head, pieces = read_csv(opened, source.wanted(), note, source.delimiter, source.columns, nulls)
+    head, chunks = read_csv(opened, source.wanted(), note, source.delimiter, source.columns, nulls)
     if source.spreadsheet and source.text_encoding != "escaped" and opened.delimiter is None:
-        pieces = without_marks(pieces, nulls, note)
-    return _csv_rows(head, pieces, source, null, note)
+        chunks = unescape_formulas(chunks, nulls, note)
+    return _csv_rows(head, chunks, source, null, note)
 
 
-def sheet_rows(sheet: Sheet, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
+def sheet_rows(sheet: Sheet, source: PairOptions, note: Note) -> Iterator[Row | BadRow]:
     """Like `read_rows`, for a sheet. Its cells become texts; see `cell_text`."""
     return _csv_rows(sheet.head, _sheet_texts(sheet, source), source, None, note)
 
 
-def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
+def _sheet_texts(sheet: Sheet, source: PairOptions) -> Iterator[Chunk | BadRow]:
     head, in_key = sheet.head, spec_columns(source.key)
     used = set(filter(None, head.columns) if source.whole_row else (*source.wanted().known, EXPIRES, ENCODED_AS))
 
@@ -136,18 +136,18 @@ def _sheet_texts(sheet: Sheet, source: RowSource) -> Iterator[Piece | BadRow]:
         except ValueError as error:
             raise ValueError(f"column {name!r}: {error}") from None
 
-    for piece in sheet.pieces():
-        if isinstance(piece, BadRow):
-            yield piece
+    for chunk in sheet.chunks():
+        if isinstance(chunk, BadRow):
+            yield chunk
             continue
-        for line, cells in zip(*piece, strict=True):
+        for line, cells in zip(*chunk, strict=True):
             try:
                 yield (line,), (list(map(text_of, head.columns, cells)),)
             except ValueError as error:
                 yield BadRow(line, str(error))
 
 
-class EmptyCells:
+class EmptyKeyCells:
     """Reports columns that are empty in some rows and a part of the key. Such rows are written all the same."""
 
     def __init__(self, columns: Iterable[str], note: Note) -> None:
@@ -166,15 +166,15 @@ class EmptyCells:
             if count > 1:
                 self._note(f"column {column!r} of the key is empty in {count:,} rows")
 
-    def watched(self, head: Head, pieces: Iterable[Any]) -> Iterator[Any]:
+    def watched(self, head: CsvLayout, chunks: Iterable[Any]) -> Iterator[Any]:
         """Yield the records of a file, and report their empty cells."""
         columns = [(at, name) for at, name in enumerate(head.columns) if name in self.counts]
-        for piece in pieces:
-            if not isinstance(piece, BadRow):
+        for chunk in chunks:
+            if not isinstance(chunk, BadRow):
                 for at, name in columns:
-                    for line in [line for line, cells in zip(*piece, strict=True) if cells[at] == ""]:
+                    for line in [line for line, cells in zip(*chunk, strict=True) if cells[at] == ""]:
                         self.found(name, line)
-            yield piece
+            yield chunk
         self.finish()
 
 
@@ -192,15 +192,15 @@ def _is_export(columns: Collection[str]) -> bool:
     return "key" in columns and "value" in columns
 
 
-def _check_encoding(cell: object, source: RowSource) -> None:
+def _check_encoding(cell: object, source: PairOptions) -> None:
     """Raise ValueError if the column `ENCODED_AS` names another encoding, unless the cells are wanted as text."""
     if source.encoding != "text" and cell != source.text_encoding and isinstance(cell, str) and cell in DECODERS:
         raise ValueError(f"the row was exported with --encoding {cell}: pass that option here too")
 
 
-def _empty_cells(source: RowSource, note: Note) -> EmptyCells:
+def _empty_cells(source: PairOptions, note: Note) -> EmptyKeyCells:
     columns = spec_columns(source.key)
-    return EmptyCells([] if columns == [source.key] else columns, note)  # the store refuses an empty key
+    return EmptyKeyCells([] if columns == [source.key] else columns, note)  # the store refuses an empty key
 
 
 # --- CSV --------------------------------------------------------------------------------------------------------------
@@ -208,14 +208,14 @@ def _empty_cells(source: RowSource, note: Note) -> EmptyCells:
 
 def read_csv(
     opened: Source,
-    wanted: Wanted,
+    wanted: ExpectedColumns,
     note: Note,
     delimiter: str | None,
     columns: Sequence[str] | None,
     nulls: frozenset[str],
     optional: Collection[str] = (),
     after_line: int = 0,
-) -> tuple[Head, Iterator[Piece | BadRow]]:
+) -> tuple[CsvLayout, Iterator[Chunk | BadRow]]:
     """Return the header and the records of a CSV file.
 
     `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
@@ -240,36 +240,36 @@ def read_csv(
         is_padded=head.is_padded,
         nulls=nulls,
         is_pipe=opened.again is None,
-        header=Header(head.names, head.quotes),
+        header=HeaderMatcher(head.names, head.quotes),
     )
-    pieces = without_separator_lines(records.pieces(), "".join(sample[:1]))
+    chunks = without_separator_lines(records.chunks(), "".join(sample[:1]))
     if columns and not after_line:
-        pieces = without_unexpected_header(pieces, columns)
+        chunks = without_unexpected_header(chunks, columns)
     # The quotes in a converted dump are our own.
     if opened.delimiter is None:
-        pieces = noting_stray_quotes(pieces, head.delimiter, note)
+        chunks = noting_stray_quotes(chunks, head.delimiter, note)
     if opened.is_null_assumed:
-        pieces = _noting_null_word(pieces, note)
-    return head, pieces
+        chunks = _noting_null_word(chunks, note)
+    return head, chunks
 
 
-def _noting_null_word(pieces: Iterator[Piece | BadRow], note: Note) -> Iterator[Piece | BadRow]:
+def _noting_null_word(chunks: Iterator[Chunk | BadRow], note: Note) -> Iterator[Chunk | BadRow]:
     r"""Yield the records of a dump, and report the word NULL unless `\N` has shown how the dump writes null."""
-    for piece in pieces:
-        rows = () if isinstance(piece, BadRow) else piece[1]
+    for chunk in chunks:
+        rows = () if isinstance(chunk, BadRow) else chunk[1]
         has_null = any(cell == r"\N" and type(cell) is str for cells in rows if r"\N" in cells for cell in cells)
         has_word = any("NULL" in cells for cells in rows)
         if has_word and not has_null:
             note("NULL is read as a text: if it means null, as in the output of mysql -B, pass null='NULL'")
-        yield piece
+        yield chunk
         if has_null or has_word:
             break
-    yield from pieces
+    yield from chunks
 
 
 def _head(
-    sample: list[str], opened: Source, wanted: Wanted, delimiter: str | None, columns: Sequence[str] | None
-) -> Head:
+    sample: list[str], opened: Source, wanted: ExpectedColumns, delimiter: str | None, columns: Sequence[str] | None
+) -> CsvLayout:
     delimiters: Sequence[str] = DELIMITERS
     if delimiter:
         delimiters = (delimiter,)
@@ -278,13 +278,13 @@ def _head(
     allow_large_cells()
     try:
         if columns:
-            return head_of_columns(sample, columns, delimiters)
-        return find_head(sample, wanted, delimiters)
+            return layout_without_header(sample, columns, delimiters)
+        return detect_layout(sample, wanted, delimiters)
     except csv.Error as error:
         raise InvalidArgument(f"the first lines cannot be read as CSV: {error}") from None
 
 
-def _escapes_by_backslash(opened: Source, sample: list[str], head: Head) -> bool:
+def _escapes_by_backslash(opened: Source, sample: list[str], head: CsvLayout) -> bool:
     if opened.again is None:
         return escapes_by_backslash(sample[head.lines :], head.delimiter, len(head.names))
     with contextlib.closing(opened.again()) as other:
@@ -292,7 +292,7 @@ def _escapes_by_backslash(opened: Source, sample: list[str], head: Head) -> bool
 
 
 def _csv_rows(
-    head: Head, pieces: Iterable[Piece | BadRow], source: RowSource, null: str | None, note: Note
+    head: CsvLayout, chunks: Iterable[Chunk | BadRow], source: PairOptions, null: str | None, note: Note
 ) -> Iterator[Row | BadRow]:
     # This is no generator itself, so that a missing column is refused at once.
     key_of = compile_spec(source.key, head.columns, null)
@@ -301,19 +301,19 @@ def _csv_rows(
     special = {name: at for at, name in enumerate(head.columns)} if _is_export(head.columns) else {}
     expires_at = special.get(EXPIRES) if source.with_expiry else None
     encoding_at = special.get(ENCODED_AS)
-    pieces = itertools.chain(rows_above(head, note), pieces)
+    chunks = itertools.chain(check_rows_above_header(head, note), chunks)
     in_key = [head.columns.index(name) for name in spec_columns(source.key)]
 
-    def empty_keys(piece: Piece) -> list[int]:
-        doubtful = [at for at, cells in enumerate(piece[1]) if not cells[in_key[0]]] if in_key else []
-        return [at for at in doubtful if all(is_blank(piece[1][at][column]) for column in in_key)]
+    def empty_keys(chunk: Chunk) -> list[int]:
+        doubtful = [at for at, cells in enumerate(chunk[1]) if not cells[in_key[0]]] if in_key else []
+        return [at for at in doubtful if all(is_blank(chunk[1][at][column]) for column in in_key)]
 
     def rows() -> Iterator[Row | BadRow]:
-        for piece in _empty_cells(source, note).watched(head, refusing(pieces, empty_keys, EMPTY_KEY)):
-            if isinstance(piece, BadRow):
-                yield piece
+        for chunk in _empty_cells(source, note).watched(head, with_bad_rows(chunks, empty_keys, EMPTY_KEY)):
+            if isinstance(chunk, BadRow):
+                yield chunk
                 continue
-            for line, cells in zip(*piece, strict=True):
+            for line, cells in zip(*chunk, strict=True):
                 try:
                     if encoding_at is not None:
                         _check_encoding(cells[encoding_at], source)
@@ -328,7 +328,7 @@ def _csv_rows(
 # --- JSON -------------------------------------------------------------------------------------------------------------
 
 
-def _json_rows(text: TextIO, source: RowSource, note: Note) -> Iterator[Row | BadRow]:
+def _json_rows(text: TextIO, source: PairOptions, note: Note) -> Iterator[Row | BadRow]:
     decode = DECODERS[source.text_encoding]
     empty = _empty_cells(source, note)
     key_of = _member_spec(source.key, nested=False)
@@ -367,7 +367,7 @@ def _member_text(row: dict[str, Any], name: str, nested: bool) -> str:
     if name not in row:
         (name,) = match_names([name], tuple(row))
     if name not in row:
-        raise ValueError(f"no member {name!r}; the members are: {some_of(list(row))}")
+        raise ValueError(f"no member {name!r}; the members are: {join_names(list(row))}")
     member = plain_member(row[name])
     if isinstance(member, str):
         return member
@@ -383,7 +383,7 @@ def _member_text(row: dict[str, Any], name: str, nested: bool) -> str:
 # lines are not parsed here. In the other formats, one object at a time is in memory, and a syntax error ends the
 # reading: after it, nothing tells a row from an object within a row.
 
-_PIECE_CHARS: Final = 1 << 16
+_CHUNK_CHARS: Final = 1 << 16
 _TAIL: Final = 12  # an incomplete literal or escape is reported up to this many characters before the end
 _GAP: Final = re.compile(r"[\s,\]]*(?:\[[\s,\]]*)?")  # between objects, including the brackets of the array
 _SPACE: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")|\s+', re.DOTALL)
@@ -411,7 +411,7 @@ def read_objects(text: TextIO) -> Iterator[Found]:
 def _first_line(text: TextIO) -> tuple[int, str]:
     """Return the first line that is not blank, with its number. Of an array or a very long line, only the start."""
     line = 1
-    while (start := text.readline(_PIECE_CHARS)).isspace():
+    while (start := text.readline(_CHUNK_CHARS)).isspace():
         line += start.endswith(("\n", "\r"))
     if start.endswith(("\n", "\r")) or start.lstrip().startswith("["):
         return line, start
@@ -461,12 +461,12 @@ class _Objects:
         left = self._buffer[self._at :]
         if len(left) > MAX_ROW_CHARS:
             raise too_long(f"the value at line {self._line}")
-        piece = self._text.read(min(max(_PIECE_CHARS, len(left)), MAX_ROW_CHARS + 1 - len(left)))
-        if piece:
+        chunk = self._text.read(min(max(_CHUNK_CHARS, len(left)), MAX_ROW_CHARS + 1 - len(left)))
+        if chunk:
             line_start = self._buffer.rfind("\n", 0, self._at) + 1
             self._column = self._at - line_start + (0 if line_start else self._column)
-            self._buffer, self._at = left + piece, 0
-        return bool(piece)
+            self._buffer, self._at = left + chunk, 0
+        return bool(chunk)
 
     def _skip_gap(self) -> bool:
         """Go to the next value. Return False at the end of the input."""
@@ -502,7 +502,7 @@ def explained(error: Exception) -> str:
 # --- values -----------------------------------------------------------------------------------------------------------
 
 
-class Digits(str):
+class JsonNumber(str):
     """A number as it is written in JSON text."""
 
     __slots__ = ()
@@ -514,7 +514,7 @@ def _refuse(constant: str) -> Any:
 
 def read_json(record: str) -> Any:
     """Parse JSON. Numbers with a fraction or an exponent become `Digits`. Raises ValueError."""
-    return json.loads(record, parse_float=Digits, parse_constant=_refuse)
+    return json.loads(record, parse_float=JsonNumber, parse_constant=_refuse)
 
 
 def compact_json(record: str) -> str:
@@ -524,7 +524,7 @@ def compact_json(record: str) -> str:
 
 def json_text(value: Any) -> str:
     """Return compact JSON for a result of `read_json`."""
-    if isinstance(value, Digits):
+    if isinstance(value, JsonNumber):
         return str(value)
     if isinstance(value, dict):
         return "{" + ",".join(f"{json_text(name)}:{json_text(member)}" for name, member in value.items()) + "}"

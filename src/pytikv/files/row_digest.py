@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_rows import BadRow, Piece
+from pytikv.files.csv_rows import BadRow, Chunk
 
 T = TypeVar("T")
 
@@ -57,12 +57,12 @@ class RowDigest:
             yield row
         self._end()
 
-    def of_pieces(self, pieces: Iterable[Piece | BadRow], text: Callable[[Any], str]) -> Iterator[Piece | BadRow]:
+    def of_chunks(self, chunks: Iterable[Chunk | BadRow], text: Callable[[Any], str]) -> Iterator[Chunk | BadRow]:
         """Like `of_rows`, for records by the hundreds. `text` returns the cells of a record as one string."""
-        for piece in pieces:
-            texts = [""] if isinstance(piece, BadRow) else map(text, piece[1])
+        for chunk in chunks:
+            texts = [""] if isinstance(chunk, BadRow) else map(text, chunk[1])
             self._add([one.encode("utf-8", "surrogatepass") for one in texts])
-            yield piece
+            yield chunk
         self._end()
 
     def at(self, rows: int) -> list[int] | None:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_head import some_of
+from pytikv.files.csv_layout import join_names
 from pytikv.files.escape import escape, unescape
 
 Fields = Sequence[str]
@@ -91,7 +91,7 @@ def _index(name: str, columns: Sequence[str]) -> int:
         return columns.index(name)
     except ValueError:
         raise InvalidArgument(
-            f"no column {name!r}; the columns are: {some_of(columns)}. Select them with --key and --value"
+            f"no column {name!r}; the columns are: {join_names(columns)}. Select them with --key and --value"
         ) from None
 
 

@@ -15,32 +15,39 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.files.cells import LongNumber, cell_text, is_exact_integer, significant
-from pytikv.files.csv_head import MAX_ABOVE, Head, Wanted, head_of_rows, match_names, without_unexpected_header
-from pytikv.files.csv_rows import REORDERED_HEADER, REPEATED_HEADER, BadRow, Header, Note, Piece
+from pytikv.files.csv_layout import (
+    MAX_ABOVE,
+    CsvLayout,
+    ExpectedColumns,
+    detect_sheet_layout,
+    match_names,
+    without_unexpected_header,
+)
+from pytikv.files.csv_rows import REORDERED_HEADER, REPEATED_HEADER, BadRow, Chunk, HeaderMatcher, Note
 from pytikv.observe.redaction import quoting
 
 if TYPE_CHECKING:
-    from pytikv.files.misread.values import Corrections
+    from pytikv.files.cell_fixes.values import Corrections
 
 
-_PIECE_ROWS: Final = 256
+_CHUNK_ROWS: Final = 256
 _SIXTEEN_DIGITS: Final = 10**15
 _WITHOUT_CENTS: Final = 10**13
 """From here on, 15 digits do not reach to the second decimal."""
 
 
-def _refusing_headers(pieces: Iterator[Piece | BadRow], header: Header) -> Iterator[Piece | BadRow]:
+def _refusing_headers(chunks: Iterator[Chunk | BadRow], header: HeaderMatcher) -> Iterator[Chunk | BadRow]:
     """Yield a `BadRow` for each further header, and the rows below it with the columns in the order of the first."""
 
     def is_header(cells: Sequence[Any]) -> bool:
         return all(type(cell) is str for cell in cells) and header.is_spelled_by(cells)
 
     order = None
-    for piece in pieces:
-        if isinstance(piece, BadRow) or not (order or any(map(is_header, piece[1]))):
-            yield piece
+    for chunk in chunks:
+        if isinstance(chunk, BadRow) or not (order or any(map(is_header, chunk[1]))):
+            yield chunk
             continue
-        for line, cells in zip(*piece, strict=True):
+        for line, cells in zip(*chunk, strict=True):
             if is_header(cells):
                 order = header.order_of(cells, line)
                 yield BadRow(line, REORDERED_HEADER if order else REPEATED_HEADER)
@@ -51,7 +58,7 @@ def _refusing_headers(pieces: Iterator[Piece | BadRow], header: Header) -> Itera
 class Sheet:
     """The header and the records of a sheet. `size_bytes` is the size of its file."""
 
-    def __init__(self, cells: Any, head: Head, corrections: Corrections, size_bytes: int, note: Note) -> None:
+    def __init__(self, cells: Any, head: CsvLayout, corrections: Corrections, size_bytes: int, note: Note) -> None:
         self.head = head
         self.size_bytes = size_bytes
         self._cells = cells
@@ -64,17 +71,17 @@ class Sheet:
         """Return the share of `size_bytes` that stands for the rows that were read."""
         return int(self.size_bytes * self._line // (self._cells.end[0] + 1))
 
-    def pieces(self) -> Iterator[Piece | BadRow]:
+    def chunks(self) -> Iterator[Chunk | BadRow]:
         """Yield the records by the hundreds: their lines and their typed cells. Empty rows are left out."""
-        pieces = self._pieces() if self.head.lines else without_unexpected_header(self._pieces(), self.head.names)
-        return _refusing_headers(pieces, Header(self.head.names))
+        chunks = self._chunks() if self.head.lines else without_unexpected_header(self._chunks(), self.head.names)
+        return _refusing_headers(chunks, HeaderMatcher(self.head.names))
 
-    def _pieces(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
+    def _chunks(self) -> Iterator[tuple[Sequence[int], Sequence[list[Any]]]]:
         rows = (row for row in _rows(self._cells, self._corrections) if row[0] > self.head.lines)
         missing = [""] * (len(self.head.names) - self._cells.width)
-        while piece := list(itertools.islice(rows, _PIECE_ROWS)):
-            self._line = piece[-1][0]
-            yield [line for line, _ in piece], [[*map(self._value, cells), *missing] for _, cells in piece]
+        while chunk := list(itertools.islice(rows, _CHUNK_ROWS)):
+            self._line = chunk[-1][0]
+            yield [line for line, _ in chunk], [[*map(self._value, cells), *missing] for _, cells in chunk]
 
     def _value(self, cell: Any) -> Any:
         if type(cell) is float:
@@ -102,14 +109,14 @@ class Sheet:
 
 
 def read_sheet(
-    name: str, format: str, wanted: Wanted, note: Note, *, sheet: str | None, columns: Sequence[str] | None
+    name: str, format: str, wanted: ExpectedColumns, note: Note, *, sheet: str | None, columns: Sequence[str] | None
 ) -> Sheet:
     """Read a sheet, given by its name or its number from 1. None: the only visible sheet with the needed columns.
 
     `columns`: names for a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
     """
-    from pytikv.files.misread import ods, xls, xlsb, xlsx
-    from pytikv.files.misread.values import Corrections
+    from pytikv.files.cell_fixes import ods, xls, xlsb, xlsx
+    from pytikv.files.cell_fixes.values import Corrections
 
     try:
         import python_calamine as library
@@ -132,11 +139,11 @@ def read_sheet(
         cells = _only_sheet(map(book.get_sheet_by_name, names), wanted, columns, note)
         corrections = Corrections(finder.find(file, cells))
     if columns:
-        head = Head("", tuple(columns), tuple(columns))
+        head = CsvLayout("", tuple(columns), tuple(columns))
         if cells.width > len(columns):
             raise InvalidArgument(f"sheet {cells.name!r} has {cells.width} columns, but {len(columns)} are named")
     else:
-        head = head_of_rows(_texts(cells), wanted)
+        head = detect_sheet_layout(_texts(cells), wanted)
     return Sheet(cells, head, corrections, path.stat().st_size, note)
 
 
@@ -164,7 +171,7 @@ def _named(names: Sequence[str], sheet: str) -> str:
     raise InvalidArgument(f"no sheet {sheet!r}; the sheets are: {', '.join(names)}")
 
 
-def _only_sheet(sheets: Iterator[Any], wanted: Wanted, columns: Sequence[str] | None, note: Note) -> Any:
+def _only_sheet(sheets: Iterator[Any], wanted: ExpectedColumns, columns: Sequence[str] | None, note: Note) -> Any:
     """Return the sheet with the needed columns. If none has them, return the first, so that the caller can say so."""
     filled = [one for one in sheets if one.start is not None]
     if not filled:
@@ -183,7 +190,7 @@ def _only_sheet(sheets: Iterator[Any], wanted: Wanted, columns: Sequence[str] | 
     return chosen
 
 
-def _has_header(cells: Any, wanted: Wanted) -> bool:
+def _has_header(cells: Any, wanted: ExpectedColumns) -> bool:
     return any(wanted.is_met_by(wanted.header_of(row)) for _, row in _texts(cells))
 
 

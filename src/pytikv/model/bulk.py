@@ -61,17 +61,22 @@ from pytikv.jobs.arguments import check_rate
 from pytikv.jobs.fence import read_fence
 from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import read_only
-from pytikv.model.formats.conversion.releases import Allowed
+from pytikv.model.formats.conversion.field_mapping import Allowed
 from pytikv.model.formats.sources.file_sets import PartReader, find_files
-from pytikv.model.formats.sources.row_source import Reading, RowStream, row_source
+from pytikv.model.formats.sources.row_source import FileOptions, RowStream, row_source
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.table import ReflectedTable, Table
-from pytikv.model.transfer.load.load_ledger import LoadLedger, LoadTerms, load_label, parts_in
-from pytikv.model.transfer.load.load_options import Load, LoadOptions
+from pytikv.model.transfer.load.load_ledger import LoadLedger, ResumeConditions, load_label, parts_in
+from pytikv.model.transfer.load.load_options import LoadContext, LoadOptions
 from pytikv.model.transfer.load.load_report import LoadReport, OnLoad, Refused, warn_of
 from pytikv.model.transfer.load.loader import Loader
-from pytikv.model.transfer.load.parallel_load import ParallelLoad, refuse_order, stored_state, surveyed_by_workers
-from pytikv.model.transfer.load.part_stream import KeptStream, PartSource, PartStream
+from pytikv.model.transfer.load.parallel_load import (
+    ParallelLoad,
+    prescan_on_workers,
+    refuse_order_dependence,
+    stored_state,
+)
+from pytikv.model.transfer.load.part_stream import CheckpointedStream, PartSource, PartStream
 
 __all__ = ["LoadReport", "Refused", "load"]
 
@@ -214,7 +219,7 @@ def load(
         WorkerFailed: A worker has died.
         ConfigError: The format needs an extra that is not installed. An unreadable file raises OSError.
     """
-    reading = Reading(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
+    reading = FileOptions(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
     reading = reading if spreadsheet else reading._replace(spreadsheet=False)
     options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency, null)
     return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor, rate))
@@ -234,39 +239,39 @@ class _Course(NamedTuple):
         return None if self.checkpoint is None else Path(self.checkpoint)
 
 
-def _load(db: Any, table: Table[Any], rows: Any, reading: Reading, options: LoadOptions, course: _Course) -> Any:
+def _load(db: Any, table: Table[Any], rows: Any, reading: FileOptions, options: LoadOptions, course: _Course) -> Any:
     _check_arguments(db, table, rows, options.max_errors, course.split)
     check_rate(course.rate, "rows")
     report = LoadReport()
-    shared = Load(core_of(db), table, _checked(options), report, functools.partial(warn_of, report, table.name))
+    shared = LoadContext(core_of(db), table, _checked(options), report, functools.partial(warn_of, report, table.name))
     if course.executor is not None:
         return _load_in_parallel(db, shared, rows, reading, course)
     if _has_parts(rows, course.progress_file):
         return _load_files(db, shared, str(rows), reading, course)
 
-    source = row_source(shared.release, rows, reading)
+    source = row_source(shared.field_mapping, rows, reading)
 
-    async def resume(path: Path, terms: LoadTerms) -> KeptStream:
+    async def resume(path: Path, conditions: ResumeConditions) -> CheckpointedStream:
         parts = PartSource.of_stream(source)
-        ledger = LoadLedger(path, shared, source.name, terms)
-        return KeptStream(parts, ledger, await ledger.find(parts.parts, by_number=source.is_text), table.rows)
+        ledger = LoadLedger(path, shared, source.name, conditions)
+        return CheckpointedStream(parts, ledger, await ledger.find(parts.parts, by_number=source.is_text), table.rows)
 
     return _load_in_caller(db, shared, reading, course, source, resume)
 
 
-async def _read_terms(shared: Load, reading: Reading) -> LoadTerms:
+async def _resume_conditions(shared: LoadContext, reading: FileOptions) -> ResumeConditions:
     ts = int(await shared.db.current_timestamp())
     fence = await read_fence(shared.db, shared.scope, ts)
-    return LoadTerms.of(shared, reading, fence, ts)
+    return ResumeConditions.of(shared, reading, fence, ts)
 
 
 def _load_in_caller(
     db: Any,
-    shared: Load,
-    reading: Reading,
+    shared: LoadContext,
+    reading: FileOptions,
     course: _Course,
     source: RowStream,
-    resume: Callable[[Path, LoadTerms], Awaitable[KeptStream]],
+    resume: Callable[[Path, ResumeConditions], Awaitable[CheckpointedStream]],
     replaced_job: str = "",
 ) -> Any:
     """Load `source`, or with a progress file, what `resume` leaves of it."""
@@ -276,18 +281,18 @@ def _load_in_caller(
             await forget_job(shared.db, replaced_job)
         if course.progress_file is None:
             return Loader(shared, source, None, course.split, course.on_progress, course.rate)
-        terms = None
+        conditions = None
         try:
-            terms = await _read_terms(shared, reading)
-            state = await resume(course.progress_file, terms)
+            conditions = await _resume_conditions(shared, reading)
+            state = await resume(course.progress_file, conditions)
         except TikvError as error:
             # A progress file that does not fit is a wrong argument. Errors of the store belong in the report.
-            if terms is not None and isinstance(error, InvalidArgument):
+            if conditions is not None and isinstance(error, InvalidArgument):
                 raise
             shared.report.error = error
-            shared.ending.conclude()
+            shared.finisher.conclude()
             return None
-        return Loader(shared, state.source, state, course.split, course.on_progress, course.rate, terms.fence)
+        return Loader(shared, state.source, state, course.split, course.on_progress, course.rate, conditions.fence)
 
     async def run() -> LoadReport:
         loader = await prepare()
@@ -318,44 +323,44 @@ def _has_parts(rows: object, checkpoint: Path | None) -> bool:
     return os.path.isdir(rows) or (checkpoint is not None and os.path.isfile(rows))
 
 
-def _load_files(db: Any, shared: Load, name: str, reading: Reading, course: _Course) -> Any:
-    files, found = find_files(name, reading, shared.release)
-    reader, place = PartReader(files, shared.release), shared.table.schema.place
+def _load_files(db: Any, shared: LoadContext, name: str, reading: FileOptions, course: _Course) -> Any:
+    files, found = find_files(name, reading, shared.field_mapping)
+    reader, place = PartReader(files, shared.field_mapping), shared.table.schema.place
     label = load_label(place, files.top)
-    surveyed = reader.surveyed(reader.parts(found), parts_in(course.progress_file, label))
-    parts = PartSource.of_files(files, reader, surveyed, has_digest=files.is_continued_by_number)
+    prescanned = reader.prescanned(reader.parts(found), parts_in(course.progress_file, label))
+    parts = PartSource.of_files(files, reader, prescanned, has_digest=files.is_continued_by_number)
 
-    async def resume(path: Path, terms: LoadTerms) -> KeptStream:
-        ledger = LoadLedger(path, shared, files, terms)
+    async def resume(path: Path, conditions: ResumeConditions) -> CheckpointedStream:
+        ledger = LoadLedger(path, shared, files, conditions)
         earlier = await ledger.find(parts.parts, by_number=files.is_continued_by_number)
-        return KeptStream(parts, ledger, earlier, shared.table.rows)
+        return CheckpointedStream(parts, ledger, earlier, shared.table.rows)
 
     # This load takes the place of one that workers have left unfinished.
     replaced_job = label.name if files.is_folder else ""
     return _load_in_caller(db, shared, reading, course, PartStream(parts).source, resume, replaced_job)
 
 
-def _load_in_parallel(db: Any, shared: Load, rows: Any, reading: Reading, course: _Course) -> Any:
+def _load_in_parallel(db: Any, shared: LoadContext, rows: Any, reading: FileOptions, course: _Course) -> Any:
     if not isinstance(rows, (str, Path)) or str(rows) == "-" or (os.path.exists(rows) and not _is_stored(rows)):
         raise InvalidArgument("workers read the rows themselves, so their load needs a file or a folder")
-    refuse_order(shared)
-    files, found = find_files(str(rows), reading, shared.release)
-    new, label = PartReader(files, shared.release).parts(found), load_label(shared.table.schema.place, files.top)
+    refuse_order_dependence(shared)
+    files, found = find_files(str(rows), reading, shared.field_mapping)
+    new, label = PartReader(files, shared.field_mapping).parts(found), load_label(shared.table.schema.place, files.top)
 
     async def run(_: object) -> LoadReport:
         assert course.executor is not None
-        terms, ledger = await _read_terms(shared, reading), None
+        conditions, ledger = await _resume_conditions(shared, reading), None
         # A stored schema may have references that the class does not declare.
         await shared.table.rows.on(shared.db.snapshot())
-        refuse_order(shared)
+        refuse_order_dependence(shared)
         stored = await stored_state(await shared.db.snapshot(cache=False), label.name)
         earlier = parts_in(course.progress_file, label) if stored is None else stored.parts
-        parts = await surveyed_by_workers(shared, files, new, earlier, course.executor)
+        parts = await prescan_on_workers(shared, files, new, earlier, course.executor)
         if course.progress_file is not None:
-            ledger = LoadLedger(course.progress_file, shared, files, terms)
+            ledger = LoadLedger(course.progress_file, shared, files, conditions)
             await ledger.find(parts)
         job = ParallelLoad(
-            shared, terms, files, parts, ledger, course.executor, course.split, course.on_progress, course.rate
+            shared, conditions, files, parts, ledger, course.executor, course.split, course.on_progress, course.rate
         )
         return await job.run()
 

@@ -31,12 +31,12 @@ from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_writer import BY_NAME, delimiter_for
-from pytikv.files.dumper import names_folder
 from pytikv.files.formats import output_format
+from pytikv.files.raw_export import names_folder
 from pytikv.jobs.arguments import check_rate
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.table import Table
-from pytikv.model.transfer.export.export_steps import FileForm
+from pytikv.model.transfer.export.export_steps import FileFormat
 from pytikv.model.transfer.export.exporter import ExportReport, FileExport, OnExport, export_to_stdout
 
 __all__ = ["ExportReport", "export"]
@@ -130,7 +130,7 @@ def export(
         raise InvalidArgument(f"only Parquet has types of columns, not {chosen}")
     if executor is not None and name == "-":
         raise InvalidArgument("workers cannot write to standard output: name a file, or leave out executor")
-    form = FileForm(chosen, types, delimiter_for(name, delimiter), null, spreadsheet, name.lower().endswith(".gz"))
+    form = FileFormat(chosen, types, delimiter_for(name, delimiter), null, spreadsheet, name.lower().endswith(".gz"))
     if name == "-":
         files = form.text_files(table.rows)
         arguments = (table, files, ts, rate, on_progress)

@@ -22,10 +22,10 @@ from pytikv.files.cells import Code, LongNumber, Unreadable
 from pytikv.files.csv_rows import QuotedText
 from pytikv.model import RowError
 from pytikv.model.formats.conversion.json_objects import ObjectReader
-from pytikv.model.formats.conversion.members import renamer, unknown_members
-from pytikv.model.formats.conversion.notations import Form
-from pytikv.model.formats.conversion.read_back import ReadBack
-from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.nested_fields import renamer, unknown_members
+from pytikv.model.formats.conversion.notations import ValueFormat
+from pytikv.model.formats.conversion.record_converter import RecordConverter
+from pytikv.model.formats.conversion.round_trip import RoundTripCheck
 from pytikv.model.formats.conversion.typed_cells import typed_reader
 from pytikv.model.records.kinds import records_of
 from pytikv.proto import metapb_pb2 as metapb
@@ -53,11 +53,11 @@ class Loose(msgspec.Struct, tag="loose"):
 
 
 def of_struct(hint, *default, **options):
-    return TextRows(records_of(msgspec.defstruct("Row", [("value", hint, *default)]), "row"), **options)
+    return RecordConverter(records_of(msgspec.defstruct("Row", [("value", hint, *default)]), "row"), **options)
 
 
 def of_model(hint, default=..., **config):
-    return TextRows(records_of(pydantic.create_model("Row", __config__=config, value=(hint, default)), "row"))
+    return RecordConverter(records_of(pydantic.create_model("Row", __config__=config, value=(hint, default)), "row"))
 
 
 def check(read, given, expected):
@@ -155,13 +155,13 @@ def test_a_value_for_a_condition_has_the_type_of_a_models_field_or_property():
         @property
         def lasts(self) -> datetime.timedelta: ...
 
-    texts = TextRows(records_of(Row, "row"))
+    texts = RecordConverter(records_of(Row, "row"))
     assert texts.compared("path", "a") == pathlib.Path("a")
     assert [texts.compared("lasts", text) for text in ("60", "long")] == [datetime.timedelta(minutes=1), "long"]
 
 
 def test_texts_for_a_message():
-    texts = TextRows(records_of(metapb.Store, "store"))
+    texts = RecordConverter(records_of(metapb.Store, "store"))
     assert [texts.value("state", text) for text in (" OFFLINE", "2", "-1")] == [metapb.StoreState.Offline, 2, -1]
     assert texts.value("labels", ' [{"key": "a"}]')[0].key == "a"
     for name, words in [("state", "write one of UP, OFFLINE, .*or its number"), ("labels", "write it as JSON")]:
@@ -212,7 +212,7 @@ def test_typed_cells():
         (Decimal, LongNumber(0.1 + 0.2), Decimal("0.3")),
         (Any, Unreadable("#N/A", "no value"), Refused("#N/A: no value")),
     ]:
-        texts = of_struct(hint, form=Form(zone=datetime.UTC))
+        texts = of_struct(hint, form=ValueFormat(zone=datetime.UTC))
         check(typed_reader(texts, ["value"], {}, has_null_texts=True).one, [cell], expected)
 
 
@@ -266,7 +266,7 @@ def test_the_column_of_extra_members_fills_fields():
 def test_a_value_without_json_names_its_field():
     cls = dataclasses.make_dataclass("Row", [("id", int), ("value", Any)])
     with pytest.raises(RowError, match=r"field 'value' .* cannot be written as JSON"):
-        TextRows(records_of(cls, "row")).to_json(cls(1, object()))
+        RecordConverter(records_of(cls, "row")).to_json(cls(1, object()))
 
 
 def test_members_that_a_decoder_would_drop():
@@ -314,9 +314,11 @@ def test_the_name_of_one_field_may_be_the_stored_name_of_another():
     struct = msgspec.defstruct("Row", [("a", int), ("b", int)], rename={"a": "b", "b": "c"})
     model = pydantic.create_model("Row", a=(int, pydantic.Field(alias="b")), b=(int, pydantic.Field(alias="c")))
     for row in ({"a": 1, "b": 2}, {"b": 1, "c": 2}):
-        assert TextRows(records_of(struct, "row")).from_mapping(row) == struct(1, 2)
+        assert RecordConverter(records_of(struct, "row")).from_mapping(row) == struct(1, 2)
         for cls in (struct, model):
-            record = ObjectReader(TextRows(records_of(cls, "row")), pytest.fail)(msgspec.json.encode(row).decode())
+            record = ObjectReader(RecordConverter(records_of(cls, "row")), pytest.fail)(
+                msgspec.json.encode(row).decode()
+            )
             assert (record.a, record.b) == (1, 2)
 
 
@@ -331,7 +333,7 @@ def test_usual_rows_are_converted_at_once_in_any_order_of_columns():
     fields = [("a", int), ("b", list[int], dataclasses.field(default_factory=list)), ("c", float | None, 5.0)]
     for kw_only in (False, True):
         cls = dataclasses.make_dataclass("Row", fields, kw_only=kw_only)
-        texts = TextRows(records_of(cls, "row"))
+        texts = RecordConverter(records_of(cls, "row"))
         found = texts.columns(["c", "other", "a", "b"]).many([["", "x", "1", "[2]"], ["1,5", "x", "3", ""]])
         assert found == [cls(a=1, b=[2], c=None), cls(a=3, c=1.5)]
         assert texts.columns(["a", "c"]).many([["1", "2"]] * 2) == [cls(a=1, c=2)] * 2
@@ -340,12 +342,12 @@ def test_usual_rows_are_converted_at_once_in_any_order_of_columns():
 
 def test_a_column_is_read_with_the_constraints_and_the_form_of_its_cells():
     for hint, form, text, expected in [
-        (Annotated[int, msgspec.Meta(ge=1)], Form(), "0", None),
-        (Decimal, Form(","), "1.250", Decimal(1250)),
-        (datetime.datetime, Form(), "20260325120000", NOON),
-        (datetime.datetime, Form(zone=datetime.UTC), str(NOON), NOON.replace(tzinfo=datetime.UTC)),
-        (datetime.date, Form(zone=datetime.UTC), "2026-03-25", NOON.date()),
-        (list[Part], Form(), '[{"in_grams":2}]', [Part(2)]),
+        (Annotated[int, msgspec.Meta(ge=1)], ValueFormat(), "0", None),
+        (Decimal, ValueFormat(","), "1.250", Decimal(1250)),
+        (datetime.datetime, ValueFormat(), "20260325120000", NOON),
+        (datetime.datetime, ValueFormat(zone=datetime.UTC), str(NOON), NOON.replace(tzinfo=datetime.UTC)),
+        (datetime.date, ValueFormat(zone=datetime.UTC), "2026-03-25", NOON.date()),
+        (list[Part], ValueFormat(), '[{"in_grams":2}]', [Part(2)]),
     ]:
         found = of_struct(hint).columns(["value"], {"value": form}).many([[text]] * 2)
         assert (found and found[0].value) == expected, hint
@@ -353,7 +355,7 @@ def test_a_column_is_read_with_the_constraints_and_the_form_of_its_cells():
 
 def test_a_missing_column_is_named():
     with pytest.raises(InvalidArgument, match="needs the column 'a', but the columns are x, y:json:"):
-        TextRows(records_of(msgspec.defstruct("Row", ["a", "b"]), "row")).columns(["x", "", "y:json"])
+        RecordConverter(records_of(msgspec.defstruct("Row", ["a", "b"]), "row")).columns(["x", "", "y:json"])
     with pytest.raises(InvalidArgument, match="needs one of the columns value"):
         of_struct(int, 5).columns(["x"])
 
@@ -385,7 +387,7 @@ def test_a_model_gets_bytes_within_a_field_from_base64():
 
 
 def test_a_message_is_written_with_its_own_names_and_letters():
-    texts = TextRows(records_of(metapb.Store, "store"))
+    texts = RecordConverter(records_of(metapb.Store, "store"))
     assert texts.to_json(metapb.Store(git_hash="é")).decode() == '{"git_hash": "é"}'
     assert ObjectReader(texts, texts.note)('{"ID":1,"labels":null}') == metapb.Store(id=1)
     assert texts.header == texts.fields
@@ -407,7 +409,7 @@ def test_a_file_is_read_ahead_only_for_a_text_whose_form_is_open():
 def test_an_export_reads_back_one_row_of_plain_values_and_all_of_others():
     for hint, checked in [(int, 1), (Any, 3)]:
         records = of_struct(hint).records
-        rows, read_back = list(map(records.cls, range(3))), ReadBack(records, ["value"], "csv")
+        rows, read_back = list(map(records.cls, range(3))), RoundTripCheck(records, ["value"], "csv")
         assert read_back.sample(rows) == rows[:checked]
     read_back.check(rows[:2], [0, 1, 5], records.cls)
     with pytest.raises(RowError, match="key 2: 2 would be loaded as 5"):

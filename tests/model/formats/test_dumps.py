@@ -16,11 +16,11 @@ from hypothesis import strategies as st
 from pytikv import InvalidArgument, TransactionClient
 from pytikv.model import RowError, Table
 from pytikv.model.bulk import load
-from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.record_converter import RecordConverter
 from pytikv.model.formats.sources.file_sets import PartReader
-from pytikv.model.formats.sources.row_source import Reading, row_source
+from pytikv.model.formats.sources.row_source import FileOptions, row_source
 from pytikv.model.transfer.load import parallel_load
-from pytikv.model.transfer.load.load_options import release_of
+from pytikv.model.transfer.load.load_options import field_mapping_of
 from tests.support.executors import Elsewhere
 from tests.support.table_parts import record_access_of
 
@@ -65,7 +65,7 @@ TABLE = Table("dumped_note", Note, key="id")
 def read(path, table=TABLE, **options):
     """Return the records of a file, with the reason in place of a bad row, and its notes about escapes and null."""
     notes = []
-    with row_source(release_of(table, notes.append), path, Reading(**options)).open() as opened:
+    with row_source(field_mapping_of(table, notes.append), path, FileOptions(**options)).open() as opened:
         return [row[1] for row in opened.rows], " ".join(one for one in notes if re.search("dump|escap|null", one))
 
 
@@ -191,13 +191,13 @@ def test_bytea_intervals_and_arrays(db, kind, name):
 )
 def test_a_value_that_its_field_cannot_hold_is_refused(field, text):
     with pytest.raises(RowError, match=field):
-        TextRows(record_access_of(Table("typed", CLASSES["dataclass"], key="id"))).value(field, text)
+        RecordConverter(record_access_of(Table("typed", CLASSES["dataclass"], key="id"))).value(field, text)
 
 
 @pytest.mark.parametrize("hint", [list, list[int | str]])
 def test_an_array_needs_one_type_for_its_items(hint):
     cls = dataclasses.make_dataclass("Loose", [("id", int), ("items", hint)])
-    texts = TextRows(record_access_of(Table("loose", cls, key="id")))
+    texts = RecordConverter(record_access_of(Table("loose", cls, key="id")))
     assert texts.value("items", '[1,"2"]') == [1, "2"]
     with pytest.raises(RowError, match="one type for the items"):
         texts.value("items", "{1,2}")
@@ -233,7 +233,7 @@ def test_a_later_file_shows_how_an_ambiguous_one_is_written(db, notes, tmp_path,
 def test_workers_read_the_files_alike(new_place, notes, tmp_path, monkeypatch, is_large):
     if is_large:
         monkeypatch.setattr(parallel_load, "_CALLER_BYTES", 0)
-        monkeypatch.delattr(PartReader, "_surveyed_here")
+        monkeypatch.delattr(PartReader, "_prescan_here")
     write(tmp_path, "id\ttext\tprice\n1\ta\t1,250\n", "id\ttext\tprice\n2\t\\N\t2,5\n")
     with TransactionClient.connect(new_place("served v2").url) as db:
         load(db, notes, tmp_path, executor=Elsewhere())
@@ -285,5 +285,5 @@ def test_skipped_files_are_reported(db, notes, tmp_path):
 
 def test_a_stored_load_of_version_0_4_0_keeps_its_identity():
     names = ["format", "delimiter", "columns", "null", "encoding", "decimal", "date_format", "time_zone", "sheet"]
-    assert repr(Reading()) == f"Reading({', '.join(f'{name}=None' for name in names)})"
-    assert repr(Reading(escapes="none")) != repr(Reading())
+    assert repr(FileOptions()) == f"Reading({', '.join(f'{name}=None' for name in names)})"
+    assert repr(FileOptions(escapes="none")) != repr(FileOptions())

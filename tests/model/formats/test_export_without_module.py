@@ -20,10 +20,10 @@ from pytikv.files.readers import BadRow
 from pytikv.model import RowError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from pytikv.model.formats.sources.row_source import Reading, row_source
+from pytikv.model.formats.sources.row_source import FileOptions, row_source
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import reachable
-from pytikv.model.transfer.load.load_options import release_of
+from pytikv.model.transfer.load.load_options import field_mapping_of
 from tests.model.binding.automatic import sample_0_6
 from tests.support.cases import each_value
 from tests.support.direct_writes import write_pairs
@@ -56,7 +56,7 @@ def exported(db, name, folder, suffix):
 def read(table, file):
     """Return the records or bad rows of a file, and the notes."""
     notes = []
-    with row_source(release_of(table, notes.append), file, Reading()).open() as opened:
+    with row_source(field_mapping_of(table, notes.append), file, FileOptions()).open() as opened:
         return [row if isinstance(row, BadRow) else row[1] for row in opened.rows], notes
 
 

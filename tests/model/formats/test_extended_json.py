@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from pytikv.model import RowError, Table
 from pytikv.model.bulk import load
 from pytikv.model.formats.conversion.json_objects import ObjectReader
-from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.record_converter import RecordConverter
 from pytikv.model.records.kinds import records_of
 
 OID = {"$oid": "0b" * 12}
@@ -54,7 +54,7 @@ KINDS = {
 
 
 def read(cls, document):
-    texts = TextRows(records_of(cls, "doc"))
+    texts = RecordConverter(records_of(cls, "doc"))
     return ObjectReader(texts, texts.note)(json.dumps(document))
 
 

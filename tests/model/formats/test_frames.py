@@ -93,7 +93,7 @@ def test_pandas_with_its_index_and_missing_values(loaded):
 
 @pytest.mark.parametrize("way", ["frame", "parquet"])
 def test_an_index_that_pandas_keeps_as_a_range(loaded, tmp_path, way, monkeypatch):
-    monkeypatch.setattr("pytikv.model.formats.sources.arrow_input._PIECE_ROWS", 8)
+    monkeypatch.setattr("pytikv.model.formats.sources.arrow_input._CHUNK_ROWS", 8)
     frame = pd.DataFrame({"name": "a"}, index=pd.RangeIndex(10, 50, 2, name="id"))
     frame.to_parquet(tmp_path / "a.parquet")
     assert [row.id for row in loaded(frame if way == "frame" else tmp_path / "a.parquet")] == list(frame.index)

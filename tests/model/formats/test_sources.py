@@ -12,11 +12,11 @@ import pytest
 from pyarrow import parquet
 
 from pytikv.errors import InvalidArgument
-from pytikv.model.formats.conversion.releases import Release
+from pytikv.model.formats.conversion.field_mapping import FieldMapping
 from pytikv.model.formats.sources import arrow_input
 from pytikv.model.formats.sources.file_sets import PartReader, find_files
-from pytikv.model.formats.sources.parquet_folders import partitions_above
-from pytikv.model.formats.sources.row_source import Reading, row_source
+from pytikv.model.formats.sources.folders import partitions_above
+from pytikv.model.formats.sources.row_source import FileOptions, row_source
 from pytikv.model.records.kinds import records_of
 from pytikv.model.transfer.load.part_stream import PartSource, PartStream
 
@@ -28,10 +28,10 @@ class Row:
 
 
 def source_of(rows, notes, cls=Row, **options):
-    release = Release(records_of(cls, "row"), notes.append, {}, 0, ["id"], ["rev"])
+    release = FieldMapping(records_of(cls, "row"), notes.append, {}, 0, ["id"], ["rev"])
     if not isinstance(rows, Path) or not rows.is_dir():
-        return row_source(release, rows, Reading(**options))
-    files, found = find_files(str(rows), Reading(**options), release)
+        return row_source(release, rows, FileOptions(**options))
+    files, found = find_files(str(rows), FileOptions(**options), release)
     reader = PartReader(files, release)
     return PartStream(PartSource.of_files(files, reader, reader.parts(found))).source
 
@@ -50,7 +50,7 @@ def saved(path, **columns):
 
 
 def test_rows_are_numbered_through_all_pieces(tmp_path, monkeypatch):
-    monkeypatch.setattr(arrow_input, "_PIECE_ROWS", 2)
+    monkeypatch.setattr(arrow_input, "_CHUNK_ROWS", 2)
     frame = pd.DataFrame({"size": [1.0, 2.0, 3.0, 4.0, 5.0]}, pd.RangeIndex(10, 60, 10, name="id"))
     frame.to_parquet(tmp_path / "a.parquet")
     for rows in (frame, pa.table(frame.reset_index()), tmp_path / "a.parquet"):

@@ -14,10 +14,10 @@ import pydantic
 import pytest
 
 from pytikv.errors import IncompleteWrite, InvalidArgument
-from pytikv.files.csv_head import Wanted
+from pytikv.files.csv_layout import ExpectedColumns
 from pytikv.model import Table
 from pytikv.model.bulk import load
-from pytikv.model.formats.conversion.spellings import Spellings
+from pytikv.model.formats.conversion.name_matching import NameMatcher
 from tests.support.workbooks import write_workbook
 
 
@@ -154,7 +154,9 @@ def test_a_header_in_a_file_with_given_columns_is_a_bad_row(db, tmp_path):
 
 
 def spellings(*fields):
-    return Spellings(Wanted(fields), fields, keeps_any=False, may_drop=lambda name: False, is_listed=lambda name: False)
+    return NameMatcher(
+        ExpectedColumns(fields), fields, keeps_any=False, may_drop=lambda name: False, is_listed=lambda name: False
+    )
 
 
 @pytest.mark.parametrize(

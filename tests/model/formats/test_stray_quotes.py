@@ -7,7 +7,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.files.readers import RowSource, open_source, read_rows
+from pytikv.files.readers import PairOptions, open_source, read_rows
 from pytikv.model import Table
 from pytikv.model.bulk import load
 
@@ -24,7 +24,7 @@ def notes_of(tmp_path, text):
     path, notes = tmp_path / "items.csv", []
     path.write_bytes(text.encode())
     with contextlib.closing(open_source(str(path))) as opened:
-        list(read_rows(opened, RowSource(key="id", whole_row=True), notes.append))
+        list(read_rows(opened, PairOptions(key="id", whole_row=True), notes.append))
     return notes
 
 

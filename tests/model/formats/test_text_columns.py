@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import QuotedText
-from pytikv.model.formats.conversion.notations import Form
-from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.notations import ValueFormat
+from pytikv.model.formats.conversion.record_converter import RecordConverter
 from pytikv.model.records.kinds import records_of
 
 TEXTS = [
@@ -47,10 +47,10 @@ CLASSES = {
 @given(
     cells=st.lists(st.tuples(st.sampled_from(TEXTS), st.booleans()), min_size=2, max_size=4),
     null=st.sampled_from([None, "NA", "0"]),
-    form=st.sampled_from([Form(), Form(".", "dmy"), Form(",", "mdy")]),
+    form=st.sampled_from([ValueFormat(), ValueFormat(".", "dmy"), ValueFormat(",", "mdy")]),
 )
-def test_many_rows_are_like_each_one(name: str, cells: Any, null: str | None, form: Form) -> None:
-    texts = TextRows(records_of(CLASSES[name], "one"), null=null)
+def test_many_rows_are_like_each_one(name: str, cells: Any, null: str | None, form: ValueFormat) -> None:
+    texts = RecordConverter(records_of(CLASSES[name], "one"), null=null)
     reader = texts.columns((name, "unknown", "other"), {name: form})
     rows = [
         [QuotedText(text) if is_quoted and text in texts.nulls else text, "", str(at)]
@@ -68,8 +68,8 @@ def test_many_rows_are_like_each_one(name: str, cells: Any, null: str | None, fo
 
 @pytest.mark.parametrize("name", KINDS)
 def test_each_text_is_read_alike_alone_and_in_a_column(name):
-    texts = TextRows(records_of(CLASSES[f"{name}_or_none"], "one"))
-    for form in (Form(), Form(",", "mdy", datetime.UTC)):
+    texts = RecordConverter(records_of(CLASSES[f"{name}_or_none"], "one"))
+    for form in (ValueFormat(), ValueFormat(",", "mdy", datetime.UTC)):
         reader = texts.columns(("other", f"{name}_or_none"), {f"{name}_or_none": form})
         for text in TEXTS:
             rows = [["a", text], ["b", ""]]
@@ -81,7 +81,7 @@ def test_each_text_is_read_alike_alone_and_in_a_column(name):
 
 
 def test_numbers_are_read_alike_if_the_program_has_turned_off_the_errors_of_decimal():
-    reader = TextRows(records_of(CLASSES["decimal"], "one")).columns(["decimal"])
+    reader = RecordConverter(records_of(CLASSES["decimal"], "one")).columns(["decimal"])
     with decimal.localcontext(traps=[]):
         assert [row.decimal for row in reader.many([["1,234.5"], ["1"]])] == [1234.5, 1]
         with pytest.raises(InvalidArgument, match="write a number"):

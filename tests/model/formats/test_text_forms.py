@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from pytikv.model.formats.conversion.column_forms import ColumnForm
+from pytikv.model.formats.conversion.format_detection import ColumnDetector
 from pytikv.model.formats.conversion.notations import (
-    Form,
+    ValueFormat,
     date_order,
     decimal_mark,
     orders_of,
@@ -89,23 +89,23 @@ def test_refused_forms(read: Any, text: str, words: str) -> None:
         read(text)
 
 
-def form_of(*texts: str, has_dates: bool = False) -> Form:
-    column = ColumnForm("x", has_dates=has_dates)
+def form_of(*texts: str, has_dates: bool = False) -> ValueFormat:
+    column = ColumnDetector("x", has_dates=has_dates)
     for text in texts:
         column.look([text])
-    together = ColumnForm("x", has_dates=has_dates)
+    together = ColumnDetector("x", has_dates=has_dates)
     together.look(texts)
     assert together.form() == column.form()
     return column.form()
 
 
 def test_a_column_has_one_form() -> None:
-    assert form_of("1,234", "12,5") == Form(decimal=",")
-    assert form_of("1.234", "12,5") == Form(decimal=",")
-    assert form_of("1,234", "1.5") == Form(decimal=".")
-    assert form_of("1.234", "7") == Form()
-    assert form_of("03/04/2026", "25/03/2026", has_dates=True) == Form(order="dmy")
-    assert form_of("03/04/2026", "3/25/2026", has_dates=True) == Form(order="mdy")
+    assert form_of("1,234", "12,5") == ValueFormat(decimal=",")
+    assert form_of("1.234", "12,5") == ValueFormat(decimal=",")
+    assert form_of("1,234", "1.5") == ValueFormat(decimal=".")
+    assert form_of("1.234", "7") == ValueFormat()
+    assert form_of("03/04/2026", "25/03/2026", has_dates=True) == ValueFormat(order="dmy")
+    assert form_of("03/04/2026", "3/25/2026", has_dates=True) == ValueFormat(order="mdy")
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_an_ambiguous_column_is_refused(texts: tuple[str, ...], has_dates: bool,
 
 
 def outcome_of(pieces):
-    column = ColumnForm("x", has_dates=False)
+    column = ColumnDetector("x", has_dates=False)
     for piece in pieces:
         column.look(piece)
     try:
@@ -166,7 +166,7 @@ def test_texts_that_would_be_misread_are_refused(read, text):
 
 @pytest.mark.parametrize(("text", "value"), [("0,125", 0.125), ("-0,125", -0.125), ("1,5E-03", 0.0015)])
 def test_a_comma_that_cannot_separate_thousands_is_a_decimal_mark(text, value):
-    assert read_float(text) == read_float(text, Form(decimal=",")) == value
+    assert read_float(text) == read_float(text, ValueFormat(decimal=",")) == value
 
 
 def test_the_edges_of_times_and_dates():
@@ -190,7 +190,7 @@ def test_the_edges_of_times_and_dates():
             read_time(text)
     with pytest.raises(ValueError, match="write a date as"):
         read_date("soon")
-    assert [read_date("03/04/2026", Form(order=order)).month for order in ("dmy", "mdy")] == [4, 3]
+    assert [read_date("03/04/2026", ValueFormat(order=order)).month for order in ("dmy", "mdy")] == [4, 3]
     assert not any(map(orders_of, ["100/3/2026", "1/3/26", "13/13/2026", "soon"]))
 
 
@@ -202,7 +202,7 @@ def test_an_exponent_is_accepted_for_an_int_only_with_all_digits():
 
 
 def test_a_given_decimal_mark_decides():
-    point, comma = Form("."), Form(",")
+    point, comma = ValueFormat("."), ValueFormat(",")
     assert [read_float(text, comma) for text in ("1.250", "1,250", "1e3")] == [1250, 1.25, 1000]
     assert [read_float(text, point) for text in ("1.250", "1,250", "1e3")] == [1.25, 1250, 1000]
     assert (read_int("1.000", point), read_int("1.000", comma)) == (1, 1000)
@@ -212,7 +212,7 @@ def test_a_given_decimal_mark_decides():
 
 
 def test_a_time_zone_is_added_only_where_that_is_clear():
-    berlin = Form(zone=time_zone("Europe/Berlin"))
+    berlin = ValueFormat(zone=time_zone("Europe/Berlin"))
     assert read_datetime("2026-07-01 12:00", berlin).isoformat() == "2026-07-01T12:00:00+02:00"
     assert read_datetime("2026-07-01 12:00Z", berlin).isoformat() == "2026-07-01T12:00:00+00:00"
     with pytest.raises(ValueError, match=r"twice: add \+02:00 or \+01:00$"):
@@ -227,7 +227,7 @@ def test_a_time_zone_is_added_only_where_that_is_clear():
 def test_the_first_doubtful_value_is_the_example():
     with pytest.raises(ValueError, match="contains '1,234'"):
         form_of("1.250", "1,234", "5,678")
-    column = ColumnForm("x", has_dates=False)
+    column = ColumnDetector("x", has_dates=False)
     column.look(["9,999", "1.250", "2.500"])
     column.check_stream()
     column.look(["2,5"])

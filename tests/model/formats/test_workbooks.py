@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pytikv.errors import ConfigError, InvalidArgument
-from pytikv.files.misread import xlsx
+from pytikv.files.cell_fixes import xlsx
 from pytikv.model import Table
 from pytikv.model.bulk import load
 from tests.model.formats.notes import notes_of

@@ -17,7 +17,7 @@ from pytikv.codec.fixed_parts import FIXED_PARTS
 from pytikv.model import Desc, Index, SchemaError, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.record_converter import RecordConverter
 from pytikv.model.records.scalars import SCALARS
 from tests.support.table_parts import record_access_of
 from tests.support.workbooks import write_workbook
@@ -163,7 +163,7 @@ def test_every_file_format(scalar, db, tmp_path):
 @pytest.mark.long(after=3)
 def test_the_words_of_a_command_line(scalar):
     cls, rows = rows_of(scalar)
-    texts = TextRows(record_access_of(Table("row", cls, key="id")), null="")
+    texts = RecordConverter(record_access_of(Table("row", cls, key="id")), null="")
     for row in rows:
         _, value, _, many = texts.to_cells(row)
         assert (texts.value("value", value), texts.value("many", many)) == (row.value, row.many)

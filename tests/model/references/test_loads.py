@@ -62,7 +62,7 @@ SHAPES = {
 @pytest.fixture
 def small_limits(monkeypatch):
     """Lower the limits, so that a few rows already spill to files and a small cycle is written as drafts."""
-    monkeypatch.setattr("pytikv.files.large.MEMORY_BYTES", 1000)
+    monkeypatch.setattr("pytikv.files.spilling.MEMORY_BYTES", 1000)
     monkeypatch.setattr("pytikv.model.transfer.load.waiting_rows._SMALL_BYTES", 5000)
 
 

@@ -16,7 +16,7 @@ from pytikv.errors import IncompleteWrite, StorageError
 from pytikv.model import RowError, RowExists, SchemaError, Sequence, Table, bulk
 from pytikv.model.export import export
 from pytikv.model.storage.dispatch import in_client
-from pytikv.model.transfer.load.load_keys import LoadKeys
+from pytikv.model.transfer.load.id_assignment import IdAssigner
 from pytikv.model.upkeep.footprint import sequence_key
 from tests.model.rows.batch_writes import failing_batch
 from tests.support.cases import each_value
@@ -327,7 +327,7 @@ def test_a_sequence_advances_exactly_within_its_block_and_in_the_store(db):
 
 
 def test_the_stock_of_a_load_grows_fourfold_and_is_used_in_order(db, orders):
-    keys, ids = LoadKeys(inner_table(orders), can_repeat=False), []
+    keys, ids = IdAssigner(inner_table(orders), can_repeat=False), []
     assert not keys.must_reserve
     assert list(keys.decided(iter([(1, Order())]), pytest.fail)) == [(1, Order())]
     for total in (256, 256 + 1024):
@@ -341,14 +341,14 @@ def test_the_stock_of_a_load_grows_fourfold_and_is_used_in_order(db, orders):
 
 def test_a_load_moves_its_sequence_by_the_last_part_of_its_keys(db):
     sequence = Sequence("order", first=0, block=1)
-    keys = LoadKeys(inner_table(Table("order", Order, key="id", ids=sequence)), can_repeat=False)
+    keys = IdAssigner(inner_table(Table("order", Order, key="id", ids=sequence)), can_repeat=False)
     for wave, wanted in [([], 0), ([(90, 80, 7), (90, 80, 5)], 8)]:
         in_client(db, lambda core, wave: keys.before_wave(backend_of(core), wave), wave)
         assert sequence.next(db) == wanted
 
 
 def test_a_load_decides_once_by_its_first_rows_and_passes_all_rows_on(monkeypatch):
-    monkeypatch.setattr("pytikv.model.transfer.load.load_keys._LOOK_AHEAD", 3)
+    monkeypatch.setattr("pytikv.model.transfer.load.id_assignment._LOOK_AHEAD", 3)
     table = release(("line", int, 0), key=("id", "line"), ids=Sequence("line"))
     for given, fills, notes in [
         ([(1, 0), (2, 0), (3, 5), (4, 0)], False, 0),
@@ -356,6 +356,6 @@ def test_a_load_decides_once_by_its_first_rows_and_passes_all_rows_on(monkeypatc
         ([(1, 0), (1, 0), (3, 5)], True, 0),
         ([(object(), 0), (2, 5)], False, 0),
     ]:
-        keys, noted = LoadKeys(inner_table(table), can_repeat=False), []
+        keys, noted = IdAssigner(inner_table(table), can_repeat=False), []
         rows = list(enumerate(itertools.starmap(table.cls, given)))
         assert (list(keys.decided(iter(rows), noted.append)), keys.fills, len(noted)) == (rows, fills, notes)

@@ -9,7 +9,7 @@ import pytest
 
 from pytikv.files import csv_rows
 from pytikv.model.formats.sources import bookmarks, file_sets
-from pytikv.model.transfer.load import kept_keys, load_ledger, parallel_load
+from pytikv.model.transfer.load import key_log, load_ledger, parallel_load
 
 
 class Stop(Exception):
@@ -36,10 +36,10 @@ WAYS = ["caller", "workers", "workers and store"]
 def small_steps(monkeypatch):
     monkeypatch.setattr(file_sets, "PART_ROWS", 15)
     monkeypatch.setattr(parallel_load, "STEP_ROWS", 7)
-    monkeypatch.setattr(kept_keys, "CHUNK_BYTES", 50)
+    monkeypatch.setattr(key_log, "CHUNK_BYTES", 50)
     monkeypatch.setattr(load_ledger, "MAX_STALE_LINES", 3)
     monkeypatch.setattr(bookmarks, "_ROWS_BETWEEN_MARKS", 2)
-    monkeypatch.setattr(csv_rows, "_PIECE_LINES", 3)
+    monkeypatch.setattr(csv_rows, "_CHUNK_LINES", 3)
 
 
 @contextlib.contextmanager

@@ -16,11 +16,11 @@ from pytikv.jobs.stored import cancel_job, limit_job
 from pytikv.model import Sequence, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
-from pytikv.model.formats.conversion.column_forms import ColumnForms
+from pytikv.model.formats.conversion.format_detection import FormatDetector
 from pytikv.model.formats.sources import row_source
 from pytikv.model.transfer.export import export_steps
 from pytikv.model.transfer.load import parallel_load
-from pytikv.model.transfer.load.load_options import release_of
+from pytikv.model.transfer.load.load_options import field_mapping_of
 from tests.jobs.counting import call, stored_jobs
 from tests.model.transfer.item_files import FORMATS, ITEMS, exported, save, stored
 from tests.model.transfer.stopped_runs import WAYS, OneByOne, Stop, options_for, small_steps, stop_at
@@ -129,7 +129,7 @@ def test_a_continued_load_neither_detects_formats_again_nor_parses_earlier_lines
     monkeypatch.setattr(
         csv_rows._Reader, "one_a_line", lambda self, some, width: parsed.extend(some) or parse(self, some, width)
     )
-    monkeypatch.delattr(ColumnForms, "of_file")
+    monkeypatch.delattr(FormatDetector, "of_file")
     monkeypatch.delattr(opening, "_has_escaped_quote")
     report = load(db, lines, path, checkpoint=tmp_path / "state")
     assert (len(parsed) < report.rows + 3 < 25, lines.get(db, 89)) == (True, Line(89, 1.25))
@@ -155,8 +155,8 @@ def test_a_reader_with_a_bookmark_gives_the_rows_of_one_without(tmp_path_factory
     data = "".join(["id,name\n", *lines]).replace(",", delimiter).encode("cp1252")
     path = tmp_path_factory.getbasetemp() / ("marked.csv.gz" if is_packed else "marked.csv")
     path.write_bytes(gzip.compress(data) if is_packed else data)
-    reading = row_source.Reading(delimiter=delimiter, encoding="cp1252")
-    texts = row_source.file_texts(release_of(items, lambda _: None), reading)
+    reading = row_source.FileOptions(delimiter=delimiter, encoding="cp1252")
+    texts = row_source.file_converter(field_mapping_of(items, lambda _: None), reading)
     with row_source.open_file(texts, str(path), reading, row_source.FileStart()) as opened:
         rows, held = list(opened.rows), None
     for skip in range(len(rows) + 1):

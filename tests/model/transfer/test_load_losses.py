@@ -148,7 +148,7 @@ def test_a_single_name_needs_brackets(db):
 @pytest.mark.long(after=1, on_tikv=True)
 @pytest.mark.parametrize("repeated", [0, 150, 299])
 def test_a_repeated_key_is_found_beyond_the_keys_that_fit_in_memory(db, monkeypatch, repeated):
-    monkeypatch.setattr("pytikv.files.large.MEMORY_BYTES", 5000)
+    monkeypatch.setattr("pytikv.files.spilling.MEMORY_BYTES", 5000)
     rows = [*(Item(id, "first") for id in range(300)), Item(repeated, "second")]
     with pytest.raises(IncompleteWrite, match="several rows with one key"):
         load(db, items, rows, max_bytes=1000)

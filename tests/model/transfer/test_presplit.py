@@ -24,4 +24,4 @@ def test_rows_and_entries_are_divided_separately():
     rows = list(map(inner_table(table).new_row, records))
     heads = [start for start, _ in key_ranges_of(table)]
     thirds = [rows[3].row_key, rows[6].row_key, rows[5].entries[0].key, rows[2].entries[0].key]
-    assert presplit.borders_of(table, [Row("bad", 0), *records], 3) == sorted(heads + thirds)
+    assert presplit.split_keys_of(table, [Row("bad", 0), *records], 3) == sorted(heads + thirds)

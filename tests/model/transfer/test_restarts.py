@@ -14,7 +14,7 @@ from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.formats.sources import file_sets
 from pytikv.model.transfer.export import export_steps
-from pytikv.model.transfer.load import kept_keys, parallel_load
+from pytikv.model.transfer.load import key_log, parallel_load
 from tests.model.transfer.stopped_runs import WAYS, Stop, options_for, small_steps, stop_at
 from tests.support.cases import each_pair
 
@@ -117,8 +117,8 @@ PARCELS = HEAD + "".join(f"p{id:02}|2027-01-01|1.250|NA\n" for id in range(30))
 
 @pytest.fixture(autouse=True)
 def small_samples(monkeypatch):
-    monkeypatch.setattr(kept_keys, "_COMPARED_ROWS", 10)
-    monkeypatch.setattr(kept_keys, "_SAMPLE_STEPS", 3)
+    monkeypatch.setattr(key_log, "_COMPARED_ROWS", 10)
+    monkeypatch.setattr(key_log, "_SAMPLE_STEPS", 3)
     monkeypatch.setattr(parallel_load, "_CALLER_BYTES", 0)
 
 
@@ -217,7 +217,7 @@ def test_a_continued_load_keeps_the_survey_of_its_unchanged_folder(db, tmp_path,
     with options_for(way, tmp_path) as options:
         with pytest.raises(Stop):
             load(db, parcels, folder, on_progress=stop_at(5), **options)
-        monkeypatch.delattr(file_sets, "take_look")
+        monkeypatch.delattr(file_sets, "scan_file")
         assert load(db, parcels, folder, **options).skipped
     assert weights(db) == [1.25] * 31 + [3.5]
 

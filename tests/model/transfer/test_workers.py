@@ -23,10 +23,10 @@ from pytikv.model import Ref, RowError, Sequence, Table
 from pytikv.model.bulk import load
 from pytikv.model.export import export
 from pytikv.model.formats.sources import file_sets
-from pytikv.model.formats.sources.parquet_folders import fingerprint, folder_files
+from pytikv.model.formats.sources.folders import fingerprint, folder_files
 from pytikv.model.transfer.export import export_steps
 from pytikv.model.transfer.load import parallel_load
-from pytikv.model.transfer.load.shared_keys import SharedKeys, pack_keys
+from pytikv.model.transfer.load.duplicate_keys import DuplicateDetector, pack_keys
 from pytikv.model.upkeep.dropping import drop_table
 from tests.jobs.counting import call, stored_jobs
 from tests.model.transfer.item_files import FORMATS, ITEMS, exported, save, stored
@@ -216,7 +216,7 @@ def test_a_step_that_runs_twice_repeats_no_key(served, tmp_path):
 @pytest.mark.long
 @given(st.lists(st.sets(st.binary(max_size=1), min_size=1, max_size=4), max_size=12))
 def test_shared_keys_are_those_of_a_set(steps):
-    keys, parts = SharedKeys(), {}
+    keys, parts = DuplicateDetector(), {}
     for number, step in enumerate(steps):
         known = sorted(step & parts.keys())
         assert keys.add(number // 3, pack_keys(step)) == ((len(known), known[0], parts[known[0]]) if known else None)

@@ -104,7 +104,7 @@ def test_the_last_good_row_of_a_key_is_kept_in_waves_of_any_size(db, max_bytes):
 @pytest.mark.parametrize("stream", ["stdout", "stderr"])
 def test_an_export_does_not_replace_the_file_of_its_own_output(folder, stream):
     log = saved(folder, "earlier\n", "log.csv")
-    program = "import sys; from pytikv.files.dumper import dump; dump([], sys.argv[1])"
+    program = "import sys; from pytikv.files.raw_export import dump; dump([], sys.argv[1])"
     with open(log, "a") as out:
         streams = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL, stream: out}
         done = subprocess.run([sys.executable, "-c", program, log], check=False, **streams)

@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from pytikv.files.large import LargeList, LargeMap
+from pytikv.files.spilling import SpillList, SpillMap
 
 ParentsOf = Callable[[bytes], list[bytes]]
 """Returns the keys of a row's parents, as far as they are among the rows to order."""
@@ -21,7 +21,7 @@ _FINISHED: Final = b"\xff" * 8  # above all positions
 class Group:
     """The keys of rows that refer to each other in a cycle, or of one row. Valid until the next group is asked for."""
 
-    def __init__(self, keys: LargeList[bytes], start: int) -> None:
+    def __init__(self, keys: SpillList[bytes], start: int) -> None:
         self._keys = keys
         self._start = start
 
@@ -52,11 +52,11 @@ class _Visit(NamedTuple):
 class _Search:
     def __init__(self, parents_of: ParentsOf) -> None:
         self._parents_of = parents_of
-        self._open: LargeList[bytes] = LargeList()
+        self._open: SpillList[bytes] = SpillList()
         """The rows that were reached, and are in no group yet."""
-        self._positions = LargeMap()
+        self._positions = SpillMap()
         """For each row that was reached, its position in `_open`, or `_FINISHED`."""
-        self._path: LargeList[tuple[int, int, list[bytes]]] = LargeList()
+        self._path: SpillList[tuple[int, int, list[bytes]]] = SpillList()
 
     def groups_above(self, key: bytes) -> Iterator[Group]:
         """Yield the groups of a row and its ancestors, except those that were yielded before."""

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from pytikv.files.csv_writer import BY_NAME, delimiter_for
-from pytikv.files.dialects import Given
-from pytikv.files.dump_text import as_plain_csv
-from pytikv.files.dumper import Checkpoint, dump, pair_writer
+from pytikv.files.database_dumps import as_plain_csv
+from pytikv.files.dialects import DialectOptions
 from pytikv.files.formats import WORKBOOKS, input_format
-from pytikv.files.loader import Loader, LoadOptions, LoadReport
 from pytikv.files.opening import check_encoding
-from pytikv.files.readers import BadRow, Row, RowSource, Source, guess_format, open_source, read_rows, sheet_rows
+from pytikv.files.raw_export import Checkpoint, dump, pair_writer
+from pytikv.files.raw_import import Loader, LoadOptions, LoadReport
+from pytikv.files.readers import BadRow, PairOptions, Row, Source, guess_format, open_source, read_rows, sheet_rows
 from pytikv.files.row_digest import RowDigest
 from pytikv.files.template import ENCODINGS
 from pytikv.files.workbooks import Sheet, read_sheet
@@ -86,7 +86,7 @@ def import_(
     """
     sheet, resume = reading.sheet, reading.resume
     written, charset = _encodings(encoding or [])
-    source = RowSource(
+    source = PairOptions(
         format=_import_format(file, format_, sheet),
         key=key,
         value=value,
@@ -114,7 +114,7 @@ def import_(
         rows = sheet_rows(found, source, output.note)
         report = _load(file, rows, found, options, url, checkpoint)
     else:
-        given = Given(format_, source.delimiter, reading.escapes, null, has_header=not source.columns)
+        given = DialectOptions(format_, source.delimiter, reading.escapes, null, has_header=not source.columns)
         keep_bytes = written == "text" and charset is None
         with contextlib.closing(open_source(file, charset, keep_bytes=keep_bytes)) as opened:
             report = _load(file, _rows(opened, source, given), opened, options, url, checkpoint)
@@ -195,7 +195,7 @@ def _importing_client(url: str) -> RawClient:
     return raw_client(url, retry_lost_writes=True)
 
 
-def _rows(opened: Source, source: RowSource, given: Given) -> Iterator[Row | BadRow]:
+def _rows(opened: Source, source: PairOptions, given: DialectOptions) -> Iterator[Row | BadRow]:
     is_exported = (source.key, source.value) == ("key", "value") and source.encoding != "text"
 
     def note(text: str) -> None:

@@ -25,7 +25,7 @@ from pytikv.tools.cli.table.modules import TablesOption, readable_table
 if TYPE_CHECKING:
     from pytikv import Change, Watch
     from pytikv.model import RecordChange
-    from pytikv.model.formats.conversion.text_rows import TextRows
+    from pytikv.model.formats.conversion.record_converter import RecordConverter
     from pytikv.model.watch.changes import WatchOptions
 
 _POSITION_EVERY_S: Final = 1.0
@@ -112,7 +112,9 @@ def _print_pair(flags: PairFlags, change: Change) -> None:
         _print_line(change, flags.text(change.key), value, raw=flags.raw)
 
 
-def _print_row(texts: TextRows[Any], key_fields: Sequence[str], as_json: bool, change: RecordChange[Any]) -> None:
+def _print_row(
+    texts: RecordConverter[Any], key_fields: Sequence[str], as_json: bool, change: RecordChange[Any]
+) -> None:
     parts = change.key if len(key_fields) > 1 else (change.key,)
     key = dict(zip(key_fields, map(_plain_part, parts), strict=True))
     new = None if change.record is None else texts.to_builtins(change.record)

@@ -129,7 +129,7 @@ def test_targets_that_cannot_be_written(db, tmp_path, monkeypatch, name, options
 def test_a_row_group_ends_when_it_is_full_and_a_damaged_part_is_not_joined(db, tmp_path, monkeypatch):
     load(db, flights, made(2))
     (part,) = export(db, flights, tmp_path / "part.parquet").files
-    files, joined = parquet.ParquetFiles(inner_table(flights), None), tmp_path / "joined.parquet"
+    files, joined = parquet.ParquetFileWriter(inner_table(flights), None), tmp_path / "joined.parquet"
     size = pq.read_table(part).nbytes
     for limit, expected in [(2 * size, [4, 4, 2]), (2 * size + 1, [6, 4])]:
         monkeypatch.setattr(parquet, "_GROUP_BYTES", limit)

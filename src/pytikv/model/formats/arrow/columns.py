@@ -18,7 +18,7 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import RowError, explained, shown
 from pytikv.model.formats.arrow.shapes import NO_ZONE, Shape, arrow_type, hint_shape, message_shape, scalar_shape
 from pytikv.model.formats.conversion.columns import EXTRAS
-from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows
+from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter
 from pytikv.model.formats.conversion.typed_cells import allows_none, null_is_none
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.layout import given_key
@@ -53,7 +53,7 @@ class Columns:
             raise WrongType(f"types must be a dict of fields and Arrow types, not {type(types).__name__}")
         self._records = records
         self._key = key
-        self._texts = TextRows(records)
+        self._converter = RecordConverter(records)
         self._types = types or {}
         self._may_lose_members = fields is None and records.kind == "reflected"
         records.check_fields(name for name in self._types if name not in _BY_CLASS)
@@ -108,16 +108,16 @@ class Columns:
     def _arrow_field(self, column: Column) -> Any:
         name = column.field
         if column.shape is None:
-            return pa.field(name if name in self._texts.header else name + AS_JSON, pa.string())
+            return pa.field(name if name in self._converter.header else name + AS_JSON, pa.string())
         return pa.field(name, column.shape.type, nullable=allows_none(self._records.fields[name]))
 
     def batch(self, rows: Sequence[Any]) -> Any:
         """Return the batch of some rows. Raises RowError for a value that does not fit its column."""
         for row in rows if self._may_lose_members else ():
-            self._texts.refuse_extras(row)
+            self._converter.refuse_extras(row)
         cells = {}
         if self._has_texts:
-            cells = dict(zip(self._texts.header, zip(*map(self._cells, rows), strict=True), strict=False))
+            cells = dict(zip(self._converter.header, zip(*map(self._cells, rows), strict=True), strict=False))
         arrays = []
         for column, field in zip(self.columns, self.schema, strict=True):
             values = self._values(rows, column.field) if column.shape else self._text_values(column, cells[field.name])
@@ -136,7 +136,7 @@ class Columns:
 
     def _cells(self, record: Any) -> list[str | None]:
         try:
-            return self._texts.to_cells(record, is_whole=False)
+            return self._converter.to_cells(record, is_whole=False)
         except RowError as error:
             key = self._key_of(record)
             raise RowError(
@@ -144,7 +144,7 @@ class Columns:
             ) from None
 
     def _text_values(self, column: Column, cells: Sequence[str | None]) -> Sequence[str | None]:
-        if column.field in self._texts.ambiguous and null_is_none(self._records, column.field):
+        if column.field in self._converter.ambiguous and null_is_none(self._records, column.field):
             return [None if cell == "null" else cell for cell in cells]
         return cells
 

@@ -40,7 +40,7 @@ _YEAR_ONE: Final = (datetime.date.min - datetime.date(1970, 1, 1)).days
 _MOMENT: Final = r"[1-8]\d{3}-\d\d-\d\dT[0-2]\d:[0-5]\d:[0-5]\d(\.\d{1,6})?"
 
 
-class _Unusual(Exception):
+class _NeedsCodec(Exception):
     """The page must be decoded by the codec."""
 
 
@@ -88,7 +88,7 @@ class JsonPages:
             return batch.filter(
                 pc.greater(_array(self._expires, parsed, text), pa.scalar(now, INSTANT)).fill_null(True)
             )
-        except (_Unusual, pa.ArrowException):
+        except (_NeedsCodec, pa.ArrowException):
             return None
 
     def _lines(self, values: Sequence[bytes]) -> Any:
@@ -103,7 +103,7 @@ def _array(member: _Member, parsed: Any, text: Any) -> Any:
     if array.null_count and not (
         member.allows_none and (member.defaults_to_none or _are_stored(member, array, bytes(text)))
     ):
-        raise _Unusual
+        raise _NeedsCodec
     return member.finish(array)
 
 
@@ -194,7 +194,7 @@ def _pattern(arm: Any, kind: Any) -> str | None:
 
 def _where_all(array: Any, marks: Any) -> Any:
     if marks.false_count:
-        raise _Unusual
+        raise _NeedsCodec
     return array
 
 
@@ -215,5 +215,5 @@ def _dates(array: Any) -> Any:
 
 def _valid_lists(array: Any) -> Any:
     if _valid(array.values).null_count:
-        raise _Unusual
+        raise _NeedsCodec
     return array

@@ -13,8 +13,8 @@ import pyarrow as pa
 from pyarrow import parquet
 
 from pytikv.model.formats.arrow.batches import BatchFormat, BatchPages
-from pytikv.model.formats.conversion.read_back import ReadBack
-from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.record_converter import RecordConverter
+from pytikv.model.formats.conversion.round_trip import RoundTripCheck
 from pytikv.model.formats.conversion.typed_cells import typed_reader
 from pytikv.model.formats.conversion.written import Written
 from pytikv.model.formats.sources.arrow_input import arrow_values
@@ -25,7 +25,7 @@ from pytikv.model.rows.by_key import Reader, Rows
 _GROUP_BYTES: Final = 16 << 20
 
 
-class ParquetFiles:
+class ParquetFileWriter:
     """The Parquet files of one table. Implements `transfer.export.export_steps.Files`."""
 
     suffix = "parquet"
@@ -33,8 +33,8 @@ class ParquetFiles:
     def __init__(self, rows: Rows[Any], types: Mapping[str, Any] | None) -> None:
         self._format = BatchFormat(rows, None, types)
         self._schema = self._format.schema
-        self._read = typed_reader(TextRows(rows.records), self._schema.names, {}, has_null_texts=False).one
-        self._read_back = ReadBack(rows.records, rows.schema.key_fields, "parquet")
+        self._read = typed_reader(RecordConverter(rows.records), self._schema.names, {}, has_null_texts=False).one
+        self._read_back = RoundTripCheck(rows.records, rows.schema.key_fields, "parquet")
         self.identity = f"parquet {hashlib.sha256(repr(list(self._schema)).encode()).hexdigest()[:16]}"
 
     async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:

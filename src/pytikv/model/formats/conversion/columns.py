@@ -12,8 +12,8 @@ from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import FILE_NULLS, BadRow, Note, ShortRow, is_blank
 from pytikv.model.errors import shown
-from pytikv.model.formats.conversion.members import NestedNames
-from pytikv.model.formats.conversion.releases import Release
+from pytikv.model.formats.conversion.field_mapping import FieldMapping
+from pytikv.model.formats.conversion.nested_fields import NestedNames
 from pytikv.model.formats.conversion.text_values import has_texts
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
@@ -21,7 +21,7 @@ from pytikv.model.records.fields import Field
 R = TypeVar("R")
 Numbered = tuple[int, Any]
 """A line number and its record."""
-Pieces = Iterable[tuple[Sequence[int], Sequence[Sequence[Any]]] | BadRow]
+Chunks = Iterable[tuple[Sequence[int], Sequence[Sequence[Any]]] | BadRow]
 """Rows by the hundreds: their lines and their cells."""
 
 DEFAULT: Final = object()
@@ -39,11 +39,11 @@ class Keyless(NamedTuple):
     record: Any
 
 
-class UnclearColumn(InvalidArgument):
+class AmbiguousColumn(InvalidArgument):
     """The format of a column is ambiguous. This ends the load, unlike the error of one row."""
 
 
-class Cells:
+class CellParser:
     """Converts the cells of one field.
 
     `read` converts a text. `read_many` converts many texts in their most common form, and raises one of `_UNUSUAL` for
@@ -128,18 +128,18 @@ class Column(NamedTuple):
     cells: _CellReader
 
 
-class GivenCells:
+class ProvidedFieldTracker:
     """Tells a load which fields each row gives: not those after its end, or whose cells stand for their defaults."""
 
-    def __init__(self, release: Release, columns: Sequence[Column], nulls: frozenset[str]) -> None:
-        self._release = release
+    def __init__(self, field_mapping: FieldMapping, columns: Sequence[Column], nulls: frozenset[str]) -> None:
+        self._field_mapping = field_mapping
         self._nulls = nulls
         self._all: dict[str, Any] = dict.fromkeys(column.name for column in columns)
-        records = release.records
+        records = field_mapping.records
         # A default of None is what an empty cell means anyway. Protobuf has no other way to write its defaults.
         optional = [one for one in records.fields.values() if not one.is_required and records.kind != "protobuf"]
         self._doubtful = {one.name for one in optional if not one.constant or one.constant[0] is not None}
-        self._looked_at = {*self._doubtful, *release.nested, EXTRAS}
+        self._looked_at = {*self._doubtful, *field_mapping.nested, EXTRAS}
 
     def followed(
         self, columns: Sequence[Column], rows: Sequence[Sequence[Any]], found: Iterable[Numbered | BadRow]
@@ -152,7 +152,7 @@ class GivenCells:
                 if isinstance(cells, ShortRow):
                     absent = {column.name for column in columns if column.at >= cells.width}
                     given = {name: value for name, value in given.items() if name not in absent}
-                self._release.given = given
+                self._field_mapping.given = given
             yield row
 
     def _given(self, columns: Sequence[Column], cells: Sequence[Any]) -> dict[str, Any]:
@@ -164,7 +164,7 @@ class GivenCells:
             is_empty = self._is_empty(cell)
             if is_empty and name in self._doubtful and reader.one(cell) is DEFAULT:
                 defaults.append(name)
-            elif name in self._release.nested:
+            elif name in self._field_mapping.nested:
                 changes[name] = cell
             elif name == EXTRAS and not is_empty:
                 extras = json.loads(cell)
@@ -179,7 +179,7 @@ class GivenCells:
         return cell is None or (isinstance(cell, str) and cell in self._nulls)
 
 
-class KeyCells(NamedTuple):
+class EmptyKeyFinder(NamedTuple):
     """Finds the rows without a key. `nulls`: the cells that may mean a default. `has_blanks`: "" is no text."""
 
     names: Collection[str]
@@ -221,8 +221,8 @@ class RowReader(Generic[R]):
         columns: Sequence[Column],
         make: Callable[[dict[str, Any]], R],
         nested: NestedNames | None,
-        given: GivenCells | None,
-        key: KeyCells,
+        given: ProvidedFieldTracker | None,
+        key: EmptyKeyFinder,
     ) -> None:
         self._key = key
         self._records = records
@@ -303,13 +303,13 @@ class RowReader(Generic[R]):
         return lambda columns: list(map(cls, *[columns[at] for at in order]))
 
 
-def read_by_pieces(pieces: Pieces, reader: RowReader[Any]) -> Iterator[Numbered | BadRow]:
+def read_chunks(chunks: Chunks, reader: RowReader[Any]) -> Iterator[Numbered | BadRow]:
     """Yield the records of all pieces."""
-    for piece in pieces:
-        if isinstance(piece, BadRow):
-            yield piece
+    for chunk in chunks:
+        if isinstance(chunk, BadRow):
+            yield chunk
         else:
-            yield from reader.numbered(*piece)
+            yield from reader.numbered(*chunk)
 
 
 def read_each(
@@ -324,7 +324,7 @@ def read_each(
         try:
             record = convert(content)
             yield Keyless(line, record) if lacks_key and lacks_key(content, record) else (line, record)
-        except UnclearColumn as error:
+        except AmbiguousColumn as error:
             raise InvalidArgument(str(error)) from None
         except InvalidArgument as error:
             yield BadRow(line, str(error))

@@ -20,10 +20,10 @@ from typing import Any, Final
 
 from pytikv._support.dates import datetime
 from pytikv._support.properties import cached_property
-from pytikv.files.readers import Digits, json_text, plain_member, read_json
+from pytikv.files.readers import JsonNumber, json_text, plain_member, read_json
 from pytikv.introspection.libraries import is_model, is_root_model
-from pytikv.model.formats.conversion.members import item_hints
-from pytikv.model.formats.conversion.releases import other_names
+from pytikv.model.formats.conversion.field_mapping import other_names
+from pytikv.model.formats.conversion.nested_fields import item_hints
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import arms_but_none, choices_of, class_of, is_a, member_hints, reachable, stored_value
 from pytikv.model.records.pydantic_schemas import code_gets_field, code_gets_record
@@ -97,11 +97,11 @@ class _Declared:
             return text
         if self._is_untyped:
             # A float would lose digits of a decimal.
-            return text if wrapper == "$numberDecimal" else Digits(text)
+            return text if wrapper == "$numberDecimal" else JsonNumber(text)
         if classes == {str}:
             return text
         has_fractions = float in classes or decimal.Decimal in classes
-        return Digits(text if has_fractions else _ZERO_FRACTION.sub("", text))
+        return JsonNumber(text if has_fractions else _ZERO_FRACTION.sub("", text))
 
     @cached_property
     def _positions(self) -> list[_Declared]:

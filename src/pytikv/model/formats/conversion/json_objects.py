@@ -17,15 +17,15 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv._support.dates import datetime
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_head import Wanted, match_names, refuse_rivals, some_of
+from pytikv.files.csv_layout import ExpectedColumns, join_names, match_names, refuse_duplicate_columns
 from pytikv.files.csv_rows import Note, QuotedText
 from pytikv.files.readers import json_text, plain_member, read_json
 from pytikv.model.errors import RowError
 from pytikv.model.formats.conversion.columns import EXTRAS
 from pytikv.model.formats.conversion.extended_json import WRAPPER_START, ExtendedJson
-from pytikv.model.formats.conversion.notations import Form, orders_of
-from pytikv.model.formats.conversion.spellings import Spellings, dataclass_aliases, without_aliases
-from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows, has_decimals
+from pytikv.model.formats.conversion.name_matching import NameMatcher, dataclass_aliases, without_aliases
+from pytikv.model.formats.conversion.notations import ValueFormat, orders_of
+from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter, has_decimals
 from pytikv.model.formats.conversion.text_values import has_dates, has_numbers
 from pytikv.model.records.hints import aliases_of, input_names
 from pytikv.model.records.pydantic_schemas import code_gets_record
@@ -48,17 +48,19 @@ def _has_marked_number(line: str) -> bool:
 def _ignored_note(names: Sequence[str], table: str) -> str:
     if len(names) == 1:
         return f"{names[0]!r} is not a field of table {table!r} and is ignored"
-    return f"{some_of(list(map(repr, names)))} are not fields of table {table!r} and are ignored"
+    return f"{join_names(list(map(repr, names)))} are not fields of table {table!r} and are ignored"
 
 
-def _spellings_of(texts: TextRows[Any]) -> Spellings | None:
+def _spellings_of(converter: RecordConverter[Any]) -> NameMatcher | None:
     """Return None if a validator or the path of an alias may fill a field from members with other names."""
-    cls = texts.records.cls
-    if texts.records.model is not None and (texts.may_reshape or code_gets_record(cls)):
+    cls = converter.records.cls
+    if converter.records.model is not None and (converter.may_reshape or code_gets_record(cls)):
         return None
     if "" in input_names(cls).values():
         return None
-    return texts.spellings(Wanted(texts.fields, aliases=texts.wanted.aliases), keeps_any=texts.takes_any_member)
+    return converter.spellings(
+        ExpectedColumns(converter.fields, aliases=converter.wanted.aliases), keeps_any=converter.takes_any_member
+    )
 
 
 class ObjectReader(Generic[R]):
@@ -71,33 +73,33 @@ class ObjectReader(Generic[R]):
 
     def __init__(
         self,
-        texts: TextRows[R],
+        converter: RecordConverter[R],
         note: Note,
-        forms: Callable[[str], Mapping[str, Form]] = lambda _: {},
+        forms: Callable[[str], Mapping[str, ValueFormat]] = lambda _: {},
         constants: Mapping[str, str | None] | None = None,
     ) -> None:
         import msgspec
 
         self._constants = {name: msgspec.Raw(json.dumps(text)) for name, text in (constants or {}).items()}
         self._latest: Mapping[str, Any] = {}
-        self._texts = texts
-        self._records = records = texts.records
+        self._converter = converter
+        self._records = records = converter.records
         self._note = note
         self._ignored: set[str] = set()
         self._forms = forms
         self._aliases = aliases_of(records.cls)
         self._known = frozenset((*records.fields, *self._aliases))
-        self._release = texts.release
+        self._field_mapping = converter.field_mapping
         self._join = msgspec.json.Encoder().encode
         self._raw = msgspec.Raw
-        self._extended = ExtendedJson(records, takes_any_member=texts.takes_any_member)
+        self._extended = ExtendedJson(records, takes_any_member=converter.takes_any_member)
         self._dates = [name for name, field in records.fields.items() if has_dates(field)]
         classes = {one for field in records.fields.values() for one in field.classes or ()}
         is_model = records.kind == "pydantic"
         # pydantic reads the JSON number 1.50 as a float, even for a Decimal field, and loses the last digit.
         loses_digits = is_model and decimal.Decimal in classes
         self._has_decimals = is_model and any(map(has_decimals, records.fields.values()))
-        adds_zones = texts.form.zone is not None and datetime.datetime in classes
+        adds_zones = converter.form.zone is not None and datetime.datetime in classes
         self._needs_members = loses_digits or adds_zones
         # pydantic reads the text 20260325 as seconds since 1970.
         dated = {*self._dates, *(alias for alias, name in self._aliases.items() if name in self._dates)}
@@ -106,7 +108,7 @@ class ObjectReader(Generic[R]):
         has_strict_decoder = records.kind in ("dataclass", "struct")
         self._may_have_comma = not has_strict_decoder or any(map(has_decimals, records.fields.values()))
         self._given: set[str] = set()
-        is_wanted = self._release is not None and self._release.follows_rows
+        is_wanted = self._field_mapping is not None and self._field_mapping.follows_rows
         self._follows_rows = is_wanted and records.kind != "protobuf"
         self._last_names: tuple[str, ...] | None = None
         self._last_fields: dict[str, Any] = {}
@@ -114,7 +116,7 @@ class ObjectReader(Generic[R]):
         self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
         """Combinations of names that match the class, each with the names that its decoder needs instead."""
         self._dataclass_aliases = dataclass_aliases(records.cls)
-        self._spellings = _spellings_of(texts)
+        self._spellings = _spellings_of(converter)
         self._is_matched: dict[str, bool] = {}
         """Whether another spelling stands for its field. That is the same in all objects of a file."""
         self._respelled = functools.lru_cache(_MAX_CACHED)(self._respell)
@@ -122,12 +124,12 @@ class ObjectReader(Generic[R]):
     def __call__(self, text: str) -> R:
         """Return the record of a JSON object. Raises RowError."""
         try:
-            members = self._texts.raw_members(text)
+            members = self._converter.raw_members(text)
         except (ValueError, RecursionError):
             self._refuse_nan(text)
-            return self._texts.from_json(text)  # raises the RowError
-        if self._release and not self._release.names.isdisjoint(members):
-            members = self._release.members(members)
+            return self._converter.from_json(text)  # raises the RowError
+        if self._field_mapping and not self._field_mapping.names.isdisjoint(members):
+            members = self._field_mapping.members(members)
             text = self._join(members).decode()
         names = tuple(members)
         if (respelled := self._respelled(names)) != names:
@@ -145,12 +147,16 @@ class ObjectReader(Generic[R]):
 
     def lacks_key(self, text: str, record: R) -> bool:
         """Return True if the latest object has no key, so that its `record` has got the default."""
-        if self._release is None or self._texts.may_reshape or not self._release.has_key_defaults(record):
+        if (
+            self._field_mapping is None
+            or self._converter.may_reshape
+            or not self._field_mapping.has_key_defaults(record)
+        ):
             return False
         members = dict(zip(self.fields_of(tuple(self._latest)), map(bytes, self._latest.values()), strict=True))
         return not any(
             name in members and (members[name] != b'""' or self._records.get(record, name) in ("", b""))
-            for name in self._release.identifying
+            for name in self._field_mapping.identifying
         )
 
     def _decoded_extended(
@@ -188,11 +194,11 @@ class ObjectReader(Generic[R]):
         wires = self._plain[names]
         body = self._join(dict(zip(wires, members.values(), strict=True))) if wires else text
         try:
-            record = self._texts.from_json(body)
+            record = self._converter.from_json(body)
         except RowError as error:
             return self._by_members(text, error)
-        if self._texts.nested:
-            self._texts.nested.in_object(members)
+        if self._converter.nested:
+            self._converter.nested.in_object(members)
         return record
 
     def _respell(self, names: tuple[str, ...]) -> tuple[str, ...]:
@@ -205,36 +211,38 @@ class ObjectReader(Generic[R]):
         if columns == fields:
             self._keep_apart(self._spellings.beside_their_fields(fields))
             return plain
-        refuse_rivals(names, columns)
+        refuse_duplicate_columns(names, columns)
         # The suffix `:json` means nothing in the name of a member.
         matched = {old: new for old, new in zip(fields, columns, strict=True) if new != old and AS_JSON not in old}
         matched = {old: new for old, new in matched.items() if self._is_matched.setdefault(old, True)}
-        self._texts.note_respelled(list(matched), list(matched.values()))
+        self._converter.note_respelled(list(matched), list(matched.values()))
         return tuple(matched.get(field, name) for name, field in zip(plain, fields, strict=True))
 
     def _keep_apart(self, fields: Mapping[str, str]) -> None:
         """Note that some names are not their `fields`. Raises InvalidArgument if an earlier object had one for it."""
         for name, field in fields.items():
             if self._is_matched.setdefault(name, False):
-                refuse_rivals((name, field), (field, field))
+                refuse_duplicate_columns((name, field), (field, field))
 
     def _note_given(self, names: tuple[str, ...], members: Mapping[str, Any]) -> None:
-        assert self._release is not None
+        assert self._field_mapping is not None
         if names != self._last_names:
             fields = self.fields_of(names)
             self._last_names, self._last_fields = names, dict.fromkeys(fields)
-            self._last_nested = [pair for pair in zip(names, fields, strict=True) if pair[1] in self._release.nested]
+            self._last_nested = [
+                pair for pair in zip(names, fields, strict=True) if pair[1] in self._field_mapping.nested
+            ]
         nested = {field: bytes(members[name]) for name, field in self._last_nested}
-        self._release.given = self._last_fields | nested if nested else self._last_fields
+        self._field_mapping.given = self._last_fields | nested if nested else self._last_fields
 
     def note_missing(self) -> None:
         """Report the fields that no object had. Protobuf leaves defaults out, and a validator may fill any field."""
-        if self._given and self._records.kind != "protobuf" and not self._texts.may_reshape:
-            self._texts.note_missing(self._given)
+        if self._given and self._records.kind != "protobuf" and not self._converter.may_reshape:
+            self._converter.note_missing(self._given)
 
     def _needs_names(self, members: Mapping[str, Any]) -> bool:
         """Tell whether a nested struct has the names of its fields, where the decoder needs the stored ones."""
-        for name, rename in self._texts.renamers.items():
+        for name, rename in self._converter.renamers.items():
             raw = members.get(name) or members.get(self._records.wire_names.get(name, name), b"")
             if rename(text := bytes(raw).decode()) != text:
                 return True
@@ -263,16 +271,16 @@ class ObjectReader(Generic[R]):
         """Tell whether the names match the class exactly, except for unknown ones."""
         records = self._records
         columns = match_names(names, tuple(records.fields))
-        if self._release:
-            self._release.refuse_loading_dropped(names, columns)
+        if self._field_mapping:
+            self._field_mapping.refuse_loading_dropped(names, columns)
         self._given.update(self.fields_of(names))
-        if not self._texts.takes_any_member:
+        if not self._converter.takes_any_member:
             unknown = [name for name, column in zip(names, columns, strict=True) if column not in self._known]
             self._note_ignored(unknown)
         if columns != names or self._needs_members:
             return False
         if self._known.isdisjoint(names):
-            raise InvalidArgument(f"no member is a field of table {records.table!r}: {some_of(names)}")
+            raise InvalidArgument(f"no member is a field of table {records.table!r}: {join_names(names)}")
         if records.kind == "pydantic" and not self._aliases.keys().isdisjoint(records.fields):
             return False  # the name of one field is the alias of another, so the names of an object must decide
         wires = tuple(records.wire_names.get(name, name) for name in self.fields_of(names))
@@ -280,8 +288,8 @@ class ObjectReader(Generic[R]):
         return True
 
     def _note_ignored(self, names: Sequence[str]) -> None:
-        if self._release:
-            self._texts.note_dropped(names)
+        if self._field_mapping:
+            self._converter.note_dropped(names)
         elif new := [name for name in names if name not in self._ignored]:
             self._ignored.update(new)
             self._note(_ignored_note(new, self._records.table))
@@ -318,7 +326,7 @@ class ObjectReader(Generic[R]):
         forms = self._forms(text) if has_order or _has_marked_number(text) else {}
         # The numbers of JSON have a decimal point, whatever the texts have.
         forms = {name: form for name, form in forms.items() if type(members.get(name)) is str}
-        return self._texts.columns(tuple(cells), forms).one(list(cells.values()))
+        return self._converter.columns(tuple(cells), forms).one(list(cells.values()))
 
     def _cell(self, name: str, member: Any, first: RowError | None) -> tuple[str, str]:
         """Return a member as the name of a CSV column and its cell."""
@@ -330,8 +338,8 @@ class ObjectReader(Generic[R]):
             raise first or self._records.error("cannot be null", name)
         is_number = type(value) is str and has_numbers(field) and self._records.kind != "pydantic"
         is_unset = value is None and self._records.kind == "protobuf"
-        if name in self._texts.ambiguous and not is_number and not is_unset:
+        if name in self._converter.ambiguous and not is_number and not is_unset:
             return name + AS_JSON, json_text(value)
         if value is None:
-            return name, self._texts.null
+            return name, self._converter.null
         return name, QuotedText(value if type(value) is str else json_text(value))

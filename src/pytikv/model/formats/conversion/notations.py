@@ -14,22 +14,22 @@ from typing import Final, Literal, NamedTuple
 
 from pytikv._support.dates import datetime
 
-Mark = Literal[".", ","]
-Order = Literal["dmy", "mdy"]
+DecimalMark = Literal[".", ","]
+DateOrder = Literal["dmy", "mdy"]
 
 
-class Form(NamedTuple):
+class ValueFormat(NamedTuple):
     """The number and date format of a column. None: accept only unambiguous values.
 
     `zone`: the time zone of times that name none. None: they have no time zone.
     """
 
-    decimal: Mark | None = None
-    order: Order | None = None
+    decimal: DecimalMark | None = None
+    order: DateOrder | None = None
     zone: datetime.tzinfo | None = None
 
 
-ANY_FORM: Final = Form()
+UNKNOWN_FORMAT: Final = ValueFormat()
 
 
 def _plain(text: str) -> str:
@@ -84,10 +84,10 @@ def _with_sign(text: str) -> str:
     return f"-{match[1] or match[2]}" if match else text
 
 
-def marks_of(text: str) -> set[Mark]:
+def marks_of(text: str) -> set[DecimalMark]:
     """Return the possible decimal marks of a number. The set is empty for other texts."""
     text = _GROUP_SPACE.sub("", _with_sign(text))
-    found: set[Mark] = set()
+    found: set[DecimalMark] = set()
     if not text.strip("+-.,"):
         return found
     if _POINT.fullmatch(text):
@@ -97,7 +97,7 @@ def marks_of(text: str) -> set[Mark]:
     return found
 
 
-def read_number(text: str, form: Form = ANY_FORM) -> str:
+def read_number(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> str:
     """Return a number in Python's notation, without thousands separators."""
     text = _with_sign(text)
     if "," not in text and form.decimal != ",":
@@ -116,7 +116,7 @@ def read_number(text: str, form: Form = ANY_FORM) -> str:
     return text.replace(".", "").replace(",", ".")
 
 
-def read_int(text: str, form: Form = ANY_FORM) -> int:
+def read_int(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> int:
     """Parse a whole number. `5.0` and `005` are 5."""
     try:
         return int(text)
@@ -147,7 +147,7 @@ def _with_all_digits(text: str) -> int:
     return int(first + rest[:places])
 
 
-def read_float(text: str, form: Form = ANY_FORM) -> float:
+def read_float(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> float:
     """Parse a number with a fraction."""
     if form.decimal != "," and text.isascii() and text.replace(".", "", 1).isdigit():
         return float(text)
@@ -158,7 +158,7 @@ def read_float(text: str, form: Form = ANY_FORM) -> float:
         raise ValueError(_NUMBER_FORMS[form.decimal]) from None
 
 
-def read_decimal(text: str, form: Form) -> decimal.Decimal:
+def read_decimal(text: str, form: ValueFormat) -> decimal.Decimal:
     """Parse a number with all its digits."""
     try:
         return decimal.Decimal(read_number(text, form), STRICT_CONTEXT)
@@ -193,13 +193,13 @@ def for_one_value(message: str) -> str:
     return message
 
 
-def orders_of(text: str) -> set[Order]:
+def orders_of(text: str) -> set[DateOrder]:
     """Return the possible orders of day and month. The set is empty for a date that does not end with its year."""
     match = _DATE.match(text.strip())
     if match is None or len(match[4]) != 4 or len(match[1]) > 2:
         return set()
     first, second = int(match[1]), int(match[3])
-    found: set[Order] = set()
+    found: set[DateOrder] = set()
     if second <= 12:
         found.add("dmy")
     if first <= 12:
@@ -207,7 +207,7 @@ def orders_of(text: str) -> set[Order]:
     return found
 
 
-def read_date(text: str, form: Form = ANY_FORM) -> datetime.date:
+def read_date(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> datetime.date:
     """Parse a date. It may be followed by midnight."""
     moment = _read_moment(text, form)
     if moment.time() != datetime.time():
@@ -215,7 +215,7 @@ def read_date(text: str, form: Form = ANY_FORM) -> datetime.date:
     return moment.date()
 
 
-def read_datetime(text: str, form: Form = ANY_FORM) -> datetime.datetime:
+def read_datetime(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> datetime.datetime:
     """Parse a date with a time. Without a time it is midnight."""
     return in_zone(_read_moment(text, form), form.zone)
 
@@ -258,7 +258,7 @@ def check_iso(text: str) -> str:
     return text
 
 
-def _read_moment(text: str, form: Form) -> datetime.datetime:
+def _read_moment(text: str, form: ValueFormat) -> datetime.datetime:
     text = _plain(text)
     if text.startswith("0000-00-00"):
         raise ValueError("MySQL writes this for no date: leave the cell empty")
@@ -282,7 +282,7 @@ def _named_date_of(match: re.Match[str]) -> datetime.date:
     return datetime.date(int(match["year"]), _MONTHS.index(month[:3].lower()) // 3 + 1, int(day))
 
 
-def _date_of(match: re.Match[str], form: Form) -> datetime.date:
+def _date_of(match: re.Match[str], form: ValueFormat) -> datetime.date:
     first, second, last = match[1], match[3], match[4]
     if len(first) == 4:
         return datetime.date(int(first), int(second), int(last))
@@ -311,7 +311,7 @@ def _time_of(text: str) -> datetime.time:
     return datetime.time(hour, int(match[2]), int(match[3] or 0), int((match[4] or "0").ljust(6, "0")), zone)
 
 
-def read_time(text: str, form: Form = ANY_FORM) -> datetime.time:
+def read_time(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> datetime.time:
     """Parse a time of day."""
     try:
         return datetime.time.fromisoformat(check_iso("T" + text.strip().removeprefix("T")))
@@ -319,7 +319,7 @@ def read_time(text: str, form: Form = ANY_FORM) -> datetime.time:
         return _time_of(text.strip())
 
 
-def decimal_mark(text: str) -> Mark:
+def decimal_mark(text: str) -> DecimalMark:
     """Parse the name of a decimal mark: `.`, `,`, `point` or `comma`."""
     if text in (".", "point"):
         return "."
@@ -328,7 +328,7 @@ def decimal_mark(text: str) -> Mark:
     raise ValueError(f"the decimal mark must be point or comma, not {text!r}")
 
 
-def date_order(text: str) -> Order:
+def date_order(text: str) -> DateOrder:
     """Return the order of day and month in a date format, such as `DD/MM/YYYY`, `%m/%d/%Y` or `dmy`."""
     order = "".join(dict.fromkeys(re.sub("[^dmy]", "", text.lower())))
     if order not in ("dmy", "mdy"):

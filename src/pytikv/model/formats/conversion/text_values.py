@@ -34,7 +34,7 @@ from pytikv.introspection.libraries import is_model, is_root_model
 from pytikv.model.formats.conversion.notations import (
     STRICT_CONTEXT,
     TRUTH,
-    Form,
+    ValueFormat,
     check_iso,
     in_zone,
     read_bool,
@@ -53,12 +53,12 @@ Reader = Callable[[str], Any]
 ColumnReader = Callable[[Sequence[str]], list[Any]]
 
 
-def _in_any_form(read: Reader) -> Callable[[str, Form], Any]:
+def _in_any_form(read: Reader) -> Callable[[str, ValueFormat], Any]:
     return lambda text, form: read(text)
 
 
 # Numbers and times depend on the form of their column. A type without a reader is read as JSON.
-_READERS: Final[dict[type, Callable[[str, Form], Any]]] = {
+_READERS: Final[dict[type, Callable[[str, ValueFormat], Any]]] = {
     bool: _in_any_form(read_bool),
     int: read_int,
     float: read_float,
@@ -129,7 +129,7 @@ def is_ambiguous(field: Field) -> bool:
     return (is_model(cls) and not is_nested(field)) or cls.__name__ == "Secret"
 
 
-def plain_reader(field: Field, form: Form) -> Reader | None:
+def plain_reader(field: Field, form: ValueFormat) -> Reader | None:
     """Return a function that converts a text to the field's value. None: it is a str, or has no single plain class."""
     cls = _value_class(field)
     if cls is None:
@@ -145,10 +145,10 @@ def plain_reader(field: Field, form: Form) -> Reader | None:
 def scalar_from_text(cls: type, text: str) -> Any:
     """Convert one text without a column, so only unambiguous forms count. Raises ValueError, ArithmeticError."""
     read = _READERS.get(cls)
-    return text if read is None else read(text, Form())
+    return text if read is None else read(text, ValueFormat())
 
 
-def column_reader(field: Field, form: Form) -> ColumnReader | None:
+def column_reader(field: Field, form: ValueFormat) -> ColumnReader | None:
     """Return a function that converts many texts at once, if they all have the most common form of the field's class.
 
     For other texts it raises ValueError, LookupError or ArithmeticError.
@@ -209,7 +209,7 @@ def chosen(text: str, choices: Sequence[object]) -> object:
 # --- protobuf ---------------------------------------------------------------------------------------------------------
 
 
-def message_reader(cls: Any, field: Field, form: Form) -> Reader:
+def message_reader(cls: Any, field: Field, form: ValueFormat) -> Reader:
     """Return a function that converts a text to the value of a protobuf field."""
     described = cls.DESCRIPTOR.fields_by_name[field.name]
     # Repeated fields and messages have no classes.
@@ -236,7 +236,7 @@ def is_wrapper(cls: Any, name: str) -> bool:
     return message is not None and message.full_name.startswith("google.protobuf.") and message.name.endswith("Value")
 
 
-def _as_json(message: Any, text: str, form: Form) -> str:
+def _as_json(message: Any, text: str, form: ValueFormat) -> str:
     """Return the text of a cell as JSON. `message` is the descriptor of the field's values, or None."""
     if text.lstrip()[:1] in ("[", "{", '"'):
         return text
@@ -414,7 +414,7 @@ def _scalar_writer(field: Field, json_of: Callable[[Any], str]) -> Translate:
     translate = None if _item_hints(field.hint) else translator(field, json_of)
     if translate is not None:
         return lambda text: json.dumps(translate(text))
-    read = plain_reader(field, Form(decimal=".")) or str
+    read = plain_reader(field, ValueFormat(decimal=".")) or str
     return lambda text: json_of(read(text))
 
 

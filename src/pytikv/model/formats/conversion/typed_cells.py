@@ -18,8 +18,8 @@ from pytikv._support.dates import datetime
 from pytikv.files.cells import Code, LongNumber, Unreadable, cell_text, check_digits, is_exact_integer, significant
 from pytikv.files.csv_rows import QuotedText
 from pytikv.model.formats.conversion.columns import DEFAULT, Column, RowReader
-from pytikv.model.formats.conversion.notations import Form, in_zone
-from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows
+from pytikv.model.formats.conversion.notations import ValueFormat, in_zone
+from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import Field
 from pytikv.model.records.hints import arms, class_of, reachable
@@ -50,7 +50,7 @@ def null_is_none(records: Records[Any], name: str) -> bool:
 
 
 def typed_reader(
-    texts: TextRows[R], names: Sequence[str], forms: Mapping[str, Form], *, has_null_texts: bool
+    converter: RecordConverter[R], names: Sequence[str], forms: Mapping[str, ValueFormat], *, has_null_texts: bool
 ) -> RowReader[R]:
     """Return a reader for rows of typed cells. Takes and raises what `TextRows.columns` does.
 
@@ -59,10 +59,10 @@ def typed_reader(
 
     def typed(column: Column) -> _JsonCells | _TypedCells:
         if names[column.at].endswith(AS_JSON):
-            return _JsonCells(column, "null" if null_is_none(texts.records, column.name) else texts.null)
-        return _TypedCells(texts, column, has_null_texts)
+            return _JsonCells(column, "null" if null_is_none(converter.records, column.name) else converter.null)
+        return _TypedCells(converter, column, has_null_texts)
 
-    return texts.columns(names, forms).with_cells(typed, has_blanks=has_null_texts)
+    return converter.columns(names, forms).with_cells(typed, has_blanks=has_null_texts)
 
 
 def _are_pairs(items: list[Any]) -> bool:
@@ -90,17 +90,17 @@ class _JsonCells:
 class _TypedCells:
     """The cells of any other column. The methods are those of `Cells`."""
 
-    def __init__(self, texts: TextRows[Any], column: Column, has_null_texts: bool) -> None:
-        self._field = field = texts.records.fields[column.name]
+    def __init__(self, converter: RecordConverter[Any], column: Column, has_null_texts: bool) -> None:
+        self._field = field = converter.records.fields[column.name]
         self._classes = classes = field.classes or ()
-        self._texts = texts
+        self._converter = converter
         self._text_cells = column.cells
-        self._exact_cells = texts.cells(field.name, texts.form._replace(decimal="."))
-        self._read_json = texts.json_reader(field)
+        self._exact_cells = converter.cells(field.name, converter.form._replace(decimal="."))
+        self._read_json = converter.json_reader(field)
         self._has_null_texts = has_null_texts
         self._allows_none = allows_none(field)
-        is_message = texts.records.kind == "protobuf"
-        self._is_open = field.classes is None and field.name in texts.ambiguous and not is_message
+        is_message = converter.records.kind == "protobuf"
+        self._is_open = field.classes is None and field.name in converter.ambiguous and not is_message
         self._has_open_parts = not is_message and any(arm in (Any, list, dict) for arm in reachable(field.hint))
         self._only_floats = float in classes and int not in arms(field.hint)
         self._takes_texts = str in classes or any(arm in (str, Any) for arm in arms(field.hint))
@@ -112,7 +112,7 @@ class _TypedCells:
             self._as_they_are.discard(int)
         if str in classes and not has_null_texts:
             self._as_they_are.add(str)
-        if datetime.datetime in classes and texts.form.zone is None:
+        if datetime.datetime in classes and converter.form.zone is None:
             self._as_they_are.add(datetime.datetime)
 
     def many(self, values: Sequence[Any], /) -> Sequence[Any]:
@@ -138,7 +138,7 @@ class _TypedCells:
         if type(value) is LongNumber:
             return self._of_sheet_number(value.number)
         if isinstance(value, datetime.datetime):
-            value = in_zone(value, self._texts.form.zone)
+            value = in_zone(value, self._converter.form.zone)
         if self._is_open:
             return value
         if type(value) is list and dict in self._classes and list not in self._classes and _are_pairs(value):
@@ -148,14 +148,14 @@ class _TypedCells:
             is_whole = self._has_open_parts and type(value) in self._classes
             if is_whole:
                 return value
-            return self._read_json(self._texts.json_of(value))
+            return self._read_json(self._converter.json_of(value))
         return self._of_scalar(value)
 
     def _of_text(self, text: str) -> Any:
-        is_null = self._has_null_texts and text in self._texts.nulls
+        is_null = self._has_null_texts and text in self._converter.nulls
         if self._is_open:
             return None if is_null else text
-        return self._text_cells.one(text if is_null or text not in self._texts.nulls else QuotedText(text))
+        return self._text_cells.one(text if is_null or text not in self._converter.nulls else QuotedText(text))
 
     def _of_code(self, code: Code) -> Any:
         if self._takes_texts:

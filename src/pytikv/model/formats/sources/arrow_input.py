@@ -18,16 +18,16 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.errors import ConfigError, InvalidArgument
 from pytikv.files.cells import Unreadable
-from pytikv.files.csv_head import refuse_rivals, some_of
+from pytikv.files.csv_layout import join_names, refuse_duplicate_columns
 from pytikv.files.csv_rows import FILE_NULLS, BadRow
 from pytikv.model.formats.conversion.columns import Numbered, RowReader
-from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows
+from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter
 from pytikv.model.formats.conversion.typed_cells import typed_reader
-from pytikv.model.formats.sources.parquet_folders import Partitions, SourceFile
+from pytikv.model.formats.sources.folders import Partitions, SourceFile
 from pytikv.model.records.scalars import DECIMAL_DIGITS
 from pytikv.observe.redaction import with_values
 
-_PIECE_ROWS: Final = 1024
+_CHUNK_ROWS: Final = 1024
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _EPOCHS: Final = {None: _EPOCH.replace(tzinfo=None), "UTC": _EPOCH, "+00:00": _EPOCH}
 _UNITS: Final = {
@@ -138,7 +138,7 @@ def _between(file: Any, groups: Sequence[int], names: list[str], start: int, sto
     if not used:
         return
     first = firsts[used[0]]
-    for batch in file.iter_batches(_PIECE_ROWS, row_groups=used, columns=names, use_threads=False):
+    for batch in file.iter_batches(_CHUNK_ROWS, row_groups=used, columns=names, use_threads=False):
         if first >= end:
             return
         if first + batch.num_rows > start:
@@ -173,20 +173,20 @@ def _of_batches(
         done = first
         with _refusing(what):
             for batch, fine in batches([names[at] for at in stored]):
-                for start in range(0, batch.num_rows, _PIECE_ROWS):
-                    piece = batch.slice(start, _PIECE_ROWS)
-                    found = {at: _column(piece, schema.field(at), fine and fine[start:]) for at in stored}
+                for start in range(0, batch.num_rows, _CHUNK_ROWS):
+                    chunk = batch.slice(start, _CHUNK_ROWS)
+                    found = {at: _column(chunk, schema.field(at), fine and fine[start:]) for at in stored}
                     if index is not None and len(names) in used:
-                        found[len(names)] = list(index[1][done : done + piece.num_rows])
-                    done += piece.num_rows
+                        found[len(names)] = list(index[1][done : done + chunk.num_rows])
+                    done += chunk.num_rows
                     yield found
 
     return Frame(names if index is None else [*names, index[0]], read, rows)
 
 
-def _column(piece: Any, field: Any, fine: Any) -> list[Any]:
+def _column(chunk: Any, field: Any, fine: Any) -> list[Any]:
     """Return the values of a column. `fine` begins with the same rows, and has their INT96 times in nanoseconds."""
-    array = piece.column(field.name)
+    array = chunk.column(field.name)
     if (field.metadata or {}).get(b"ARROW:extension:name") == _PERIOD.encode():
         return _periods(array)
     values = arrow_values(array)
@@ -322,16 +322,16 @@ def _of_pandas(whole: Any, parts: Iterable[Any]) -> Frame:
     named = [name for name in levels if name is not None and name not in whole.columns]
     width = len(whole.columns)
 
-    def column(piece: Any, at: int) -> Any:
+    def column(chunk: Any, at: int) -> Any:
         if at < width:
-            return piece.iloc[:, at]
-        return piece.index.get_level_values(named[at - width])
+            return chunk.iloc[:, at]
+        return chunk.index.get_level_values(named[at - width])
 
     def read(used: Sequence[int]) -> Iterator[Columns]:
         for part in parts:
-            for start in range(0, len(part), _PIECE_ROWS):
-                piece = part.iloc[start : start + _PIECE_ROWS]
-                yield {at: _series_values(column(piece, at)) for at in used}
+            for start in range(0, len(part), _CHUNK_ROWS):
+                chunk = part.iloc[start : start + _CHUNK_ROWS]
+                yield {at: _series_values(column(chunk, at)) for at in used}
 
     return Frame([str(name) for name in (*whole.columns, *named)], read)
 
@@ -367,25 +367,28 @@ def _of_object(value: Any) -> Any:
 # Convert the columns of data frames, Arrow streams and Parquet files to records.
 
 
-def frame_reader(texts: TextRows[Any], names: Sequence[str], constants: Sequence[str] = ()) -> RowReader[Any]:
+def frame_reader(
+    converter: RecordConverter[Any], names: Sequence[str], constants: Sequence[str] = ()
+) -> RowReader[Any]:
     """Return the reader of a frame's columns and then `constants`. Raises InvalidArgument if they do not fit."""
-    wanted = texts.wanted
+    wanted = converter.wanted
     columns = wanted.header_of([*names, *constants])
-    refuse_rivals([*names, *constants], columns)
+    refuse_duplicate_columns([*names, *constants], columns)
     counts = collections.Counter(columns)
     if twice := [name for name in wanted.known if counts[name] > 1]:
         raise InvalidArgument(f"the source has the column {twice[0]!r} twice")
-    texts.note_respelled([*names, *constants], columns)
-    texts.note_ignored(columns)
+    converter.note_respelled([*names, *constants], columns)
+    converter.note_ignored(columns)
     if missing := [name for name in wanted.required if name not in counts and name + AS_JSON not in counts]:
         raise InvalidArgument(
-            f"table {texts.records.table!r} needs the column {missing[0]!r}, but the columns are {some_of(columns)}"
+            f"table {converter.records.table!r} needs the column {missing[0]!r}, "
+            f"but the columns are {join_names(columns)}"
         )
     # Programs write the names of folders, always with a decimal point.
-    of_folders = dict.fromkeys(columns[len(names) :], texts.given._replace(decimal="."))
-    forms = dict.fromkeys(columns, texts.given) | of_folders
+    of_folders = dict.fromkeys(columns[len(names) :], converter.given._replace(decimal="."))
+    forms = dict.fromkeys(columns, converter.given) | of_folders
     # Frames have nulls of their own, so a text means None only if the caller has named it.
-    return typed_reader(texts, columns, forms, has_null_texts=texts.nulls is not FILE_NULLS)
+    return typed_reader(converter, columns, forms, has_null_texts=converter.nulls is not FILE_NULLS)
 
 
 def frame_rows(
@@ -411,11 +414,11 @@ class ParquetRows:
     A column of the file takes precedence over that of a folder. Raises InvalidArgument, OSError.
     """
 
-    def __init__(self, texts: TextRows[Any], above: Partitions, *, names_files: bool) -> None:
-        self._texts = texts
-        self._reader = functools.cache(functools.partial(frame_reader, texts))
+    def __init__(self, converter: RecordConverter[Any], above: Partitions, *, names_files: bool) -> None:
+        self._converter = converter
+        self._reader = functools.cache(functools.partial(frame_reader, converter))
         self._names_files = names_files
-        self._wanted = texts.wanted
+        self._wanted = converter.wanted
         self._above = {name: text for name, text in above.items() if self._column(name) in self._wanted.known}
         self._differing: set[str] = set()
         self.done = 0
@@ -443,13 +446,13 @@ class ParquetRows:
             for name, text in constants.items():
                 if name not in file.partitions:
                     note = f"column {name!r} is {text!r} in all rows, from the name of their folder"
-                    self._texts.note(with_values(note, repr(text)))
+                    self._converter.note(with_values(note, repr(text)))
         given = frozenset[str]().union(*first_with)
         if given:
-            self._texts.note_missing(given)
+            self._converter.note_missing(given)
         for column in filter(given.__contains__, self._wanted.known):
             if lacking := [name for columns, name in first_with.items() if column not in columns]:
-                self._texts.note(f"column {column!r} gets its default in files that lack it, such as {lacking[0]}")
+                self._converter.note(f"column {column!r} gets its default in files that lack it, such as {lacking[0]}")
         return groups
 
     def _partitions(self, file: SourceFile, frame: Frame) -> tuple[Partitions, Partitions]:
@@ -457,7 +460,7 @@ class ParquetRows:
         stored = self._wanted.columns_of(frame.names)
         innermost = {self._column(name): (name, text) for name, text in (self._above | file.partitions).items()}
         constants = dict(pair for column, pair in innermost.items() if column not in stored)
-        fields = self._texts.records.fields
+        fields = self._converter.records.fields
         return constants, {name: text for name, (_, text) in innermost.items() if name in stored and name in fields}
 
     def rows(
@@ -483,13 +486,13 @@ class ParquetRows:
         values = {name: text for name, text in partitions.items() if text is not None}
         for name, text in values.items():
             with contextlib.suppress(InvalidArgument):
-                values[name] = self._texts.value(name, text) if text else text
+                values[name] = self._converter.value(name, text) if text else text
         return values
 
     def _compare(self, record: Any, expected: Mapping[str, Any], file: SourceFile) -> None:
         for name, value in expected.items():
-            if name not in self._differing and self._texts.records.get(record, name) != value:
+            if name not in self._differing and self._converter.records.get(record, name) != value:
                 self._differing.add(name)
-                self._texts.note(
+                self._converter.note(
                     f"column {name!r} of {file.name} differs from the name of its folder, which is ignored"
                 )

@@ -10,7 +10,7 @@ import collections
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from pytikv.files.csv_rows import REORDERED_HEADER, BadRow, Piece
+from pytikv.files.csv_rows import REORDERED_HEADER, BadRow, Chunk
 
 _ROWS_BETWEEN_MARKS: Final = 256
 _MAX_MARKS: Final = 4096
@@ -47,22 +47,22 @@ class Bookmark:
         """Return where a reader begins that skips some rows."""
         return self._mark if self._mark.rows <= rows else Mark()
 
-    def following(self, pieces: Iterable[Piece | BadRow], start: Mark) -> Iterator[Piece | BadRow]:
+    def following(self, chunks: Iterable[Chunk | BadRow], start: Mark) -> Iterator[Chunk | BadRow]:
         """Yield the pieces after `start`, and note where some of them end."""
         rows = marked = start.rows
         # A reader that began below a header in another order would not know that order.
         may_mark = True
-        for piece in pieces:
-            if isinstance(piece, BadRow):
+        for chunk in chunks:
+            if isinstance(chunk, BadRow):
                 rows += 1
-                may_mark = may_mark and piece.reason != REORDERED_HEADER
+                may_mark = may_mark and chunk.reason != REORDERED_HEADER
             else:
-                lines = piece[0]
+                lines = chunk[0]
                 rows += len(lines)
                 if may_mark and rows - marked >= _ROWS_BETWEEN_MARKS:
                     self._later.append(Mark(rows, lines[-1]))
                     marked = rows
-            yield piece
+            yield chunk
 
     def at(self, rows: int) -> dict[str, Any]:
         """Return the bookmark for a reader that will skip some rows, as values of JSON. `rows` must not decrease."""

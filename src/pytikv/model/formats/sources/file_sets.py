@@ -25,12 +25,18 @@ from pytikv.files.row_digest import RowDigest
 from pytikv.jobs.cutting import MAX_PARTS
 from pytikv.jobs.parts import JobPart
 from pytikv.model.formats.conversion.columns import Keyless
-from pytikv.model.formats.conversion.releases import Release
-from pytikv.model.formats.conversion.zones import zoned_rows
+from pytikv.model.formats.conversion.field_mapping import FieldMapping
+from pytikv.model.formats.conversion.time_zones import zoned_rows
 from pytikv.model.formats.sources.arrow_input import ParquetRows
 from pytikv.model.formats.sources.bookmarks import differing_options
-from pytikv.model.formats.sources.folder_survey import Comparison, Look, Survey, first_change, take_look
-from pytikv.model.formats.sources.parquet_folders import (
+from pytikv.model.formats.sources.folder_prescan import (
+    DialectComparison,
+    FileScan,
+    FolderPrescan,
+    first_change,
+    scan_file,
+)
+from pytikv.model.formats.sources.folders import (
     SourceFile,
     check_parquet,
     fingerprint,
@@ -40,12 +46,12 @@ from pytikv.model.formats.sources.parquet_folders import (
     source_file,
 )
 from pytikv.model.formats.sources.row_source import (
+    FileOptions,
     FileStart,
     Numbered,
     OpenedRows,
-    Reading,
     checked_format,
-    file_texts,
+    file_converter,
     open_file,
 )
 
@@ -106,7 +112,7 @@ class FileSet:
     """Where the files are, and how they are read. It stays small, because each task of a worker carries it."""
 
     top: Path
-    reading: Reading
+    reading: FileOptions
     is_folder: bool
     is_parquet: bool
     is_many: bool
@@ -146,19 +152,19 @@ class FileSet:
         return locate if self.has_own_lines else None
 
 
-def find_files(name: str, reading: Reading, release: Release) -> tuple[FileSet, list[SourceFile]]:
+def find_files(name: str, reading: FileOptions, field_mapping: FieldMapping) -> tuple[FileSet, list[SourceFile]]:
     """Return the files of a folder, or a single file. Raises InvalidArgument, OSError."""
     top = Path(os.path.abspath(name))
     is_folder = top.is_dir()
     if not is_folder:
         files = [source_file(top, top)]
-        is_parquet = checked_format(name, reading, release.note) == "parquet"
+        is_parquet = checked_format(name, reading, field_mapping.note) == "parquet"
         place = str(top) if reading.sheet is None else f"sheet {reading.sheet!r} of {top}"
         return FileSet(top, reading, is_folder, is_parquet, False, place), files
 
     if reading.sheet is not None:
         raise InvalidArgument(f"{name} is not a workbook, so it has no sheet {reading.sheet!r}")
-    files = folder_files(Path(name), release.note)
+    files = folder_files(Path(name), field_mapping.note)
     is_parquet = not is_text_folder(files, reading.format)
     if is_parquet:
         check_parquet(name, files)
@@ -171,10 +177,10 @@ def find_files(name: str, reading: Reading, release: Release) -> tuple[FileSet, 
 class PartReader:
     """Reads the parts of a `FileSet` for one release, in one task at a time."""
 
-    def __init__(self, files: FileSet, release: Release) -> None:
+    def __init__(self, files: FileSet, field_mapping: FieldMapping) -> None:
         self._files = files
-        self._texts = file_texts(release, files.reading)
-        self._parquet = ParquetRows(self._texts, partitions_above(str(files.top)), names_files=files.is_many)
+        self._converter = file_converter(field_mapping, files.reading)
+        self._parquet = ParquetRows(self._converter, partitions_above(str(files.top)), names_files=files.is_many)
 
     def parts(self, files: Sequence[SourceFile]) -> list[JobPart]:
         """Return the parts of a new load. Raises InvalidArgument if the columns of a Parquet file do not fit."""
@@ -192,18 +198,18 @@ class PartReader:
             before += rows
         return parts
 
-    def surveyed(self, parts: list[JobPart], earlier: Sequence[JobPart]) -> list[JobPart]:
+    def prescanned(self, parts: list[JobPart], earlier: Sequence[JobPart]) -> list[JobPart]:
         """Return new parts with the decisions of a `Survey`, if they need one. Raises InvalidArgument, OSError.
 
         The decisions in the parts of an `earlier` run hold as long as the files and the options are the same.
         """
         if self._files.is_parquet or not self._files.is_many:
             return parts
-        if self.must_survey(parts, earlier):
-            return self._surveyed_here(parts, self._texts.note)
+        if self.must_prescan(parts, earlier):
+            return self._prescan_here(parts, self._converter.note)
         return self.with_facts(parts, {part.name: part.notes["bookmark"]["facts"] for part in earlier})
 
-    def must_survey(self, parts: Sequence[JobPart], earlier: Sequence[JobPart]) -> bool:
+    def must_prescan(self, parts: Sequence[JobPart], earlier: Sequence[JobPart]) -> bool:
         """Tell whether `surveyed` reads the files."""
         if self._files.is_parquet or not self._files.is_many:
             return False
@@ -211,32 +217,32 @@ class PartReader:
         decided = {part.name: part.notes["stamp"] for part in earlier if bookmark.fits(part.notes.get("bookmark"))}
         return decided != {part.name: part.notes["stamp"] for part in parts} or len(earlier) != len(parts)
 
-    def survey(self, parts: Sequence[JobPart], note: Note) -> Survey:
+    def prescan(self, parts: Sequence[JobPart], note: Note) -> FolderPrescan:
         """Begin the survey of some parts."""
-        return Survey([part.name for part in parts], self._texts, self._files.reading, note)
+        return FolderPrescan([part.name for part in parts], self._converter, self._files.reading, note)
 
-    def take(self, look: Look | Comparison) -> Any:
+    def take(self, look: FileScan | DialectComparison) -> Any:
         """Return the result of a look. Raises OSError."""
         path = str(self._files.file(look.name).path)
-        if isinstance(look, Comparison):
-            return first_change(look, path, self._texts, self._files.reading)
-        return take_look(look, path, self._texts, self._files.reading)
+        if isinstance(look, DialectComparison):
+            return first_change(look, path, self._converter, self._files.reading)
+        return scan_file(look, path, self._converter, self._files.reading)
 
-    def _surveyed_here(self, parts: Sequence[JobPart], note: Note) -> list[JobPart]:
-        survey = self.survey(parts, note)
-        survey.decide_dialects(map(self.take, survey.looks_for_signs()))
-        survey.decide_forms(map(self.take, survey.looks_for_columns()))
-        survey.refuse_changes(map(self.take, survey.comparisons))
-        return self.with_facts(parts, survey.facts)
+    def _prescan_here(self, parts: Sequence[JobPart], note: Note) -> list[JobPart]:
+        prescan = self.prescan(parts, note)
+        prescan.decide_dialects(map(self.take, prescan.dialect_scans()))
+        prescan.decide_forms(map(self.take, prescan.format_scans()))
+        prescan.refuse_changes(map(self.take, prescan.comparisons))
+        return self.with_facts(parts, prescan.facts)
 
     def with_facts(self, parts: Sequence[JobPart], facts: Mapping[str, Mapping[str, Any]]) -> list[JobPart]:
         """Return new parts whose bookmarks have the facts of their files."""
-        surveyed = []
+        prescanned = []
         for part in parts:
             bookmark = self._files.reading.bookmark()
             bookmark.facts.update(facts[part.name])
-            surveyed.append(part._replace(notes={**part.notes, "bookmark": bookmark.at(0)}))
-        return surveyed
+            prescanned.append(part._replace(notes={**part.notes, "bookmark": bookmark.at(0)}))
+        return prescanned
 
     def redetected(self, earlier: JobPart, new: JobPart) -> set[str]:
         """Return the options for which a file now gets other values than an earlier run has detected."""
@@ -245,7 +251,7 @@ class PartReader:
         if not self._files.is_many and earlier.notes["stamp"] != new.notes["stamp"]:
             # The load makes the remarks and raises the errors when it opens the file.
             with contextlib.suppress(InvalidArgument):
-                (new,) = self._surveyed_here([new], lambda _: None)
+                (new,) = self._prescan_here([new], lambda _: None)
         return differing_options(earlier.notes["bookmark"], new.notes["bookmark"]) if "bookmark" in new.notes else set()
 
     @contextlib.contextmanager
@@ -259,13 +265,13 @@ class PartReader:
         if self._files.is_parquet:
             first, end = part.notes["first"], part.size if stop is None else stop
             with contextlib.closing(self._parquet.rows(file, part.notes["before"], first + start, first + end)) as rows:
-                zoned = zoned_rows(rows, self._texts.records, self._texts.given.zone)
+                zoned = zoned_rows(rows, self._converter.records, self._converter.given.zone)
                 yield OpenedRows(zoned, None, lambda: part.notes["bytes"] * (self._parquet.done - first) // part.size)
             return
         with contextlib.ExitStack() as stack:
             with self._naming(file):
                 begin = FileStart(start, part.notes.get("bookmark"), digest, file.partitions)
-                opened = stack.enter_context(open_file(self._texts, str(file.path), self._files.reading, begin))
+                opened = stack.enter_context(open_file(self._converter, str(file.path), self._files.reading, begin))
             found = opened.rows if stop is None else itertools.islice(opened.rows, stop - start)
             if self._files.is_folder:
                 found = self._numbered(file, found, self._files.first_line(part))

@@ -13,36 +13,45 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from pytikv.calls.iterators import note_committed
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.files.csv_head import Head, rows_above
-from pytikv.files.csv_rows import BadRow, Note, Piece
-from pytikv.files.dialects import Dialect, Given
-from pytikv.files.dump_text import as_plain_csv, converted, dialect_of
+from pytikv.files.csv_layout import CsvLayout, check_rows_above_header
+from pytikv.files.csv_rows import BadRow, Chunk, Note
+from pytikv.files.database_dumps import as_plain_csv, converted, dialect_of
+from pytikv.files.dialects import Dialect, DialectOptions
 from pytikv.files.formats import WORKBOOKS, input_format
-from pytikv.files.formulas import without_marks
+from pytikv.files.formulas import unescape_formulas
 from pytikv.files.opening import Source, open_source
-from pytikv.files.readers import EmptyCells, read_csv, read_objects
+from pytikv.files.readers import EmptyKeyCells, read_csv, read_objects
 from pytikv.files.row_digest import RowDigest
 from pytikv.files.workbooks import read_sheet
-from pytikv.model.formats.conversion.column_forms import ColumnForms
-from pytikv.model.formats.conversion.columns import Numbered, Pieces, read_by_pieces, read_each
+from pytikv.model.formats.conversion.columns import Chunks, Numbered, read_chunks, read_each
+from pytikv.model.formats.conversion.field_mapping import FieldMapping
+from pytikv.model.formats.conversion.format_detection import FormatDetector
 from pytikv.model.formats.conversion.json_objects import ObjectReader
-from pytikv.model.formats.conversion.notations import Form, date_order, decimal_mark, time_zone
-from pytikv.model.formats.conversion.releases import Release
-from pytikv.model.formats.conversion.spellings import AS_JSON, dataclass_aliases, without_aliases
-from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.name_matching import AS_JSON, dataclass_aliases, without_aliases
+from pytikv.model.formats.conversion.notations import ValueFormat, date_order, decimal_mark, time_zone
+from pytikv.model.formats.conversion.record_converter import RecordConverter
+from pytikv.model.formats.conversion.time_zones import zoned_rows
 from pytikv.model.formats.conversion.typed_cells import allows_none, typed_reader
-from pytikv.model.formats.conversion.zones import zoned_rows
 from pytikv.model.formats.sources.arrow_input import ParquetRows, frame_reader, frame_rows, is_frame, open_frame
 from pytikv.model.formats.sources.bookmarks import Bookmark
-from pytikv.model.formats.sources.folder_columns import FolderColumns, wanted_beside
-from pytikv.model.formats.sources.parquet_folders import Partitions, partitions_above, source_file
+from pytikv.model.formats.sources.folders import Partitions, partitions_above, source_file
+from pytikv.model.formats.sources.partition_columns import PartitionColumns, without_partition_columns
 from pytikv.model.records.classes import Records
 from pytikv.model.records.hints import aliases_of, input_names
 
-__all__ = ["Numbered", "OpenedRows", "Reading", "RowStream", "checked_format", "file_texts", "open_file", "row_source"]
+__all__ = [
+    "FileOptions",
+    "Numbered",
+    "OpenedRows",
+    "RowStream",
+    "checked_format",
+    "file_converter",
+    "open_file",
+    "row_source",
+]
 
 
-class Reading(NamedTuple):
+class FileOptions(NamedTuple):
     """The caller's options for reading a file. An option that is None is detected."""
 
     format: str | None = None
@@ -65,9 +74,9 @@ class Reading(NamedTuple):
         return f"Reading({', '.join(shown)})"
 
     @property
-    def given(self) -> Given:
+    def given(self) -> DialectOptions:
         """The options that choose the dialect of CSV. Raises InvalidArgument."""
-        return Given(self.format, self.delimiter, self.escapes, self.null, has_header=not self.columns)
+        return DialectOptions(self.format, self.delimiter, self.escapes, self.null, has_header=not self.columns)
 
     def bookmark(self, held: Mapping[str, Any] | None = None) -> Bookmark:
         """Return the bookmark of a reader with these options."""
@@ -113,28 +122,30 @@ class RowStream(NamedTuple):
     is_text: bool = False
 
 
-def file_texts(release: Release, reading: Reading) -> TextRows[Any]:
+def file_converter(field_mapping: FieldMapping, reading: FileOptions) -> RecordConverter[Any]:
     """Return the converter of the cells of files and frames."""
-    return TextRows(release.records, null=reading.null, form=_given_form(reading), release=release)
+    return RecordConverter(
+        field_mapping.records, null=reading.null, form=_given_form(reading), field_mapping=field_mapping
+    )
 
 
-def row_source(release: Release, rows: Any, reading: Reading) -> RowStream:
+def row_source(field_mapping: FieldMapping, rows: Any, reading: FileOptions) -> RowStream:
     """Return the source of a table's rows. `release.note` receives remarks about how it is read.
 
     `file_sets` reads folders.
     """
     if isinstance(rows, (str, Path)):
-        return _file_source(file_texts(release, reading), str(rows), reading)
+        return _file_source(file_converter(field_mapping, reading), str(rows), reading)
     if is_frame(rows):
-        return RowStream("a data frame", functools.partial(_opened_frame, file_texts(release, reading), rows))
+        return RowStream("a data frame", functools.partial(_opened_frame, file_converter(field_mapping, reading), rows))
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
     # A load commits by itself, and reports the rows that it could not write.
     note_committed(rows)
-    return RowStream("an iterable", functools.partial(_opened_iterable, rows, release, _given_form(reading)))
+    return RowStream("an iterable", functools.partial(_opened_iterable, rows, field_mapping, _given_form(reading)))
 
 
-def checked_format(name: str, reading: Reading, note: Note) -> str:
+def checked_format(name: str, reading: FileOptions, note: Note) -> str:
     """Return the format of a file. Raises InvalidArgument, OSError."""
     format = input_format(name, reading.format, note)
     if reading.sheet is not None and format not in WORKBOOKS:
@@ -142,56 +153,58 @@ def checked_format(name: str, reading: Reading, note: Note) -> str:
     return format
 
 
-def _file_source(texts: TextRows[Any], name: str, reading: Reading) -> RowStream:
-    format = checked_format(name, reading, texts.note)
+def _file_source(converter: RecordConverter[Any], name: str, reading: FileOptions) -> RowStream:
+    format = checked_format(name, reading, converter.note)
     place = os.path.abspath(name) if name != "-" else name
     if format == "parquet":
-        return RowStream(place, functools.partial(_opened_parquet, texts, name))
+        return RowStream(place, functools.partial(_opened_parquet, converter, name))
 
     def opened(skip: int = 0, digest: RowDigest | None = None) -> AbstractContextManager[OpenedRows]:
-        return _opened_file(texts, name, format, reading, FileStart(skip, digest=digest))
+        return _opened_file(converter, name, format, reading, FileStart(skip, digest=digest))
 
     return RowStream(place if reading.sheet is None else f"sheet {reading.sheet!r} of {place}", opened, is_text=True)
 
 
 def open_file(
-    texts: TextRows[Any], name: str, reading: Reading, start: FileStart
+    converter: RecordConverter[Any], name: str, reading: FileOptions, start: FileStart
 ) -> AbstractContextManager[OpenedRows]:
     """Open a text file or a workbook."""
-    return _opened_file(texts, name, checked_format(name, reading, texts.note), reading, start)
+    return _opened_file(converter, name, checked_format(name, reading, converter.note), reading, start)
 
 
 @contextlib.contextmanager
 def _opened_file(
-    texts: TextRows[Any], name: str, format: str, reading: Reading, start: FileStart
+    converter: RecordConverter[Any], name: str, format: str, reading: FileOptions, start: FileStart
 ) -> Iterator[OpenedRows]:
     in_path = {} if name == "-" else partitions_above(name)
     with contextlib.ExitStack() as stack:
         if format in WORKBOOKS:
-            opened = _sheet_rows(texts, name, format, reading, start, in_path)
+            opened = _sheet_rows(converter, name, format, reading, start, in_path)
         else:
             bookmark = reading.bookmark(start.held)
             source = open_source(name, reading.encoding, may_escape_quotes=bookmark.facts.get("escapes"))
             stack.callback(source.close)
             bookmark.facts.update(escapes=source.may_escape_quotes)
             if format == "jsonl":
-                found = _json_rows(texts, source, start, bookmark, in_path)
+                found = _json_rows(converter, source, start, bookmark, in_path)
                 stack.callback(found.close)
                 opened = OpenedRows(found, source.size_bytes, source.position, bookmark)
             else:
-                rows = _csv_rows(texts, source, reading, start, bookmark, in_path)
+                rows = _csv_rows(converter, source, reading, start, bookmark, in_path)
                 opened = OpenedRows(rows, source.size_bytes, source.position, bookmark)
-        yield opened._replace(rows=zoned_rows(opened.rows, texts.records, texts.given.zone), digest=start.digest)
+        yield opened._replace(
+            rows=zoned_rows(opened.rows, converter.records, converter.given.zone), digest=start.digest
+        )
 
 
-def _without_first(pieces: Pieces, skip: int) -> Pieces:
+def _without_first(chunks: Chunks, skip: int) -> Chunks:
     """Yield pieces without their first rows. A bad row counts as one."""
-    rest = iter(pieces)
-    while skip and (piece := next(rest, None)) is not None:
-        if isinstance(piece, BadRow):
+    rest = iter(chunks)
+    while skip and (chunk := next(rest, None)) is not None:
+        if isinstance(chunk, BadRow):
             skip -= 1
             continue
-        lines, rows = piece
+        lines, rows = chunk
         if len(rows) > skip:
             yield lines[skip:], rows[skip:]
         skip = max(skip - len(rows), 0)
@@ -199,25 +212,28 @@ def _without_first(pieces: Pieces, skip: int) -> Pieces:
 
 
 @contextlib.contextmanager
-def _opened_frame(texts: TextRows[Any], rows: Any, skip: int = 0) -> Iterator[OpenedRows]:
+def _opened_frame(converter: RecordConverter[Any], rows: Any, skip: int = 0) -> Iterator[OpenedRows]:
     with open_frame(rows) as frame:
-        read = frame_rows(frame, frame_reader(texts, frame.names), skip=skip)
-        texts.note_missing(texts.wanted.header_of(frame.names))
-        yield OpenedRows(zoned_rows(read, texts.records, texts.given.zone), None, lambda: 0)
+        read = frame_rows(frame, frame_reader(converter, frame.names), skip=skip)
+        converter.note_missing(converter.wanted.header_of(frame.names))
+        yield OpenedRows(zoned_rows(read, converter.records, converter.given.zone), None, lambda: 0)
 
 
 @contextlib.contextmanager
-def _opened_parquet(texts: TextRows[Any], name: str, skip: int = 0) -> Iterator[OpenedRows]:
-    file, source = source_file(Path(name), Path(name)), ParquetRows(texts, partitions_above(name), names_files=False)
+def _opened_parquet(converter: RecordConverter[Any], name: str, skip: int = 0) -> Iterator[OpenedRows]:
+    file, source = (
+        source_file(Path(name), Path(name)),
+        ParquetRows(converter, partitions_above(name), names_files=False),
+    )
     total = sum(source.check([file])[0])
     with contextlib.closing(source.rows(file, 0, skip)) as rows:
-        zoned = zoned_rows(rows, texts.records, texts.given.zone)
+        zoned = zoned_rows(rows, converter.records, converter.given.zone)
         yield OpenedRows(zoned, file.size_bytes, lambda: file.size_bytes * source.done // (total or 1))
 
 
-def _given_form(reading: Reading) -> Form:
+def _given_form(reading: FileOptions) -> ValueFormat:
     try:
-        return Form(
+        return ValueFormat(
             decimal_mark(reading.decimal) if reading.decimal else None,
             date_order(reading.date_format) if reading.date_format else None,
             time_zone(reading.time_zone) if reading.time_zone else None,
@@ -226,26 +242,31 @@ def _given_form(reading: Reading) -> Form:
         raise InvalidArgument(str(error)) from None
 
 
-def csv_pieces(
-    texts: TextRows[Any], source: Source, reading: Reading, note: Note, in_path: Partitions, after_line: int = 0
-) -> tuple[Head, Iterator[Piece | BadRow]]:
+def csv_chunks(
+    converter: RecordConverter[Any],
+    source: Source,
+    reading: FileOptions,
+    note: Note,
+    in_path: Partitions,
+    after_line: int = 0,
+) -> tuple[CsvLayout, Iterator[Chunk | BadRow]]:
     """Return the header and the records of plain CSV. Raises InvalidArgument."""
-    optional = [name for name, field in texts.records.fields.items() if allows_none(field)]
-    wanted = wanted_beside(texts.wanted, in_path)
-    return read_csv(source, wanted, note, reading.delimiter, reading.columns, texts.nulls, optional, after_line)
+    optional = [name for name, field in converter.records.fields.items() if allows_none(field)]
+    wanted = without_partition_columns(converter.wanted, in_path)
+    return read_csv(source, wanted, note, reading.delimiter, reading.columns, converter.nulls, optional, after_line)
 
 
-def has_semicolons(source: Source, head: Head) -> bool:
+def has_semicolons(source: Source, head: CsvLayout) -> bool:
     """Return True if the separator suggests decimal commas. The dump of a database has points whatever it is."""
     return head.delimiter == ";" and source.delimiter is None
 
 
-def is_like_export(texts: TextRows[Any], head: Head) -> bool:
+def is_like_export(converter: RecordConverter[Any], head: CsvLayout) -> bool:
     """Return True if a file begins exactly as an export of the table does. Spreadsheets write other line ends."""
-    return head.is_bare and head.names == texts.header
+    return head.is_bare and head.names == converter.header
 
 
-def _plain_csv(source: Source, given: Given, bookmark: Bookmark, note: Note) -> Source:
+def _plain_csv(source: Source, given: DialectOptions, bookmark: Bookmark, note: Note) -> Source:
     if source.again is None:
         return as_plain_csv(source, given, note)
     if "dialect" not in bookmark.facts:
@@ -255,131 +276,148 @@ def _plain_csv(source: Source, given: Given, bookmark: Bookmark, note: Note) -> 
 
 
 def _csv_rows(
-    texts: TextRows[Any], source: Source, reading: Reading, start: FileStart, bookmark: Bookmark, in_path: Partitions
+    converter: RecordConverter[Any],
+    source: Source,
+    reading: FileOptions,
+    start: FileStart,
+    bookmark: Bookmark,
+    in_path: Partitions,
 ) -> Iterator[Numbered | BadRow]:
-    def pieces_of(again: Source) -> Pieces:
-        return csv_pieces(texts, again, reading, lambda _: None, in_path)[1]
+    def chunks_of(again: Source) -> Chunks:
+        return csv_chunks(converter, again, reading, lambda _: None, in_path)[1]
 
-    source = _plain_csv(source, reading.given, bookmark, texts.note)
+    source = _plain_csv(source, reading.given, bookmark, converter.note)
     if source.null is not None:
-        texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
+        converter = RecordConverter(
+            converter.records, null=source.null, form=converter.given, field_mapping=converter.field_mapping
+        )
     # The rows before a mark are not parsed, so their digest must be known.
     mark = bookmark.before(start.skip if start.digest is None else min(start.skip, start.digest.expected_rows))
-    head, pieces = csv_pieces(texts, source, reading, texts.note, in_path, mark.line)
+    head, chunks = csv_chunks(converter, source, reading, converter.note, in_path, mark.line)
     bookmark.facts.update(escapes=source.may_escape_quotes)
-    above = [row for row in _rows_above(texts, head) if row.line > mark.line]
-    pieces = bookmark.following(itertools.chain(above, pieces), mark)
+    above = [row for row in _rows_above(converter, head) if row.line > mark.line]
+    chunks = bookmark.following(itertools.chain(above, chunks), mark)
     if start.digest is not None:
         start.digest.begin(head.names, mark.rows)
-        pieces = start.digest.of_pieces(pieces, "\x1f".join)
+        chunks = start.digest.of_chunks(chunks, "\x1f".join)
     if reading.spreadsheet is not False and source.delimiter is None:
-        pieces = without_marks(pieces, texts.nulls, texts.note)
-    folders = FolderColumns(texts, in_path, start.partitions or {}, head.columns)
-    records = _without_first(_watched(texts, head, pieces, folders), start.skip - mark.rows)
-    detector = ColumnForms(texts.records, head.columns, texts.given, has_semicolons=has_semicolons(source, head))
+        chunks = unescape_formulas(chunks, converter.nulls, converter.note)
+    folders = PartitionColumns(converter, in_path, start.partitions or {}, head.columns)
+    records = _without_first(_watched(converter, head, chunks, folders), start.skip - mark.rows)
+    detector = FormatDetector(
+        converter.records, head.columns, converter.given, has_semicolons=has_semicolons(source, head)
+    )
     if source.again is None:
         records, forms = detector.checked(records), detector.given
     else:
-        forms = _forms_of(source, detector, bookmark, pieces_of, texts.note)
-    key = _needed_key(texts, head)
-    if key == () and texts.release:
-        records = EmptyCells(set(texts.release.key) - set(texts.release.text_keys), texts.note).watched(head, records)
-    reader = texts.columns([*folders.values, *head.columns], forms | folders.forms(), key=key)
-    return read_by_pieces(folders.added_to(records), reader)
+        forms = _forms_of(source, detector, bookmark, chunks_of, converter.note)
+    key = _needed_key(converter, head)
+    if key == () and converter.field_mapping:
+        records = EmptyKeyCells(
+            set(converter.field_mapping.key) - set(converter.field_mapping.text_keys), converter.note
+        ).watched(head, records)
+    reader = converter.columns([*folders.values, *head.columns], forms | folders.forms(), key=key)
+    return read_chunks(folders.added_to(records), reader)
 
 
-def _watched(texts: TextRows[Any], head: Head, pieces: Iterator[Piece | BadRow], folders: FolderColumns) -> Pieces:
+def _watched(
+    converter: RecordConverter[Any], head: CsvLayout, chunks: Iterator[Chunk | BadRow], folders: PartitionColumns
+) -> Chunks:
     """Return the records of a file or sheet, and report what the load should know. Raises InvalidArgument."""
-    texts.note_respelled(head.names, head.columns)
-    pieces = texts.noting_ignored(head.columns, pieces)
-    texts.note_missing([*folders.values, *head.columns])
-    return EmptyCells(texts.release.text_keys if texts.release else (), texts.note).watched(head, pieces)
+    converter.note_respelled(head.names, head.columns)
+    chunks = converter.noting_ignored(head.columns, chunks)
+    converter.note_missing([*folders.values, *head.columns])
+    return EmptyKeyCells(converter.field_mapping.text_keys if converter.field_mapping else (), converter.note).watched(
+        head, chunks
+    )
 
 
-def _needed_key(texts: TextRows[Any], head: Head) -> Sequence[str] | None:
+def _needed_key(converter: RecordConverter[Any], head: CsvLayout) -> Sequence[str] | None:
     """Return the fields of which a row of CSV must give one, or None for those of the whole key."""
-    if texts.release is None:
+    if converter.field_mapping is None:
         return None
     # pytikv 0.6 has exported an empty cell for the key of a message that is 0 or empty.
-    if texts.records.kind == "protobuf" and is_like_export(texts, head):
+    if converter.records.kind == "protobuf" and is_like_export(converter, head):
         return ()
     # The value of a folder does not count, because a line of totals has it too.
-    key = texts.release.identifying
+    key = converter.field_mapping.identifying
     return [name for name in key if name in head.columns or name + AS_JSON in head.columns] or None
 
 
-def _rows_above(texts: TextRows[Any], head: Head) -> list[BadRow]:
-    return rows_above(head, texts.note, functools.partial(_is_row, texts, head.columns))
+def _rows_above(converter: RecordConverter[Any], head: CsvLayout) -> list[BadRow]:
+    return check_rows_above_header(head, converter.note, functools.partial(_is_row, converter, head.columns))
 
 
-def _is_row(texts: TextRows[Any], columns: Sequence[str], cells: Sequence[str], *, is_filled: bool) -> bool:
+def _is_row(converter: RecordConverter[Any], columns: Sequence[str], cells: Sequence[str], *, is_filled: bool) -> bool:
     """Return True if a record above the header fits the fields, and has more or other values than a title."""
-    fields = texts.records.fields
+    fields = converter.records.fields
     given = {name: cell.strip() for name, cell in zip(columns, cells, strict=True) if name in fields}
     has_typed_value = any(cell and str not in (fields[name].classes or (str,)) for name, cell in given.items())
     # Without the release, the conversions add no notes to the load's report.
-    silent = TextRows(texts.records, null=texts.null or None)
+    silent = RecordConverter(converter.records, null=converter.null or None)
     return (has_typed_value or is_filled) and all(_fits(silent, name, cell) for name, cell in given.items())
 
 
-def _fits(texts: TextRows[Any], name: str, cell: str) -> bool:
-    for form in (Form(".", "mdy"), Form(",", "dmy")):
+def _fits(converter: RecordConverter[Any], name: str, cell: str) -> bool:
+    for form in (ValueFormat(".", "mdy"), ValueFormat(",", "dmy")):
         with contextlib.suppress(ValueError, TypeError):
-            texts.cells(name, form).one(cell)
+            converter.cells(name, form).one(cell)
             return True
     return False
 
 
 def _forms_of(
-    source: Source, detector: ColumnForms, bookmark: Bookmark, pieces_of: Callable[[Source], Pieces], note: Note
-) -> dict[str, Form]:
+    source: Source, detector: FormatDetector, bookmark: Bookmark, chunks_of: Callable[[Source], Chunks], note: Note
+) -> dict[str, ValueFormat]:
     """Return the formats of a file's columns. Unless the bookmark has them, read the file once more."""
     assert source.again is not None
     forms = detector.from_json(bookmark.facts.get("forms", {}))
     if forms is None:
         with contextlib.closing(source.again()) as again:
-            forms = detector.of_file(pieces_of(again), note)
+            forms = detector.of_file(chunks_of(again), note)
         bookmark.facts["forms"] = detector.to_json(forms)
     return forms
 
 
 def _sheet_rows(
-    texts: TextRows[Any], name: str, format: str, reading: Reading, start: FileStart, in_path: Partitions
+    converter: RecordConverter[Any], name: str, format: str, reading: FileOptions, start: FileStart, in_path: Partitions
 ) -> OpenedRows:
-    wanted = wanted_beside(texts.wanted, in_path)
-    sheet = read_sheet(name, format, wanted, texts.note, sheet=reading.sheet, columns=reading.columns)
+    wanted = without_partition_columns(converter.wanted, in_path)
+    sheet = read_sheet(name, format, wanted, converter.note, sheet=reading.sheet, columns=reading.columns)
     head = sheet.head
-    pieces: Iterator[Piece | BadRow] = itertools.chain(_rows_above(texts, head), sheet.pieces())
+    chunks: Iterator[Chunk | BadRow] = itertools.chain(_rows_above(converter, head), sheet.chunks())
     if start.digest is not None:
         start.digest.begin(head.names)
-        pieces = start.digest.of_pieces(pieces, repr)
-    folders = FolderColumns(texts, in_path, start.partitions or {}, head.columns)
-    rest = _without_first(_watched(texts, head, pieces, folders), start.skip)
-    forms = ColumnForms(texts.records, head.columns, texts.given).of_file(sheet.pieces(), texts.note)
-    reader = typed_reader(texts, [*folders.values, *head.columns], forms | folders.forms(), has_null_texts=True)
-    return OpenedRows(read_by_pieces(folders.added_to(rest), reader), sheet.size_bytes, sheet.position)
+        chunks = start.digest.of_chunks(chunks, repr)
+    folders = PartitionColumns(converter, in_path, start.partitions or {}, head.columns)
+    rest = _without_first(_watched(converter, head, chunks, folders), start.skip)
+    forms = FormatDetector(converter.records, head.columns, converter.given).of_file(sheet.chunks(), converter.note)
+    reader = typed_reader(converter, [*folders.values, *head.columns], forms | folders.forms(), has_null_texts=True)
+    return OpenedRows(read_chunks(folders.added_to(rest), reader), sheet.size_bytes, sheet.position)
 
 
 def _json_rows(
-    texts: TextRows[Any], source: Source, start: FileStart, bookmark: Bookmark, in_path: Partitions
+    converter: RecordConverter[Any], source: Source, start: FileStart, bookmark: Bookmark, in_path: Partitions
 ) -> Generator[Numbered | BadRow, None, None]:
-    detector = ColumnForms(texts.records, texts.fields, texts.given)
+    detector = FormatDetector(converter.records, converter.fields, converter.given)
 
-    def pieces_of(again: Source) -> Pieces:
+    def chunks_of(again: Source) -> Chunks:
         objects = (found for found in read_objects(again.text) if not isinstance(found, BadRow))
         return (([line], [reader.texts_in(text)]) for line, text in objects)
 
     @functools.cache
-    def of_file() -> dict[str, Form]:
-        return _forms_of(source, detector, bookmark, pieces_of, texts.note)
+    def of_file() -> dict[str, ValueFormat]:
+        return _forms_of(source, detector, bookmark, chunks_of, converter.note)
 
-    def forms(text: str) -> dict[str, Form]:
+    def forms(text: str) -> dict[str, ValueFormat]:
         if source.again is not None:
             return of_file()
         detector.check(reader.texts_in(text))
         return detector.given
 
-    reader = ObjectReader(texts, texts.note, forms, FolderColumns(texts, in_path, start.partitions or {}).values)
+    reader = ObjectReader(
+        converter, converter.note, forms, PartitionColumns(converter, in_path, start.partitions or {}).values
+    )
     objects = read_objects(source.text)
     if start.digest is not None:
         objects = start.digest.of_rows(objects, lambda found: found[1].strip().encode())
@@ -390,28 +428,32 @@ def _json_rows(
 
 
 @contextlib.contextmanager
-def _opened_iterable(rows: Iterable[Any], release: Release, form: Form, skip: int = 0) -> Iterator[OpenedRows]:
+def _opened_iterable(
+    rows: Iterable[Any], field_mapping: FieldMapping, form: ValueFormat, skip: int = 0
+) -> Iterator[OpenedRows]:
     reader: MappingReader[Any] | None = None
 
     def converted(row: Any) -> Any:
         nonlocal reader
         if not isinstance(row, Mapping):
-            release.given = None
+            field_mapping.given = None
             return row
         # Only mappings need the extra that `TextRows` asks for.
         if reader is None:
-            reader = MappingReader(TextRows(release.records, form=form, release=release))
+            reader = MappingReader(RecordConverter(field_mapping.records, form=form, field_mapping=field_mapping))
         return reader(row)
 
     def lacks_key(row: Any, record: Any) -> bool:
         return reader is not None and reader.lacks_key(row, record)
 
     found = read_each(
-        itertools.islice(enumerate(rows, 1), skip, None), converted, lacks_key if release.has_default_key else None
+        itertools.islice(enumerate(rows, 1), skip, None),
+        converted,
+        lacks_key if field_mapping.has_default_key else None,
     )
     try:
         yield OpenedRows(
-            zoned_rows(found, release.records, form.zone, are_cells=False), None, lambda: 0, may_reuse=True
+            zoned_rows(found, field_mapping.records, form.zone, are_cells=False), None, lambda: 0, may_reuse=True
         )
     finally:
         if reader is not None:
@@ -428,16 +470,18 @@ _MAX_IGNORED: Final = 100
 class MappingReader(Generic[R]):
     """Reads the mappings of one load. `texts.release` is told of the names that match no field."""
 
-    def __init__(self, texts: TextRows[R]) -> None:
-        self._texts = texts
-        self._records = texts.records
-        self._fields = _fields_by_name(texts.records)
-        if release := texts.release:
-            self._fields |= dict.fromkeys(release.names, "") | dict(release.renamed)
-        self._dataclass_aliases = dataclass_aliases(texts.records.cls)
+    def __init__(self, converter: RecordConverter[R]) -> None:
+        self._converter = converter
+        self._records = converter.records
+        self._fields = _fields_by_name(converter.records)
+        if field_mapping := converter.field_mapping:
+            self._fields |= dict.fromkeys(field_mapping.names, "") | dict(field_mapping.renamed)
+        self._dataclass_aliases = dataclass_aliases(converter.records.cls)
         self._seen: set[str] = set()
         self._given: set[str] = set()
-        self._follows_rows = release is not None and release.follows_rows and self._records.kind != "protobuf"
+        self._follows_rows = (
+            field_mapping is not None and field_mapping.follows_rows and self._records.kind != "protobuf"
+        )
 
     def __call__(self, row: Mapping[str, Any]) -> R:
         """Return the record of a mapping. Raises RowError."""
@@ -445,9 +489,9 @@ class MappingReader(Generic[R]):
             row = dict(zip(without_aliases(list(row), self._dataclass_aliases), row.values(), strict=True))
         if not self._seen.issuperset(row):
             self._look(row)
-        record = self._texts.from_mapping(row)
-        if self._texts.nested:
-            self._texts.nested.in_mapping(row)
+        record = self._converter.from_mapping(row)
+        if self._converter.nested:
+            self._converter.nested.in_mapping(row)
         # A validator of pydantic may have filled a field from other members.
         self._given.update(getattr(record, "model_fields_set", ()))
         if self._follows_rows:
@@ -456,27 +500,27 @@ class MappingReader(Generic[R]):
 
     def lacks_key(self, row: object, record: R) -> bool:
         """Return True if a row is a mapping without a key, so that its `record` has got the default."""
-        release = self._texts.release
-        if release is None or self._texts.may_reshape or not isinstance(row, Mapping):
+        field_mapping = self._converter.field_mapping
+        if field_mapping is None or self._converter.may_reshape or not isinstance(row, Mapping):
             return False
-        if not release.has_key_defaults(record):
+        if not field_mapping.has_key_defaults(record):
             return False
         names = without_aliases(list(row), self._dataclass_aliases)
-        return not any(self._fields.get(name) in release.identifying for name in names)
+        return not any(self._fields.get(name) in field_mapping.identifying for name in names)
 
     def _note_given(self, row: Mapping[str, Any]) -> None:
-        release = self._texts.release
-        assert release is not None
+        field_mapping = self._converter.field_mapping
+        assert field_mapping is not None
         given = dict.fromkeys(row)
-        for name in row if release.nested else ():
-            if self._fields.get(name) in release.nested:
+        for name in row if field_mapping.nested else ():
+            if self._fields.get(name) in field_mapping.nested:
                 given[name] = _outline(row[name])
-        release.given = given
+        field_mapping.given = given
 
     def note_missing(self) -> None:
         """Report the fields that no mapping had. Protobuf leaves defaults out."""
         if self._seen and self._records.kind != "protobuf":
-            self._texts.note_missing(self._given)
+            self._converter.note_missing(self._given)
 
     def _look(self, row: Mapping[str, Any]) -> None:
         known = [name for name in row if name in self._fields]
@@ -486,11 +530,11 @@ class MappingReader(Generic[R]):
         # Each mapping may have new names.
         if len(self._seen) < len(self._fields) + _MAX_IGNORED:
             self._seen.update(unknown)
-        if not self._texts.takes_any_member:
-            self._texts.note_dropped(unknown)
-        elif self._texts.release is not None:
+        if not self._converter.takes_any_member:
+            self._converter.note_dropped(unknown)
+        elif self._converter.field_mapping is not None:
             for name in unknown:
-                self._texts.release.leave_out(name)
+                self._converter.field_mapping.leave_out(name)
 
 
 def _outline(value: Any) -> Any:

@@ -36,8 +36,8 @@ from pytikv.jobs.parts import JobPart, Label, Record, totals
 from pytikv.jobs.stored_kinds import Summary
 from pytikv.jobs.turns import Turn
 from pytikv.model.formats.conversion.json_objects import ObjectReader
-from pytikv.model.formats.conversion.read_back import ReadBack
-from pytikv.model.formats.conversion.text_rows import TextRows
+from pytikv.model.formats.conversion.record_converter import RecordConverter
+from pytikv.model.formats.conversion.round_trip import RoundTripCheck
 from pytikv.model.formats.conversion.written import Written
 from pytikv.model.formats.sources.arrow_input import require_pyarrow
 from pytikv.model.queries.language.query import Query
@@ -51,7 +51,7 @@ PIECE_ROWS = 20_000
 _PIECE_BYTES: Final = 32 << 20
 
 
-class FileForm(NamedTuple):
+class FileFormat(NamedTuple):
     """The arguments of an export that shape its files. Unlike `Files`, they can be sent to a worker."""
 
     format: str
@@ -61,19 +61,19 @@ class FileForm(NamedTuple):
     spreadsheet: bool = True
     is_packed: bool = False
 
-    def files(self, rows: Rows[Any]) -> Files:
+    def files(self, rows: Rows[Any]) -> FileWriter:
         """Return the writer of a table's files. Raises InvalidArgument, ConfigError."""
         if self.format != "parquet":
             return self.text_files(rows)
         require_pyarrow("Parquet files")
-        from pytikv.model.formats.arrow.parquet import ParquetFiles
+        from pytikv.model.formats.arrow.parquet import ParquetFileWriter
 
-        return ParquetFiles(rows, self.types)
+        return ParquetFileWriter(rows, self.types)
 
-    def text_files(self, rows: Rows[Any]) -> TextFiles:
+    def text_files(self, rows: Rows[Any]) -> TextFileWriter:
         """Like `files`, for CSV and JSON lines."""
         csv = CsvWriter(self.delimiter, self.null, spreadsheet=self.spreadsheet and self.format == "csv")
-        return TextFiles(rows, self.format, csv, self.null, is_packed=self.is_packed)
+        return TextFileWriter(rows, self.format, csv, self.null, is_packed=self.is_packed)
 
 
 def rest_of(table: Table[Any], part: JobPart) -> QueryPlan:
@@ -88,12 +88,12 @@ class ExportSteps:
     """Exports the parts of a table. With `completes`, the last step of a part joins its pieces."""
 
     table: Table[Any]
-    form: FileForm
+    form: FileFormat
     folder: WorkFolder
     completes: bool
 
     @cached_property
-    def _files(self) -> Files:
+    def _files(self) -> FileWriter:
         return self.form.files(self.table.rows)
 
     async def work(self, turn: Turn) -> None:
@@ -141,7 +141,7 @@ class ExportSteps:
 # What an export needs from a file format, and the text formats. Parquet is in `arrow.parquet`.
 
 
-class Files(Protocol):
+class FileWriter(Protocol):
     """Writes the files of one format. Threads and tasks may share it. Only parts with one `identity` can be joined."""
 
     suffix: str
@@ -155,7 +155,7 @@ class Files(Protocol):
         """Write one complete file with the rows of some parts."""
 
 
-class TextFiles:
+class TextFileWriter:
     """The JSON lines or CSV files of one table. Implements `Files`."""
 
     def __init__(self, rows: Rows[Any], format: str, csv: CsvWriter, null: str, *, is_packed: bool) -> None:
@@ -166,12 +166,12 @@ class TextFiles:
         self._rows = rows
         self._is_json = format == "jsonl"
         self._is_packed = is_packed
-        self._texts = texts = TextRows(rows.records, null=null)
-        self._head = b"" if self._is_json else csv.header(texts.header).encode()
-        self._key_at = [at for at, name in enumerate(texts.fields) if name in rows.schema.key_fields]
-        self._read_object = ObjectReader(texts, texts.note)
-        self._read_cells = texts.columns(texts.header).one
-        self._read_back = ReadBack(rows.records, rows.schema.key_fields, format)
+        self._converter = converter = RecordConverter(rows.records, null=null)
+        self._head = b"" if self._is_json else csv.header(converter.header).encode()
+        self._key_at = [at for at, name in enumerate(converter.fields) if name in rows.schema.key_fields]
+        self._read_object = ObjectReader(converter, converter.note)
+        self._read_cells = converter.columns(converter.header).one
+        self._round_trip = RoundTripCheck(rows.records, rows.schema.key_fields, format)
 
     async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
         """Write the lines of some rows, without a header."""
@@ -187,19 +187,19 @@ class TextFiles:
 
     def _lines(self, rows: list[Any], csv: CsvWriter) -> bytes:
         """Return the lines of some records. Raises RowError if one would not be loaded as it is."""
-        sample = self._read_back.sample(rows)
+        sample = self._round_trip.sample(rows)
         if self._is_json:
-            objects = list(map(self._texts.to_json, rows))
-            self._read_back.check(sample, objects, lambda line: self._read_object(line.decode()))
+            objects = list(map(self._converter.to_json, rows))
+            self._round_trip.check(sample, objects, lambda line: self._read_object(line.decode()))
             return b"".join([line + b"\n" for line in objects])
-        cells = [self._texts.to_cells(row, key=self._rows.schema.key_fields) for row in rows]
-        self._read_back.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
+        cells = [self._converter.to_cells(row, key=self._rows.schema.key_fields) for row in rows]
+        self._round_trip.check(sample, cells, lambda row: self._read_cells([self._as_read(cell) for cell in row]))
         return "".join([csv.line(row, self._key_at) for row in cells]).encode("utf-8", "surrogateescape")
 
     def _as_read(self, cell: str | None) -> str:
         if cell is None:
-            return self._texts.null
-        return QuotedText(cell) if cell in self._texts.nulls else cell
+            return self._converter.null
+        return QuotedText(cell) if cell in self._converter.nulls else cell
 
     def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
         """Write the header, and copy the parts behind it."""
@@ -267,7 +267,7 @@ class WorkFolder(NamedTuple):
         return PartFiles(self.path / f"{ts}-{number:05}", self.suffix)
 
 
-class Identity(NamedTuple):
+class ExportIdentity(NamedTuple):
     """What must be equal for an export to continue another one."""
 
     store: str
@@ -277,9 +277,9 @@ class Identity(NamedTuple):
     fingerprint: str
 
 
-def _without_marks(identity: str) -> Identity:
+def _without_marks(identity: str) -> ExportIdentity:
     """Return an identity without the apostrophes that `CsvWriter.variant` has for marked formulas."""
-    held = Identity(*json.loads(identity))
+    held = ExportIdentity(*json.loads(identity))
     return held._replace(format=held.format.replace("'", ""))
 
 
@@ -310,7 +310,7 @@ class ExportLedger(FileLedger):
         self,
         db: AsyncTransactionClient,
         folder: WorkFolder,
-        identity: Identity,
+        identity: ExportIdentity,
         fence: Fence,
         ts: int | None,
         admit: Callable[[int], None],
@@ -343,7 +343,7 @@ class ExportLedger(FileLedger):
             return None
         record = state.record
         assert record.ts is not None
-        if Identity(*json.loads(record.identity)).store == self._store:
+        if ExportIdentity(*json.loads(record.identity)).store == self._store:
             try:
                 await check_timestamp(self._db, record.ts)
                 await self.refuse_range_delete(record.ts)
@@ -426,7 +426,9 @@ class ExportLedger(FileLedger):
                 parts[part.number] = part.moved(part.end, is_done=True, rows=int(rows), formulas=formulas)
                 formulas = 0
             # The first releases named no store.
-            identity = Identity(held.get("store", self._store), held["format"], held["table"], held["fingerprint"])
+            identity = ExportIdentity(
+                held.get("store", self._store), held["format"], held["table"], held["fingerprint"]
+            )
             return State(Record(self.label, json.dumps(identity), ts=int(held["ts"])), parts)
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise InvalidArgument(f"{path} is not a valid export manifest: {error}") from None

@@ -15,7 +15,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.errors import InvalidArgument
-from pytikv.files.dumper import check_target, exported_file, standard_output
+from pytikv.files.raw_export import check_target, exported_file, standard_output
 from pytikv.jobs.cutting import refine
 from pytikv.jobs.dispatch import Tally
 from pytikv.jobs.engine import Job
@@ -29,12 +29,12 @@ from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
 from pytikv.model.transfer.export import export_steps
 from pytikv.model.transfer.export.export_steps import (
+    ExportIdentity,
     ExportLedger,
     ExportSteps,
-    FileForm,
-    Identity,
+    FileFormat,
     PartFiles,
-    TextFiles,
+    TextFileWriter,
     WorkFolder,
     check_timestamp,
     refuse_range_delete,
@@ -42,19 +42,19 @@ from pytikv.model.transfer.export.export_steps import (
 )
 from pytikv.model.transfer.load.load_ledger import digest
 from pytikv.model.transfer.load.load_options import latest_schema
-from pytikv.model.transfer.load.pace import Pace
+from pytikv.model.transfer.load.rate_limiter import RateLimiter
 
 
 async def export_to_stdout(
     db: AsyncTransactionClient,
     table: Table[Any],
-    form: TextFiles,
+    form: TextFileWriter,
     ts: int | None,
     rate: float | None,
     on_progress: OnExport | None,
 ) -> ExportReport:
     """Write the parts to standard output, one after another."""
-    pace, step_rows = Pace(backend_of(db).rt, rate), 0
+    pace, step_rows = RateLimiter(backend_of(db).rt, rate), 0
 
     def goes_on(rows: int) -> bool:
         nonlocal step_rows
@@ -105,7 +105,7 @@ class FileExport:
     def __init__(
         self,
         table: Table[Any],
-        form: FileForm,
+        form: FileFormat,
         target: Path,
         is_folder: bool,
         rate: float | None,
@@ -132,7 +132,7 @@ class FileExport:
         fence = await read_fence(db, scope_of(self._table.schema.place, has_files=True), ts)
         self._prepare_target()
         store = f"{db.cluster_id}/{db.config.keyspace or ''}"
-        identity = Identity(store, self._files.identity, self._table.name, self._table.schema.fingerprint)
+        identity = ExportIdentity(store, self._files.identity, self._table.name, self._table.schema.fingerprint)
         ledger = ExportLedger(db, self._folder, identity, fence, ts, self._refuse_surplus)
         ledger.options = {"the class": _class_digest(rows)}
         job = self._job(db, ledger, ts, concurrency, executor)

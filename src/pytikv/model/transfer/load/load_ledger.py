@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument
-from pytikv.files.dumper import Checkpoint
+from pytikv.files.raw_export import Checkpoint
 from pytikv.files.row_digest import changed_input
 from pytikv.jobs.continuing import Restart, changed_life
 from pytikv.jobs.fence import Fence
@@ -27,11 +27,11 @@ from pytikv.model.formats.sources.file_sets import (
     rows_of,
     with_left_out,
 )
-from pytikv.model.formats.sources.row_source import Reading
+from pytikv.model.formats.sources.row_source import FileOptions
 from pytikv.model.storage.job_ledgers import label_of
 from pytikv.model.storage.place import Place
-from pytikv.model.transfer.load.kept_keys import EarlierRows, KeyFile, StepKeys
-from pytikv.model.transfer.load.load_options import Load
+from pytikv.model.transfer.load.key_log import EarlierRows, KeyLogFile, StepKeys
+from pytikv.model.transfer.load.load_options import LoadContext
 
 MAX_STALE_LINES = 1000
 """The file is written anew when it has this many more lines than twice the number of parts."""
@@ -67,17 +67,19 @@ class LoadLedger(FileLedger):
     It also continues from the progress file of pytikv 0.3.0 and earlier, which has one row count for all parts.
     """
 
-    def __init__(self, path: Path, load: Load, source: FileSet | str, terms: LoadTerms) -> None:
+    def __init__(self, path: Path, load: LoadContext, source: FileSet | str, conditions: ResumeConditions) -> None:
         self._load, place = load, load.table.schema.place
-        self._reader = PartReader(source, load.release) if isinstance(source, FileSet) else None
+        self._reader = PartReader(source, load.field_mapping) if isinstance(source, FileSet) else None
         self._top = str(source.top) if isinstance(source, FileSet) else None
         name = source.name if isinstance(source, FileSet) else source
-        super().__init__(path, load_label(place, self._top or name), f"{name} into table {place.name!r}", terms.fence)
-        self.options: Mapping[str, str] | None = terms.options
+        super().__init__(
+            path, load_label(place, self._top or name), f"{name} into table {place.name!r}", conditions.fence
+        )
+        self.options: Mapping[str, str] | None = conditions.options
         self.earlier: Record | None = None
         """The record of the earlier run that `find` has found, even if this one starts again."""
-        self._terms = terms
-        self.keys = KeyFile(path)
+        self._conditions = conditions
+        self.keys = KeyLogFile(path)
         self._note = load.note
         self._found: State | None = None
         self._written = State(Record(self.label, self.identity), [])
@@ -86,7 +88,7 @@ class LoadLedger(FileLedger):
     @property
     def record(self) -> Record:
         """The record that this run writes."""
-        return terms_of(self)._replace(notes={"began_ts": self._terms.began_ts(self.earlier)})
+        return terms_of(self)._replace(notes={"began_ts": self._conditions.began_ts(self.earlier)})
 
     async def find(self, new: list[JobPart], *, by_number: bool = False) -> list[JobPart] | None:
         """Return the parts with the progress of an earlier run, or None. Raises InvalidArgument.
@@ -111,7 +113,7 @@ class LoadLedger(FileLedger):
         self._written, self._appended = State(state.record, list(state.parts)), 0
 
     def note(self, part: JobPart) -> None:
-        part = with_left_out(part, self._load.release.left_out)
+        part = with_left_out(part, self._load.field_mapping.left_out)
         self._written.parts[part.number] = part
         self._appended += 1
         if self._appended > len(self._written.parts) + MAX_STALE_LINES:
@@ -134,7 +136,7 @@ class LoadLedger(FileLedger):
             )
         self.earlier = state.record
         written = EarlierRows(self._load, state.parts, self._steps)
-        restart, reread = await self._terms.changes(state.record, written, self._reader, new, "that file")
+        restart, reread = await self._conditions.changes(state.record, written, self._reader, new, "that file")
         if reason := self._reason_to_restart(state.record, restart):
             self._note(restart_note(reason))
             return self._after(0, new)
@@ -226,14 +228,14 @@ _SPARE_TEXTS: Final = ("decimal", "date_format", "time_zone", "null", "defer_fie
 """The options that cannot turn a text in a key into another one."""
 
 
-class Changes(NamedTuple):
+class ResumeDecision(NamedTuple):
     """What a call must do about an earlier run. `reread` has the reasons to load some parts again, by their numbers."""
 
     restart: Restart
     reread: Mapping[int, str] = {}
 
 
-class LoadTerms(NamedTuple):
+class ResumeConditions(NamedTuple):
     """What a load must have in common with an earlier run to continue it.
 
     Attributes:
@@ -249,7 +251,7 @@ class LoadTerms(NamedTuple):
     ts: int
 
     @staticmethod
-    def of(load: Load, reading: Reading, fence: Fence, ts: int) -> LoadTerms:
+    def of(load: LoadContext, reading: FileOptions, fence: Fence, ts: int) -> ResumeConditions:
         """Return the terms of a call."""
         given = {**reading._asdict(), "defer_fields": sorted(load.options.defer_fields) or None}
         given["columns"] = reading.columns and tuple(reading.columns)
@@ -263,17 +265,17 @@ class LoadTerms(NamedTuple):
             key_options = given.keys() - _SPARE_TEXTS
         else:
             key_options = given.keys() - {"null", "defer_fields"}
-        return LoadTerms(fence, options, frozenset(key_options), ts)
+        return ResumeConditions(fence, options, frozenset(key_options), ts)
 
     async def changes(
         self, record: Record, rows: EarlierRows, reader: PartReader | None, new: Sequence[JobPart], how: str
-    ) -> Changes:
+    ) -> ResumeDecision:
         """Compare this call with an earlier run. Raises InvalidArgument if a file's rows would get other keys.
 
         A source without a `reader` can be read only once. `how` tells the user how to discard the positions.
         """
         if record.is_cancelled or changed_life(record.life, self.fence.life) or not any(map(rows_of, rows.parts)):
-            return Changes(Restart())
+            return ResumeDecision(Restart())
         advice = (
             "the rows that it has written may have other keys now, and would stay. Repeat it with the earlier options "
             f"and files, or delete those rows and {how}"
@@ -282,17 +284,17 @@ class LoadTerms(NamedTuple):
         incomplete = rows.incomplete(are_files=reader is not None)
         reread = {number: _new_field(rows.parts[number], name) for number, name in incomplete.items()}
         if reader is None:
-            return Changes(careful, reread)
+            return ResumeDecision(careful, reread)
         before = self.options if record.options is None else record.options
         if any(before.get(name) != self.options.get(name) for name in self.key_options):
-            return Changes(Restart() if await rows.keep_keys(reader, rows.parts, new) else careful)
+            return ResumeDecision(Restart() if await rows.have_same_keys(reader, rows.parts, new) else careful)
 
         found = await rows.redetected(reader, new)
         reread |= {number: _redetection(rows.parts[number], options) for number, options in found.items()}
         doubtful = [rows.parts[number] for number, options in found.items() if options & self.key_options]
-        if doubtful and not await rows.keep_keys(reader, doubtful, new):
+        if doubtful and not await rows.have_same_keys(reader, doubtful, new):
             raise InvalidArgument(f"an earlier load is unfinished, and {reread[doubtful[0].number]}: {advice}")
-        return Changes(careful, reread)
+        return ResumeDecision(careful, reread)
 
     def began_ts(self, earlier: Record | None) -> int:
         """Return when the first run of the load began in this store, or 0 if that is unknown."""

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, cast
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.fence import Scope
-from pytikv.model.formats.conversion.releases import Allowed, Release
+from pytikv.model.formats.conversion.field_mapping import Allowed, FieldMapping
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.storage.job_ledgers import scope_of
 from pytikv.model.table import Table
-from pytikv.model.transfer.load.load_report import Ending, LoadReport
-from pytikv.model.transfer.load.losses import DeferredFields, Losses
+from pytikv.model.transfer.load.data_loss import DataLossGuard, DeferredFields
+from pytikv.model.transfer.load.load_report import LoadFinisher, LoadReport
 
 if TYPE_CHECKING:
     from pytikv.model.binding.rows import BoundRows
@@ -37,7 +37,7 @@ class LoadOptions:
 
 
 @dataclasses.dataclass
-class Load:
+class LoadContext:
     """What the parts of one load share within a process. `note` adds a remark to the report."""
 
     db: AsyncTransactionClient
@@ -48,11 +48,11 @@ class Load:
 
     def __post_init__(self) -> None:
         options, rows = self.options, self.table.rows
-        self.release = release_of(self.table, self.note, options.drop_columns, options.reset_fields)
+        self.field_mapping = field_mapping_of(self.table, self.note, options.drop_columns, options.reset_fields)
         self.deferred = DeferredFields(rows, options.defer_fields)
-        self.release.refuse_dropped_fields()
-        self.losses = Losses(rows, self.release, keep_last=options.keep_last)
-        self.ending = Ending(self.table.name, self.report, self.losses, self.deferred)
+        self.field_mapping.refuse_dropped_fields()
+        self.loss_guard = DataLossGuard(rows, self.field_mapping, keep_last=options.keep_last)
+        self.finisher = LoadFinisher(self.table.name, self.report, self.loss_guard, self.deferred)
 
     @property
     def links(self) -> list[Link]:
@@ -95,19 +95,19 @@ class Load:
         return self.options.max_errors - bad_before
 
 
-def release_of(
+def field_mapping_of(
     table: Table[Any],
     note: Callable[[str], None],
     drop_columns: Allowed = False,
     reset_fields: Allowed = False,
-) -> Release:
+) -> FieldMapping:
     """Return the `Release` of a table: what its class expects of the rows that a load reads."""
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
     key = table.schema.key_fields
     id_field = None if rows.writer.ids is None else rows.writer.ids.field
-    return Release(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, id_field)
+    return FieldMapping(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, id_field)
 
 
 # --- latest schema ----------------------------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from pytikv.calls.outcome import settle
 from pytikv.errors import IncompleteWrite, TikvError
-from pytikv.model.transfer.load.losses import DeferredFields, Losses
+from pytikv.model.transfer.load.data_loss import DataLossGuard, DeferredFields
 from pytikv.observe.redaction import Quoting, quote_error, quoting
 
 logger: Final = logging.getLogger("pytikv.load")
@@ -78,12 +78,12 @@ def warn_of(report: LoadReport, table: str, note: str) -> None:
 
 
 @dataclasses.dataclass
-class Ending:
+class LoadFinisher:
     """Adds the final notes, warnings and errors of a load, whether the caller or its workers have written the rows."""
 
     _table: str
     _report: LoadReport
-    _losses: Losses
+    _loss_guard: DataLossGuard
     _deferred: DeferredFields
     advice: tuple[int, str] | None = None
     """The last line that lacks a parent in another table, and how to load it."""
@@ -96,7 +96,7 @@ class Ending:
         report = self._report
         # The times of drafts are not those of the source.
         if not self._deferred.names:
-            self._losses.note_kept_times()
+            self._loss_guard.note_kept_times()
         elif report.rows:
             self._note(self._deferred.note)
         if self.advice is not None:

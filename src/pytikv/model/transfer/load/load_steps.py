@@ -25,11 +25,11 @@ from pytikv.jobs.turns import Turn
 from pytikv.model.formats.sources.file_sets import FileSet, PartReader, advanced, rows_of, with_left_out
 from pytikv.model.formats.sources.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.table import Table
-from pytikv.model.transfer.load.kept_keys import StepKeys, keys_of, store_keys
-from pytikv.model.transfer.load.load_options import Load, LoadOptions
+from pytikv.model.transfer.load.duplicate_keys import DuplicateDetector, pack_keys
+from pytikv.model.transfer.load.key_log import StepKeys, keys_of, store_keys
+from pytikv.model.transfer.load.load_options import LoadContext, LoadOptions
 from pytikv.model.transfer.load.load_report import LoadReport
 from pytikv.model.transfer.load.loader import Loader
-from pytikv.model.transfer.load.shared_keys import SharedKeys, pack_keys
 from pytikv.model.transfer.load.wave_rows import WaveRows
 
 LONGEST_STEP_S: Final = 20.0
@@ -59,7 +59,7 @@ class _StepProgress:
         self.bad_before = 0
         self.skipped = self._acknowledged = rows_of(part)
         self.is_resumed = is_resumed
-        self.keys = SharedKeys()
+        self.keys = DuplicateDetector()
         self.key_bytes = self.bad = 0
         self._number = part.number
         self._written: list[bytes] = []
@@ -82,7 +82,7 @@ class _StepProgress:
         return StepKeys(self._number, self.skipped, self._acknowledged, pack_keys(self._written))
 
 
-class _Slice:
+class _StepRows:
     """The rows of a part that one step takes. It ends early if `is_full` says so."""
 
     def __init__(
@@ -139,16 +139,16 @@ class LoadSteps:
     most_rows: int
     began_ts: int
 
-    def _load(self, turn: Turn) -> Load:
+    def _load(self, turn: Turn) -> LoadContext:
         # Only the caller logs notes, so that each appears once.
         report = LoadReport()
-        return Load(turn.db, self.table, self.options, report, report.tell)
+        return LoadContext(turn.db, self.table, self.options, report, report.tell)
 
     async def write(self, turn: Turn) -> None:
         """Implements `Work`. A step that has stopped says why in its report."""
         load, part, progress = self._load(turn), turn.part, _StepProgress(turn.part, self.is_resumed, self.began_ts)
-        reader = PartReader(self.files, load.release)
-        rows = _Slice(reader, turn, None, self.most_rows, lambda: progress.key_bytes > _STEP_KEY_BYTES)
+        reader = PartReader(self.files, load.field_mapping)
+        rows = _StepRows(reader, turn, None, self.most_rows, lambda: progress.key_bytes > _STEP_KEY_BYTES)
         source = RowStream(self.files.name, rows.open, self.files.locator([part]))
         report = await Loader(load, source, progress, fence=turn.fence).write_all()
 
@@ -157,8 +157,8 @@ class LoadSteps:
         more_bytes = max(read - part.counts.get("bytes", 0), 0)
         count = report.acknowledged - report.skipped
         part = advanced(part, rows.opened, count, is_done=is_done, bad=progress.bad, bytes=more_bytes)
-        part = with_left_out(part, load.release.left_out)
-        step = LoadStep(progress.step_keys(), report, load.ending.advice, load.losses.kept_times)
+        part = with_left_out(part, load.field_mapping.left_out)
+        step = LoadStep(progress.step_keys(), report, load.finisher.advice, load.loss_guard.kept_times)
         # The caller must learn of the written rows even if their position cannot be stored.
         turn.advance(part, count, step)
         if turn.slot is not None and report.error is None:
@@ -169,8 +169,8 @@ class LoadSteps:
 
         The part's note "acknowledged" is the end of these rows, and its note "number" is its number in the load.
         """
-        part, reader = turn.part, PartReader(self.files, self._load(turn).release)
-        rows = _Slice(reader, turn, part.notes["acknowledged"], self.most_rows)
+        part, reader = turn.part, PartReader(self.files, self._load(turn).field_mapping)
+        rows = _StepRows(reader, turn, part.notes["acknowledged"], self.most_rows)
         with rows.open() as opened:
             keys = keys_of(self.table.rows, part.notes["number"], rows_of(part), opened.rows)
         count = keys.end - keys.first

@@ -19,16 +19,16 @@ from pytikv.model.batch import AsyncBatchWriter
 from pytikv.model.errors import ReferenceViolation
 from pytikv.model.formats.sources.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.storage.dispatch import recorded_in_client
-from pytikv.model.transfer.load.load_keys import LoadKeys
-from pytikv.model.transfer.load.load_options import Load
+from pytikv.model.transfer.load.data_loss import WouldResetField, advice_on_parent
+from pytikv.model.transfer.load.duplicate_keys import DuplicateDetector, pack_keys
+from pytikv.model.transfer.load.id_assignment import IdAssigner
+from pytikv.model.transfer.load.load_options import LoadContext
 from pytikv.model.transfer.load.load_report import LoadReport, OnLoad, Refused
-from pytikv.model.transfer.load.losses import Reset, advice_on_parent
-from pytikv.model.transfer.load.pace import Pace
 from pytikv.model.transfer.load.plain_rows import Collected, PlainRows, value_of, with_stored_values
-from pytikv.model.transfer.load.presplit import borders_of, sample_of
-from pytikv.model.transfer.load.shared_keys import SharedKeys, pack_keys
-from pytikv.model.transfer.load.waiting_rows import Form, WaitingRows, Wave, unique_conflicts, waves_of
-from pytikv.model.transfer.load.wave_rows import Given, Taken, WaveRows
+from pytikv.model.transfer.load.presplit import sample_of, split_keys_of
+from pytikv.model.transfer.load.rate_limiter import RateLimiter
+from pytikv.model.transfer.load.waiting_rows import WaitingRows, Wave, WaveKind, unique_conflicts, waves_of
+from pytikv.model.transfer.load.wave_rows import EncodedRow, ProvidedFields, WaveRows
 
 _MORE, _ALL, _STOP = object(), object(), object()
 
@@ -74,7 +74,7 @@ class Progress(Protocol):
     """The timestamp since which earlier attempts may have written rows: 0 if it is unknown, None without any."""
     bad_before: int
     """The number of bad rows that earlier runs have skipped."""
-    keys: SharedKeys
+    keys: DuplicateDetector
     """Has the keys that later rows must not repeat, once the source is open."""
 
     def begin_wave(self, passed: int, wave: WaveRows) -> None:
@@ -102,7 +102,7 @@ class Loader:
 
     def __init__(
         self,
-        load: Load,
+        load: LoadContext,
         source: RowStream,
         state: Progress | None = None,
         split: int = 0,
@@ -112,13 +112,13 @@ class Loader:
     ) -> None:
         self._load = load
         self._db, self._table, self.report, self._note = load.db, load.table, load.report, load.note
-        self._losses, self._deferred, self._ending = load.losses, load.deferred, load.ending
+        self._loss_guard, self._deferred, self._finisher = load.loss_guard, load.deferred, load.finisher
         self._wave_bytes, self._max_errors = load.options.max_bytes, load.options.max_errors
         self._source, self._state, self._split, self._on_progress = source, state, split, on_progress
-        self._seen = SharedKeys() if state is None else state.keys
+        self._seen = DuplicateDetector() if state is None else state.keys
         self._duplicates = 0
         self._is_resumed = state is not None and state.is_resumed
-        self._pace = Pace(backend_of(self._db).rt, rate)
+        self._limiter = RateLimiter(backend_of(self._db).rt, rate)
         # The loader cuts the waves, not the writer, because it must know the line of each refused row.
         self._writer = _Writer(
             self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
@@ -128,7 +128,7 @@ class Loader:
         self._bad_lines: list[int] = []
         """The skipped rows that are not acknowledged yet."""
         self._passed = 0 if state is None else state.skipped
-        self._keys = LoadKeys(self._table.rows, can_repeat=state is not None, has_begun=self._passed > 0)
+        self._keys = IdAssigner(self._table.rows, can_repeat=state is not None, has_begun=self._passed > 0)
         self._waiting = WaitingRows(self._table.rows)
         self._plain = PlainRows(self._table.rows, self._prepare)
         self._began_s = backend_of(self._db).rt.now()
@@ -186,13 +186,13 @@ class Loader:
             with self._source.open() as opened:
                 sample = sample_of(opened.rows)
             self._sampled = bool(sample)
-            yield self._db.split(borders_of(self._table, sample, self._split), scatter=True)
+            yield self._db.split(split_keys_of(self._table, sample, self._split), scatter=True)
         with contextlib.closing(self._seen), self._source.open() as opened, contextlib.closing(self._waiting):
             report.size_bytes = opened.size_bytes
-            rows = self._losses.followed(opened.rows, lambda source: self._keys.decided(source, self._note))
+            rows = self._loss_guard.followed(opened.rows, lambda source: self._keys.decided(source, self._note))
             while more is _MORE and not self._has_failed:
-                if self._pace.is_limited:
-                    yield self._pace.wait()
+                if self._limiter.is_limited:
+                    yield self._limiter.wait()
                 more = self._fill(rows, may_reuse=opened.may_reuse)
                 yield self._recorded(self._write_read(opened))
             if more is _ALL and self._waiting.count and not self._has_failed:
@@ -228,14 +228,14 @@ class Loader:
                 return
             with contextlib.closing(waves_of(self._waiting, self._table.rows, self._wave_bytes)) as waves:
                 for wave in waves:
-                    drafts += len(wave.rows) if wave.form is Form.DRAFTS else 0
-                    if self._pace.is_limited:
-                        yield self._pace.wait()
-                        self._pace.spend(len(wave.rows))
+                    drafts += len(wave.rows) if wave.form is WaveKind.DRAFTS else 0
+                    if self._limiter.is_limited:
+                        yield self._limiter.wait()
+                        self._limiter.spend(len(wave.rows))
                     yield self._recorded(self._write_waiting(wave))
                     if self._has_failed:
                         return
-                    drafts -= len(wave.rows) if wave.form is Form.AFTER_DRAFTS else 0
+                    drafts -= len(wave.rows) if wave.form is WaveKind.AFTER_DRAFTS else 0
             self.report.acknowledged = self._passed
             self._tell_progress()
         except TikvError as error:
@@ -258,8 +258,8 @@ class Loader:
 
     def _conclude(self) -> LoadReport:
         self._load.note_omitted_ids()
-        self._ending.has_new_ids = self._keys.fills
-        self._ending.conclude()
+        self._finisher.has_new_ids = self._keys.fills
+        self._finisher.conclude()
         return self.report
 
     def _fill(self, rows: Iterator[Numbered | BadRow], *, may_reuse: bool) -> object:
@@ -268,7 +268,7 @@ class Loader:
         Return _MORE if rows may be left, _ALL at the end of the source, and _STOP if the load must end.
         """
         held, self._held = self._held, []
-        before, allowance = self._passed, self._pace.allowance
+        before, allowance = self._passed, self._limiter.allowance
         self._room_bytes = self._wave_bytes
         take = self._take_runs if self._may_be_plain() and not may_reuse else self._take_rows
         try:
@@ -280,7 +280,7 @@ class Loader:
         if not self._add_collected():
             # The load stops at an earlier row than the one that cannot be read.
             more, self._unreadable = _STOP, None
-        self._pace.spend(self._passed - before)
+        self._limiter.spend(self._passed - before)
         if more is _ALL and self._passed - before == allowance:
             return _MORE
         if more is _ALL and self._sampled and not self._passed:
@@ -289,15 +289,15 @@ class Loader:
 
     def _take_runs(self, rows: Iterator[Numbered | BadRow]) -> object:
         """Like `_take_rows`, but check and encode the plain rows by the dozens."""
-        losses = self._losses
+        loss_guard = self._loss_guard
         while self._room_bytes > 0:
             count = min(self._room_bytes // self._row_bytes + 1, _RUN_ROWS)
             run: list[Numbered | BadRow] = []
-            given: list[Given] = []
+            given: list[ProvidedFields] = []
             try:
                 for row in itertools.islice(rows, count):
                     run.append(row)
-                    given.append(losses.given)
+                    given.append(loss_guard.given)
             except InvalidArgument:
                 # The rows before the one that cannot be read are still written.
                 if not self._take_run(run, given):
@@ -309,11 +309,11 @@ class Loader:
                 return _ALL
         return _MORE
 
-    def _take_run(self, run: Sequence[Numbered | BadRow], given: Sequence[Given]) -> bool:
+    def _take_run(self, run: Sequence[Numbered | BadRow], given: Sequence[ProvidedFields]) -> bool:
         """Add consecutive input rows to the wave. Return False if one of these rows stops the load."""
         collected = self._plain.collect_all(run, given)
         if not collected or not self._keys.are_all_set([row[1] for row in run]):
-            return self._take_rows(self._losses.replayed(run, given), takes_all=True) is not _STOP
+            return self._take_rows(self._loss_guard.replayed(run, given), takes_all=True) is not _STOP
         self._collected += collected
         self._passed += len(collected)
         self._room_bytes -= sum([len(row[1]) for row in collected]) + len(collected) * self._key_bytes
@@ -326,7 +326,7 @@ class Loader:
             if not isinstance(row, BadRow):
                 try:
                     if type(row[1]) is not cls:
-                        self._losses.check_record(row[1])
+                        self._loss_guard.check_record(row[1])
                     if keys.is_needed:
                         keys.check(row[1])
                         if keys.must_reserve:
@@ -364,12 +364,12 @@ class Loader:
         """Add a record to the wave, and return its size. Raises InvalidArgument."""
         encode = self._deferred.put_operation if self._deferred.names else self._table.rows.writer.put_operation
         operation = encode(record, self._keys.next_id(record), True)
-        self._add(Taken(line, operation, self._losses.given))
+        self._add(EncodedRow(line, operation, self._loss_guard.given))
         return operation.size
 
     def _collect(self, line: int, record: Any) -> int:
         """Like `_encode`, for a plain row. Its size is an estimate."""
-        row = self._plain.collect(line, record, self._losses.given)
+        row = self._plain.collect(line, record, self._loss_guard.given)
         self._collected.append(row)
         return len(row[1]) + self._key_bytes
 
@@ -394,15 +394,15 @@ class Loader:
         self._latest.update({one.item: at for at, one in enumerate(operations, len(self._added))})
         self._added.extend([row[0] for row in collected], operations, [row[3] for row in collected])
 
-    def _add(self, row: Taken) -> None:
+    def _add(self, row: EncodedRow) -> None:
         """Make a row a part of the wave."""
         self._prepare(row.operation, row.given)
         self._latest[self._writer.add_encoded(row.operation)] = len(self._added)
         self._added.append(row)
 
-    def _prepare(self, operation: Operation, given: Given) -> None:
+    def _prepare(self, operation: Operation, given: ProvidedFields) -> None:
         operation.row.may_repeat = self._is_resumed
-        self._losses.add(operation, given)
+        self._loss_guard.add(operation, given)
 
     async def _write_read(self, opened: OpenedRows) -> None:
         """Write the wave that was read from the source, and set `_has_failed` if the load must stop."""
@@ -410,7 +410,7 @@ class Loader:
         self._key_bytes, self._row_bytes = _average_sizes(self._added.operations)
         try:
             self._count_duplicates()
-            self._losses.check_wave(self._duplicates)
+            self._loss_guard.check_wave(self._duplicates)
             await self._lease.check()
             await self._keys.before_wave(backend_of(self._db), (key for _, key in self._latest))
         except TikvError as failure:
@@ -454,11 +454,11 @@ class Loader:
             self._add(row)
         written = self._writer.result.written
         errors = await self._flush()
-        if wave.form is Form.DRAFTS:
-            self._ending.has_drafts = self._ending.has_drafts or self._writer.result.written > written
+        if wave.form is WaveKind.DRAFTS:
+            self._finisher.has_drafts = self._finisher.has_drafts or self._writer.result.written > written
             self._writer.result.written = written
         self._end_wave(errors, self._refusals_of_waiting(errors))
-        if errors and wave.form is not Form.WHOLE and not self._has_failed:
+        if errors and wave.form is not WaveKind.WHOLE and not self._has_failed:
             text = "a row of a large cycle of references was refused, and all others need it: correct that row"
             self._fail(InvalidArgument(text))
         if not self._has_failed:
@@ -493,16 +493,18 @@ class Loader:
         # Line numbers from several files do not give the order of the rows, so sort only those of a single source.
         if self._source.locate is None:
             report.errors.sort()
-        self._losses.count_kept_times(self._added.operations[at] for at in self._latest.values() if at not in errors)
+        self._loss_guard.count_kept_times(
+            self._added.operations[at] for at in self._latest.values() if at not in errors
+        )
         for at, error in errors.items():
             if advice := advice_on_parent(self._table.rows, error):
                 line = self._located(BadRow(self._added.lines[at], "")).line
-                self._ending.advice = max(self._ending.advice or (0, ""), (line, advice))
+                self._finisher.advice = max(self._finisher.advice or (0, ""), (line, advice))
         self._added = WaveRows()
         self._latest.clear()
         for _, error in sorted(errors.items()):
             if not _is_refusal(error) and report.error is None:
-                report.error = InvalidArgument(str(error)) if isinstance(error, Reset) else error
+                report.error = InvalidArgument(str(error)) if isinstance(error, WouldResetField) else error
         if report.error is not None:
             self._fail(report.error, any(error.outcome is not Outcome.NOT_APPLIED for error in errors.values()))
         elif refused and len(report.errors) > self._max_errors:
@@ -510,7 +512,7 @@ class Loader:
 
     def _fail(self, error: TikvError, is_in_doubt: bool = False) -> None:
         # The error must say that the load as a whole has written rows, even if its own transaction has not.
-        settle(error, self.report.rows + self._ending.has_drafts + is_in_doubt)
+        settle(error, self.report.rows + self._finisher.has_drafts + is_in_doubt)
         self.report.error, self._has_failed = error, True
 
     def _tell_progress(self) -> None:
@@ -530,7 +532,7 @@ class Loader:
             result.errors.clear()
             result.unprocessed.clear()
             errors |= {self._latest[item]: error for item, error in failed.items()}
-            resets = [at for at, error in errors.items() if isinstance(error, Reset) and at not in repeated]
+            resets = [at for at, error in errors.items() if isinstance(error, WouldResetField) and at not in repeated]
             if resets and await self._add_as_own(resets):
                 repeated.update(resets)
                 for at in resets:

@@ -29,18 +29,18 @@ from pytikv.jobs.stored import StoreLedger, forget_job
 from pytikv.jobs.turns import Turn
 from pytikv.model.errors import shown
 from pytikv.model.formats.sources.file_sets import FileSet, PartReader, acknowledged_rows, rows_of
-from pytikv.model.formats.sources.folder_survey import Comparison, Look
+from pytikv.model.formats.sources.folder_prescan import DialectComparison, FileScan
 from pytikv.model.storage.job_ledgers import stored_ledger
 from pytikv.model.storage.layout import given_key
 from pytikv.model.table import Table
-from pytikv.model.transfer.load.kept_keys import Coverage, EarlierRows, StepKeys, stored_keys
-from pytikv.model.transfer.load.load_ledger import LoadLedger, LoadTerms, digest, load_label, restart_note
-from pytikv.model.transfer.load.load_options import Load, release_of
+from pytikv.model.transfer.load.duplicate_keys import DuplicateDetector, DuplicateKeys
+from pytikv.model.transfer.load.key_log import EarlierRows, KeyCoverage, StepKeys, stored_keys
+from pytikv.model.transfer.load.load_ledger import LoadLedger, ResumeConditions, digest, load_label, restart_note
+from pytikv.model.transfer.load.load_options import LoadContext, field_mapping_of
 from pytikv.model.transfer.load.load_report import LoadReport, OnLoad
 from pytikv.model.transfer.load.load_steps import LONGEST_STEP_S, LoadStep, LoadSteps
 from pytikv.model.transfer.load.part_stream import PartSource, PartStream
-from pytikv.model.transfer.load.presplit import borders_of, sample_of
-from pytikv.model.transfer.load.shared_keys import Shared, SharedKeys
+from pytikv.model.transfer.load.presplit import sample_of, split_keys_of
 
 STEP_ROWS = 1_000_000
 """The most rows of a step, whose keys a worker keeps in memory."""
@@ -55,7 +55,7 @@ class _RowsDeleted(Exception):
 
 
 @dataclasses.dataclass
-class _AsFound:
+class _PinnedLedger:
     """A ledger whose job continues from the positions in `_found`, because the caller has the keys only up to these.
 
     A worker of a killed run may store a later position meanwhile.
@@ -80,7 +80,7 @@ async def stored_state(snapshot: Reader, name: str) -> State | None:
     return None if record is None else State(record, await RESERVED.read_parts(snapshot, record.run))
 
 
-def refuse_order(load: Load) -> None:
+def refuse_order_dependence(load: LoadContext) -> None:
     """Raise InvalidArgument if the result of a load depends on the order of its rows, which workers do not keep."""
     if load.options.keep_last:
         raise InvalidArgument(
@@ -98,8 +98,8 @@ def refuse_order(load: Load) -> None:
 class ParallelLoad:
     """One call of a load with an executor. `_parts` are the parts to use if no earlier job is continued."""
 
-    _load: Load
-    _terms: LoadTerms
+    _load: LoadContext
+    _conditions: ResumeConditions
     _files: FileSet
     _parts: list[JobPart]
     _progress: LoadLedger | None
@@ -111,7 +111,7 @@ class ParallelLoad:
     def __post_init__(self) -> None:
         self._db, self._report = self._load.db, self._load.report
         self._label = load_label(self._load.table.schema.place, self._files.top)
-        self._keys = SharedKeys()
+        self._keys = DuplicateDetector()
         self._has_stopped = False
         self._has_shared_key = False
         self._bad_before = 0
@@ -124,7 +124,7 @@ class ParallelLoad:
         found = await ledger.load()
         earlier = self._parts if found is None else found.parts
         steps = self._steps(ledger, found)
-        job = self._job(steps, ledger if found is None else cast("Ledger", _AsFound(ledger, found)))
+        job = self._job(steps, ledger if found is None else cast("Ledger", _PinnedLedger(ledger, found)))
         self._begin_report(earlier)
         try:
             with contextlib.closing(self._keys), contextlib.suppress(_Stop):
@@ -149,8 +149,8 @@ class ParallelLoad:
         elif isinstance(ledger, StoreLedger) and ledger.discarded is not None:
             record, reason = ledger.discarded
             self._load.note(restart_note(reason))
-        self._terms = self._terms._replace(ts=self._terms.began_ts(record))
-        return LoadSteps(self._load.table, self._files, options, found is not None, STEP_ROWS, self._terms.ts)
+        self._conditions = self._conditions._replace(ts=self._conditions.began_ts(record))
+        return LoadSteps(self._load.table, self._files, options, found is not None, STEP_ROWS, self._conditions.ts)
 
     async def _start_again(self) -> LoadReport:
         self._load.note("rows of that job were deleted since, so all files are loaded again")
@@ -167,7 +167,7 @@ class ParallelLoad:
         restart = await self._restart()
         ledger = await stored_ledger(self._db, schema.place, self._label, identity, restart)
         ledger.fence = ledger.fence.relying_on(self._load.scope.related)
-        ledger.options = self._terms.options
+        ledger.options = self._conditions.options
         return ledger
 
     async def _restart(self) -> Restart:
@@ -177,11 +177,11 @@ class ParallelLoad:
         if state is None:
             return Restart()
         written = self._stored_rows(snapshot, state)
-        reader, how = PartReader(self._files, self._load.release), f"run `pytikv jobs cancel {name}`"
-        restart, reread = await self._terms.changes(state.record, written, reader, self._parts, how)
+        reader, how = PartReader(self._files, self._load.field_mapping), f"run `pytikv jobs cancel {name}`"
+        restart, reread = await self._conditions.changes(state.record, written, reader, self._parts, how)
         if reread:
             self._load.note(restart_note(reread[min(reread)]))
-            self._terms = self._terms._replace(ts=self._terms.began_ts(state.record))
+            self._conditions = self._conditions._replace(ts=self._conditions.began_ts(state.record))
             await self._forget()
         return restart
 
@@ -197,7 +197,7 @@ class ParallelLoad:
     async def _prepare(self, steps: LoadSteps, found: State | None) -> None:
         """Run the checks before the first row. Then recall the keys of earlier runs, or split the regions."""
         try:
-            self._load.losses.check_wave(0)
+            self._load.loss_guard.check_wave(0)
             self._load.errors_left(self._bad_before)
         except InvalidArgument as error:
             self._report.error = error
@@ -206,14 +206,14 @@ class ParallelLoad:
             await self._reread_keys(steps, found.parts, await self._recall_keys(found))
         elif self._split:
             await check_workers(backend_of(self._db).rt, [self._db], self._executor, steps)
-            reader = PartReader(self._files, self._load.release)
+            reader = PartReader(self._files, self._load.field_mapping)
             with PartStream(PartSource.of_files(self._files, reader, self._parts)).source.open() as opened:
                 sample = sample_of(opened.rows)
-            await self._db.split(borders_of(self._load.table, sample, self._split), scatter=True)
+            await self._db.split(split_keys_of(self._load.table, sample, self._split), scatter=True)
 
-    async def _recall_keys(self, found: State) -> Coverage:
+    async def _recall_keys(self, found: State) -> KeyCoverage:
         """Take the keys that earlier runs have kept, because later rows may repeat them."""
-        known = Coverage(found.parts)
+        known = KeyCoverage(found.parts)
         if self._progress is not None:
             for step in self._progress.keys.read():
                 self._recall(step, known)
@@ -227,14 +227,14 @@ class ParallelLoad:
             raise _Stop
         return known
 
-    def _recall(self, step: StepKeys, known: Coverage) -> None:
+    def _recall(self, step: StepKeys, known: KeyCoverage) -> None:
         # A step that ran twice may have left keys that the step after it has too.
         overlap = known.rows[step.part] - step.first
         if known.admit(step) and (shared := self._keys.add(step.part, step.keys)) and shared.keys > overlap:
             # The caller may have been killed before it compared these keys.
             self._stop_at_shared_key(step.part, shared)
 
-    async def _reread_keys(self, steps: LoadSteps, earlier: list[JobPart], known: Coverage) -> None:
+    async def _reread_keys(self, steps: LoadSteps, earlier: list[JobPart], known: KeyCoverage) -> None:
         """Let the workers read the written rows whose keys were not kept, as in a load of pytikv 0.3.0."""
         parts = [_to_reread(at, part, known) for at, part in enumerate(filter(known.missing, earlier))]
 
@@ -270,7 +270,7 @@ class ParallelLoad:
 
     def _take(self, step: LoadStep) -> None:
         """Add a step to the report. Raises _Stop."""
-        report, ending = self._report, self._load.ending
+        report, finisher = self._report, self._load.finisher
         if self._progress is not None:
             self._progress.keys.add(step.keys)
         if step.report is not None:
@@ -280,8 +280,8 @@ class ParallelLoad:
             report.error = report.error or step.report.error
             for note in step.report.notes:
                 self._load.note(note)
-            ending.advice = step.advice or ending.advice
-            self._load.losses.kept_times += step.kept_times
+            finisher.advice = step.advice or finisher.advice
+            self._load.loss_guard.kept_times += step.kept_times
             bad = self._bad_before + len(report.errors)
             self._has_stopped |= not step.report.is_complete or bad > self._load.options.max_errors
         if shared := self._keys.add(step.keys.part, step.keys.keys):
@@ -292,7 +292,7 @@ class ParallelLoad:
         if self._has_stopped:
             raise _Stop
 
-    def _stop_at_shared_key(self, part: int, shared: Shared) -> None:
+    def _stop_at_shared_key(self, part: int, shared: DuplicateKeys) -> None:
         key = self._load.table.rows.layout.key_of_row(self._load.row_key(shared.key))
         names = " and ".join(dict.fromkeys(self._parts[number].name for number in sorted((shared.earlier, part))))
         text = (
@@ -329,7 +329,7 @@ class ParallelLoad:
         if report.error is not None:
             settle(report.error, report.rows)
         self._load.note_omitted_ids()
-        self._load.ending.conclude()
+        self._load.finisher.conclude()
         return report
 
 
@@ -338,7 +338,7 @@ def _without_bookmark(part: JobPart) -> dict[str, Any]:
     return {name: value for name, value in part.notes.items() if name != "bookmark"}
 
 
-def _to_reread(number: int, part: JobPart, known: Coverage) -> JobPart:
+def _to_reread(number: int, part: JobPart, known: KeyCoverage) -> JobPart:
     notes = {**part.notes, "number": part.number, "acknowledged": rows_of(part)}
     return JobPart(number, name=part.name, size=part.size, counts={"rows": known.rows[part.number]}, notes=notes)
 
@@ -358,40 +358,43 @@ _SLOWEST_BYTES_PER_S: Final = 100_000
 
 
 @dataclasses.dataclass(frozen=True)
-class _Looking:
+class _PrescanSteps:
     table: Table[Any]
     files: FileSet
 
     def take(self, turn: Turn) -> None:
         """Implements `Work`: take the look in the part's notes."""
-        reader, part = PartReader(self.files, release_of(self.table, lambda _: None)), turn.part
+        reader, part = PartReader(self.files, field_mapping_of(self.table, lambda _: None)), turn.part
         turn.advance(part._replace(is_done=True), 0, (part.name, reader.take(part.notes["look"])))
 
 
-async def surveyed_by_workers(
-    load: Load, files: FileSet, parts: list[JobPart], earlier: Sequence[JobPart], executor: Executor
+async def prescan_on_workers(
+    load: LoadContext, files: FileSet, parts: list[JobPart], earlier: Sequence[JobPart], executor: Executor
 ) -> list[JobPart]:
     """Like `PartReader.surveyed`. Also raises WorkerFailed."""
-    reader = PartReader(files, load.release)
-    if sum(part.notes["bytes"] for part in parts) <= _CALLER_BYTES or not reader.must_survey(parts, earlier):
-        return reader.surveyed(parts, earlier)
+    reader = PartReader(files, load.field_mapping)
+    if sum(part.notes["bytes"] for part in parts) <= _CALLER_BYTES or not reader.must_prescan(parts, earlier):
+        return reader.prescanned(parts, earlier)
     turn_s = max(part.notes["bytes"] for part in parts) / _SLOWEST_BYTES_PER_S
-    survey = reader.survey(parts, load.note)
-    survey.decide_dialects(await _take(load, files, survey.looks_for_signs(), executor, turn_s))
-    survey.decide_forms(await _take(load, files, survey.looks_for_columns(), executor, turn_s))
-    survey.refuse_changes(await _take(load, files, survey.comparisons, executor, turn_s))
-    return reader.with_facts(parts, survey.facts)
+    prescan = reader.prescan(parts, load.note)
+    prescan.decide_dialects(await _take(load, files, prescan.dialect_scans(), executor, turn_s))
+    prescan.decide_forms(await _take(load, files, prescan.format_scans(), executor, turn_s))
+    prescan.refuse_changes(await _take(load, files, prescan.comparisons, executor, turn_s))
+    return reader.with_facts(parts, prescan.facts)
 
 
 async def _take(
-    load: Load, files: FileSet, looks: Sequence[Look | Comparison], executor: Executor, turn_s: float
+    load: LoadContext, files: FileSet, looks: Sequence[FileScan | DialectComparison], executor: Executor, turn_s: float
 ) -> list[Any]:
     async def plan() -> list[JobPart]:
         return [JobPart(number, name=look.name, notes={"look": look}) for number, look in enumerate(looks)]
 
     results: list[tuple[str, Any]] = []
     if looks:
-        ledger, work = MemoryLedger(load_label(load.table.schema.place, files.top)), _Looking(load.table, files).take
+        ledger, work = (
+            MemoryLedger(load_label(load.table.schema.place, files.top)),
+            _PrescanSteps(load.table, files).take,
+        )
         job = Job(
             [load.db], ledger, work, plan, executor=executor, writes=False, turn_s=turn_s, on_result=results.append
         )

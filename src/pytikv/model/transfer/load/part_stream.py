@@ -17,9 +17,9 @@ from pytikv.jobs.parts import JobPart, totals
 from pytikv.model.formats.sources.file_sets import FileSet, PartReader, advanced, digest_of, rows_of
 from pytikv.model.formats.sources.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.transfer.load.kept_keys import Coverage, StepKeys, keys_of
+from pytikv.model.transfer.load.duplicate_keys import DuplicateDetector, pack_keys
+from pytikv.model.transfer.load.key_log import KeyCoverage, StepKeys, keys_of
 from pytikv.model.transfer.load.load_ledger import LoadLedger
-from pytikv.model.transfer.load.shared_keys import SharedKeys, pack_keys
 from pytikv.model.transfer.load.wave_rows import WaveRows
 
 _RECALLED_ROWS: Final = 1024
@@ -51,7 +51,7 @@ class PartSource(NamedTuple):
 
 
 @dataclasses.dataclass
-class _Stretch:
+class _PartRange:
     """The rest of a part within a stream. `start` and `end` count the rows of the stream."""
 
     part: JobPart
@@ -81,7 +81,7 @@ class PartStream:
         self._parts = parts.parts
         self._open_part = parts.open
         self._size_bytes = parts.size_bytes
-        self._stretches: list[_Stretch] = []
+        self._ranges: list[_PartRange] = []
         self._done_bytes = 0
         self._opened: OpenedRows | None = None
         self.skipped = sum(map(rows_of, self._parts))
@@ -89,7 +89,7 @@ class PartStream:
 
     @contextlib.contextmanager
     def _open(self) -> Iterator[OpenedRows]:
-        self._stretches = []
+        self._ranges = []
         self._done_bytes = sum(part.notes["bytes"] for part in self._parts if part.is_done)
         with contextlib.closing(self._rows()) as rows:
             # Open the first part now, so that a source that cannot be read at all raises its error.
@@ -113,7 +113,7 @@ class PartStream:
         count = self.skipped
         with contextlib.closing(self._opened_parts()) as parts:
             for at, (part, opened) in enumerate(parts):
-                self._stretches.append(stretch := _Stretch(part, opened, count))
+                self._ranges.append(part_range := _PartRange(part, opened, count))
                 self._opened, row = opened, None
                 try:
                     if not at:
@@ -123,11 +123,11 @@ class PartStream:
                         yield row
                 finally:
                     self._opened = None
-                stretch.end, stretch.last_line = count, 0 if row is None else row[0]
+                part_range.end, part_range.last_line = count, 0 if row is None else row[0]
                 self._done_bytes += part.notes["bytes"]
 
 
-class KeptStream(PartStream):
+class CheckpointedStream(PartStream):
     """A `PartStream` with a progress file. It is the load's `Progress`. `earlier` is what the ledger has found."""
 
     def __init__(self, parts: PartSource, ledger: LoadLedger, earlier: list[JobPart] | None, rows: Rows[Any]) -> None:
@@ -135,7 +135,7 @@ class KeptStream(PartStream):
         self.is_resumed = earlier is not None
         self.own_since: int | None = ledger.record.notes["began_ts"] if self.is_resumed else None
         self.bad_before = totals(self._parts)["bad"]
-        self.keys = SharedKeys()
+        self.keys = DuplicateDetector()
         self._ledger = ledger
         self._table_rows = rows
         self._is_written = False
@@ -143,7 +143,7 @@ class KeptStream(PartStream):
         """The number of rows of the stream whose keys are in the ledger."""
 
     def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows], None, None]:
-        known = Coverage(self._parts)
+        known = KeyCoverage(self._parts)
         for step in filter(known.admit, self._ledger.keys.read()):
             self.keys.add(step.part, step.keys)
         first = next((part for part in self._parts if not part.is_done), None)
@@ -159,7 +159,7 @@ class KeptStream(PartStream):
                         self._recall(part, opened, known)
                     yield part, opened
 
-    def _recall(self, part: JobPart, opened: OpenedRows, known: Coverage) -> None:
+    def _recall(self, part: JobPart, opened: OpenedRows, known: KeyCoverage) -> None:
         """Read the written rows of a part whose keys the ledger lacks."""
         while count := min(known.missing(part), _RECALLED_ROWS):
             source = itertools.islice(opened.rows, count)
@@ -173,7 +173,7 @@ class KeptStream(PartStream):
         # The file tells the next run that this one may have written rows.
         self._write_once()
         at, all_keys = 0, wave.keys()
-        for one in self._stretches:
+        for one in self._ranges:
             first, end = one.within(self._noted), one.within(passed)
             if first < end:
                 stop = bisect.bisect_right(wave.lines, one.last_line) if one.is_within(passed) else len(wave)
@@ -185,14 +185,14 @@ class KeptStream(PartStream):
     def save(self, acknowledged: int, bad_lines: Sequence[int] = ()) -> None:
         """Store the position that each part has after the first `acknowledged` rows of the stream."""
         self._write_once()
-        for line in bad_lines if self._stretches else ():
-            ended = (one for one in self._stretches if line <= one.last_line)
-            next(ended, self._stretches[-1]).bad += 1
-        for one in self._stretches:
+        for line in bad_lines if self._ranges else ():
+            ended = (one for one in self._ranges if line <= one.last_line)
+            next(ended, self._ranges[-1]).bad += 1
+        for one in self._ranges:
             rows, is_done = one.within(acknowledged), one.is_within(acknowledged)
             if rows or is_done:
                 self._ledger.note(advanced(one.part, one.opened, rows, is_done=is_done, bad=one.bad))
-        self._stretches = [one for one in self._stretches if not one.is_within(acknowledged)]
+        self._ranges = [one for one in self._ranges if not one.is_within(acknowledged)]
 
     def _write_once(self) -> None:
         if not self._is_written:

@@ -26,11 +26,11 @@ from pytikv.model.rows.new_rows import MAX_KEY, NewRow
 from pytikv.model.schema.catalog.duties import Duty
 from pytikv.model.storage.key_columns import is_regular, key_columns, key_fields
 from pytikv.model.storage.layout import BARE_ENTRY
-from pytikv.model.transfer.load.load_options import Load
-from pytikv.model.transfer.load.resets import Resets
-from pytikv.model.transfer.load.wave_rows import Given, Taken
+from pytikv.model.transfer.load.load_options import LoadContext
+from pytikv.model.transfer.load.resets import ResetFinder
+from pytikv.model.transfer.load.wave_rows import EncodedRow, ProvidedFields
 
-Collected = tuple[int, bytes, tuple[Any, ...], Given]
+Collected = tuple[int, bytes, tuple[Any, ...], ProvidedFields]
 """A row that has no keys yet: its line, its stored value, the values of `key_fields`, and what the source gives."""
 PlainRow = tuple[Any, ...]
 """The values of `key_fields`, what the source gives, the row's key and value, and each entry's key and value."""
@@ -48,7 +48,7 @@ def value_of(operation: Operation) -> bytes:
 class PlainRows:
     """Makes the plain rows of one load, and is their `RowWriter`. `prepare` gets each row that stops being plain."""
 
-    def __init__(self, rows: Rows[Any], prepare: Callable[[Operation, Given], None]) -> None:
+    def __init__(self, rows: Rows[Any], prepare: Callable[[Operation, ProvidedFields], None]) -> None:
         self._rows = rows
         self._prepare = prepare
         self._is_regular = is_regular(rows.layout)
@@ -73,13 +73,13 @@ class PlainRows:
             return False
         return all(one.allows_plain_rows for one in rows.writer.way.participants_for(duty))
 
-    def collect(self, line: int, record: Any, given: Given) -> Collected:
+    def collect(self, line: int, record: Any, given: ProvidedFields) -> Collected:
         """Check and encode a record, which the source may change afterwards. Raises RowError."""
         codec = self._rows.codec
         record, value = codec.settled(record)
         return line, value or codec.encode(record), self._pick(record), given
 
-    def collect_all(self, run: Sequence[Numbered | BadRow], given: Sequence[Given]) -> list[Collected]:
+    def collect_all(self, run: Sequence[Numbered | BadRow], given: Sequence[ProvidedFields]) -> list[Collected]:
         """Like `collect`, for many rows. Return none if any of them is bad, or must be collected by itself."""
         if not run or BadRow in map(type, run):
             return []
@@ -104,7 +104,7 @@ class PlainRows:
             raise
 
     def _with_keys(
-        self, values: Sequence[bytes], picked: Sequence[tuple[Any, ...]], given: Sequence[Given]
+        self, values: Sequence[bytes], picked: Sequence[tuple[Any, ...]], given: Sequence[ProvidedFields]
     ) -> list[Operation]:
         schema = self._rows.schema
         columns = dict(zip(self._fields, zip(*picked, strict=True), strict=True))
@@ -125,11 +125,11 @@ class PlainRows:
     def _operation_of(self, value: bytes) -> Operation:
         return self._rows.writer.stamped_operation(self._rows.codec.decode([value]))
 
-    def in_full(self, row: Taken) -> Taken:
+    def in_full(self, row: EncodedRow) -> EncodedRow:
         """Return a row of a wave with its `NewRow`, even if it is plain."""
         if isinstance(row.operation.row, NewRow):
             return row
-        return Taken(row.line, self._operation_of(value_of(row.operation)), row.given)
+        return EncodedRow(row.line, self._operation_of(value_of(row.operation)), row.given)
 
     def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """Implements `RowWriter`. The rows may have been made before the load knew the references of the schema."""
@@ -183,9 +183,9 @@ class PlainRows:
 # would be lost. The row keeps the stored value instead. That loses nothing even if another program has written the row.
 
 
-async def with_stored_values(load: Load, taken: Sequence[Taken], began_ts: int) -> list[Operation]:
+async def with_stored_values(load: LoadContext, taken: Sequence[EncodedRow], began_ts: int) -> list[Operation]:
     """Return the puts of some rows. Those written since `began_ts` (0: unknown) keep their generated values."""
-    rows, resets = load.table.rows, Resets(load.release)
+    rows, resets = load.table.rows, ResetFinder(load.field_mapping)
     stored = await _written_since(load, [one.operation.row_key for one in taken], began_ts)
     operations = []
     for one in taken:
@@ -200,7 +200,7 @@ async def with_stored_values(load: Load, taken: Sequence[Taken], began_ts: int) 
     return operations
 
 
-async def _written_since(load: Load, row_keys: list[bytes], ts: int) -> dict[bytes, Any]:
+async def _written_since(load: LoadContext, row_keys: list[bytes], ts: int) -> dict[bytes, Any]:
     """Return the records of the rows that may have been written since a timestamp."""
     snapshot = snapshot_at(backend_of(load.db), None)
     stored = (await load.table.rows.on(snapshot)).stored
@@ -214,7 +214,7 @@ async def _written_since(load: Load, row_keys: list[bytes], ts: int) -> dict[byt
     }
 
 
-def _keeping(old: Any, new: Any, path: list[str], load: Load) -> Any:
+def _keeping(old: Any, new: Any, path: list[str], load: LoadContext) -> Any:
     """Return `new` with the value that `old` has in a field, if the class generates that field."""
     kind: Any = type(new)
     if type(old) is not kind:

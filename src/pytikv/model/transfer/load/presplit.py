@@ -27,7 +27,7 @@ def sample_of(rows: Iterator[Numbered | BadRow]) -> list[Any]:
     return sample
 
 
-def borders_of(table: Table[Any], sample: list[Any], parts: int) -> list[bytes]:
+def split_keys_of(table: Table[Any], sample: list[Any], parts: int) -> list[bytes]:
     """Return the keys that divide the sampled rows, and the entries of each index, into equal parts."""
     by_head: dict[bytes, list[bytes]] = {low: [] for low, _ in table.rows.layout.everything()}
     heads = sorted(by_head, reverse=True)

@@ -18,7 +18,7 @@ from typing import Any
 
 from pytikv.introspection.libraries import is_root_model
 from pytikv.model.formats.conversion.columns import EXTRAS
-from pytikv.model.formats.conversion.releases import Release, other_names
+from pytikv.model.formats.conversion.field_mapping import FieldMapping, other_names
 from pytikv.model.records.classes import Records
 from pytikv.model.records.equality import is_kept
 from pytikv.model.records.hints import (
@@ -33,20 +33,20 @@ _Settle = Callable[[Any], Any]
 """Puts a value into its place in the stored record, and returns it as the code of the classes around it leaves it."""
 
 
-class Resets:
+class ResetFinder:
     """Compares the rows of one load with those that they replace."""
 
-    def __init__(self, release: Release) -> None:
-        self._release = release
-        self._records: dict[type, Records[Any]] = {release.records.cls: release.records}
+    def __init__(self, field_mapping: FieldMapping) -> None:
+        self._field_mapping = field_mapping
+        self._records: dict[type, Records[Any]] = {field_mapping.records.cls: field_mapping.records}
         self._found: list[str] = []
 
     def of_row(self, old: Any, new: Any, given: Mapping[str, Any]) -> list[str]:
         """Return the fields, such as "stock" or "address.zip", that lose their values without permission."""
-        release, records = self._release, self._release.records
-        members = dict.fromkeys([*release.key, *release.own])
+        field_mapping, records = self._field_mapping, self._field_mapping.records
+        members = dict.fromkeys([*field_mapping.key, *field_mapping.own])
         for name, value in given.items():
-            members[release.renamed.get(name, name)] = _parsed(value)
+            members[field_mapping.renamed.get(name, name)] = _parsed(value)
         self._found = []
         for name in self._in_record(records, old, new, members, "", _as_it_is):
             if self._is_open(name):
@@ -55,7 +55,7 @@ class Resets:
 
     def _is_open(self, path: str) -> bool:
         """Tell whether a field still needs a look. Each item of a list has the same ones."""
-        return path not in self._found and not self._release.may_reset(path)
+        return path not in self._found and not self._field_mapping.may_reset(path)
 
     def _in_value(self, old: Any, new: Any, given: Any, hint: Any, path: str, settle: _Settle) -> Iterator[str]:
         if type(old) is not type(new) or not isinstance(given, (dict, list)) or is_kept(old, new, hint):
@@ -75,7 +75,7 @@ class Resets:
 
     def _records_of(self, cls: type) -> Records[Any]:
         if cls not in self._records:
-            self._records[cls] = records_of(cls, self._release.records.table)
+            self._records[cls] = records_of(cls, self._field_mapping.records.table)
         return self._records[cls]
 
     def _in_record(

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.client.txn.batches import step_size
 from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.errors import InvalidArgument, TikvError
-from pytikv.files.large import LargeList, LargeMap
+from pytikv.files.spilling import SpillList, SpillMap
 from pytikv.model.errors import ReferenceViolation, RowError, shown
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.rows.by_key import Rows
@@ -18,13 +18,13 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.parents_first import Group, parents_first
 from pytikv.model.storage.layout import given_key
 from pytikv.model.transfer.load.resets import plain_outline
-from pytikv.model.transfer.load.wave_rows import Taken
+from pytikv.model.transfer.load.wave_rows import EncodedRow
 
 _NONE: Final = -1
 _REFUSED: Final = b"!"
 
 
-class _Kept(NamedTuple):
+class _SpilledRow(NamedTuple):
     """A waiting row in plain values."""
 
     line: int
@@ -46,8 +46,8 @@ class WaitingRows:
 
     def __init__(self, rows: Rows[Any]) -> None:
         self._rows = rows
-        self._kept: LargeList[tuple[Any, ...]] = LargeList()
-        self._latest = LargeMap()
+        self._kept: SpillList[tuple[Any, ...]] = SpillList()
+        self._latest = SpillMap()
         """For each stored key, the position of its last row in `_kept`. It is empty if that row was replaced, and
         ends with `_REFUSED` if it is an orphan.
         """
@@ -72,9 +72,9 @@ class WaitingRows:
         position = None if parent is None else self._latest.get(self._rows.layout.row_key(parent))
         if not position:
             return None
-        return _Kept(*self._kept[int.from_bytes(position[:8])]).line
+        return _SpilledRow(*self._kept[int.from_bytes(position[:8])]).line
 
-    def add(self, row: Taken, error: TikvError) -> None:
+    def add(self, row: EncodedRow, error: TikvError) -> None:
         """Let a refused row wait."""
         new = row.operation.row
         values = [new.puts[place] for place in self._rows.stored.places(new.encoded_key)]
@@ -82,7 +82,7 @@ class WaitingRows:
         earlier = self._position(new.row_key)
         parents, lacked = self._rows.writer.own_parents(new), self._parent_in(error)
         missing = None if lacked is None else self._rows.layout.unsharded_key(lacked)
-        kept = _Kept(row.line, new.row_key, values, parents, new.has_new_id, given, str(error), missing, earlier)
+        kept = _SpilledRow(row.line, new.row_key, values, parents, new.has_new_id, given, str(error), missing, earlier)
         self._latest.put(new.row_key, len(self._kept).to_bytes(8))
         self._kept.append(tuple(kept))
         self.count += earlier == _NONE
@@ -96,7 +96,7 @@ class WaitingRows:
     def take_orphans(self, in_source: Container[bytes]) -> Iterator[tuple[int, str]]:
         """Yield the line and the reason of each row whose missing parent never came. These rows stop waiting."""
         for position in range(len(self._kept)):
-            kept = _Kept(*self._kept[position])
+            kept = _SpilledRow(*self._kept[position])
             # Of several rows with one key, another one may be good.
             is_alone = kept.earlier == _NONE and self._position(kept.row_key) == position
             if is_alone and kept.missing is not None and kept.missing not in in_source:
@@ -106,10 +106,10 @@ class WaitingRows:
 
     def groups(self) -> Generator[Group, None, None]:
         """Yield the keys of all rows in an order in which they can be written."""
-        keys = (_Kept(*self._kept[position]).row_key for position in range(len(self._kept)))
+        keys = (_SpilledRow(*self._kept[position]).row_key for position in range(len(self._kept)))
         return parents_first(filter(self._is_waiting, keys), self._parents_of)
 
-    def with_key(self, row_key: bytes) -> list[Taken]:
+    def with_key(self, row_key: bytes) -> list[EncodedRow]:
         """Return the rows with a key, in the order of the source."""
         return [self._taken(kept) for kept in self._last_first(row_key)][::-1]
 
@@ -128,10 +128,10 @@ class WaitingRows:
     def _is_waiting(self, row_key: bytes) -> bool:
         return self._position(row_key) != _NONE
 
-    def _last_first(self, row_key: bytes) -> Iterator[_Kept]:
+    def _last_first(self, row_key: bytes) -> Iterator[_SpilledRow]:
         position = self._position(row_key)
         while position != _NONE:
-            kept = _Kept(*self._kept[position])
+            kept = _SpilledRow(*self._kept[position])
             yield kept
             position = kept.earlier
 
@@ -139,10 +139,10 @@ class WaitingRows:
         parents = dict.fromkeys(parent for kept in self._last_first(row_key) for parent in kept.parents)
         return list(filter(self._is_waiting, parents))
 
-    def _taken(self, kept: _Kept) -> Taken:
+    def _taken(self, kept: _SpilledRow) -> EncodedRow:
         operation = self._rows.writer.stamped_operation(self._rows.codec.decode(kept.values))
         operation.row.has_new_id = kept.has_new_id
-        return Taken(kept.line, operation, kept.given)
+        return EncodedRow(kept.line, operation, kept.given)
 
 
 # --- cycles -----------------------------------------------------------------------------------------------------------
@@ -155,7 +155,7 @@ _SMALL_BYTES: Final = 2 << 20
 """The largest cycle for which one transaction is preferred, as `step_size` counts."""
 
 
-class Form(enum.Enum):
+class WaveKind(enum.Enum):
     """What the rows of a wave are."""
 
     WHOLE = enum.auto()
@@ -166,13 +166,13 @@ class Form(enum.Enum):
 class Wave(NamedTuple):
     """Rows whose parents are stored, or are among them."""
 
-    form: Form
-    rows: list[Taken]
+    form: WaveKind
+    rows: list[EncodedRow]
 
 
 def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generator[Wave, None, None]:
     """Yield all waiting rows. Raises InvalidArgument for a cycle that cannot be written."""
-    whole: list[Taken] = []
+    whole: list[EncodedRow] = []
     claimed: set[bytes] = set()
     size_bytes, has_cycle = 0, False
     with contextlib.closing(waiting.groups()) as groups:
@@ -181,7 +181,7 @@ def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generato
             values = {value for row in together or () for value in _unique_values(row.operation.row)}
             # The search for the second row with a unique value would cut a cycle in two, and refuse both halves.
             if (has_cycle or len(group) > 1) and not claimed.isdisjoint(values):
-                yield Wave(Form.WHOLE, whole)
+                yield Wave(WaveKind.WHOLE, whole)
                 whole, claimed, size_bytes, has_cycle = [], set(), 0, False
             claimed |= values
             has_cycle = has_cycle or len(group) > 1
@@ -189,20 +189,20 @@ def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generato
                 whole.append(row)
                 size_bytes += row.operation.size
             if whole and (together is None or size_bytes >= wave_bytes):
-                yield Wave(Form.WHOLE, whole)
+                yield Wave(WaveKind.WHOLE, whole)
                 whole, claimed, size_bytes, has_cycle = [], set(), 0, False
             if together is None:
                 yield from _with_drafts(waiting, rows, group, wave_bytes)
     if whole:
-        yield Wave(Form.WHOLE, whole)
+        yield Wave(WaveKind.WHOLE, whole)
 
 
-def unique_conflicts(rows: Mapping[int, Taken]) -> dict[int, InvalidArgument]:
+def unique_conflicts(rows: Mapping[int, EncodedRow]) -> dict[int, InvalidArgument]:
     """Return an error for each row that has a unique value of an earlier one, by the numbers in `rows`.
 
     A batch cannot find these in a cycle, because each of the rows lacks its parent when it is tried alone.
     """
-    owners: dict[bytes, Taken] = {}
+    owners: dict[bytes, EncodedRow] = {}
     errors = {}
     for at, row in sorted(rows.items(), key=lambda pair: pair[1].line):
         for entry in row.operation.row.entries:
@@ -214,7 +214,7 @@ def unique_conflicts(rows: Mapping[int, Taken]) -> dict[int, InvalidArgument]:
     return errors
 
 
-def _together(waiting: WaitingRows, rows: Rows[Any], group: Group) -> list[Taken] | None:
+def _together(waiting: WaitingRows, rows: Rows[Any], group: Group) -> list[EncodedRow] | None:
     """Return the rows of a group for one transaction, or None if they need drafts."""
     if (small := _up_to(waiting, group, _SMALL_BYTES)) is not None:
         return small
@@ -230,9 +230,9 @@ def _together(waiting: WaitingRows, rows: Rows[Any], group: Group) -> list[Taken
     )
 
 
-def _up_to(waiting: WaitingRows, group: Group, limit_bytes: int) -> list[Taken] | None:
+def _up_to(waiting: WaitingRows, group: Group, limit_bytes: int) -> list[EncodedRow] | None:
     """Return the rows of a group, or None if it is a cycle above a limit."""
-    found: list[Taken] = []
+    found: list[EncodedRow] = []
     size_bytes = 0
     for row_key in group:
         found += waiting.with_key(row_key)
@@ -243,29 +243,29 @@ def _up_to(waiting: WaitingRows, group: Group, limit_bytes: int) -> list[Taken] 
     return found
 
 
-def _last_rows(waiting: WaitingRows, group: Group) -> Iterator[Taken]:
+def _last_rows(waiting: WaitingRows, group: Group) -> Iterator[EncodedRow]:
     return (waiting.with_key(row_key)[-1] for row_key in group)
 
 
 def _with_drafts(waiting: WaitingRows, rows: Rows[Any], group: Group, wave_bytes: int) -> Iterator[Wave]:
-    def drafts() -> Iterator[Taken]:
+    def drafts() -> Iterator[EncodedRow]:
         for row in _last_rows(waiting, group):
             draft = _draft(rows, row.operation.row)
             assert draft is not None
-            yield Taken(row.line, draft, row.given)
+            yield EncodedRow(row.line, draft, row.given)
 
-    def finals() -> Iterator[Taken]:
+    def finals() -> Iterator[EncodedRow]:
         for row in _last_rows(waiting, group):
             # The draft has taken the id, and has been compared with any row that it replaced.
             row.operation.row.has_new_id = False
-            yield Taken(row.line, row.operation, None)
+            yield EncodedRow(row.line, row.operation, None)
 
-    yield from _cut(Form.DRAFTS, drafts(), wave_bytes)
-    yield from _cut(Form.AFTER_DRAFTS, finals(), wave_bytes)
+    yield from _cut(WaveKind.DRAFTS, drafts(), wave_bytes)
+    yield from _cut(WaveKind.AFTER_DRAFTS, finals(), wave_bytes)
 
 
-def _cut(form: Form, rows: Iterable[Taken], wave_bytes: int) -> Iterator[Wave]:
-    wave: list[Taken] = []
+def _cut(form: WaveKind, rows: Iterable[EncodedRow], wave_bytes: int) -> Iterator[Wave]:
+    wave: list[EncodedRow] = []
     size_bytes = 0
     for row in rows:
         wave.append(row)

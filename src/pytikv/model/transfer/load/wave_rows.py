@@ -8,17 +8,17 @@ from typing import Any
 
 from pytikv.client.txn.batches.record_batches import Operation
 
-Given = Mapping[str, Any] | None
+ProvidedFields = Mapping[str, Any] | None
 """The members that the source has for a row, if `Losses` needs them."""
 
 
 @dataclasses.dataclass(slots=True)
-class Taken:
+class EncodedRow:
     """An encoded row of the source."""
 
     line: int
     operation: Operation
-    given: Given
+    given: ProvidedFields
 
 
 class WaveRows:
@@ -27,21 +27,21 @@ class WaveRows:
     def __init__(self) -> None:
         self.lines: list[int] = []
         self.operations: list[Operation] = []
-        self._given: list[Given] = []
+        self._given: list[ProvidedFields] = []
 
     def __len__(self) -> int:
         return len(self.lines)
 
-    def __getitem__(self, at: int) -> Taken:
-        return Taken(self.lines[at], self.operations[at], self._given[at])
+    def __getitem__(self, at: int) -> EncodedRow:
+        return EncodedRow(self.lines[at], self.operations[at], self._given[at])
 
-    def append(self, row: Taken) -> None:
+    def append(self, row: EncodedRow) -> None:
         """Add a row."""
         self.lines.append(row.line)
         self.operations.append(row.operation)
         self._given.append(row.given)
 
-    def extend(self, lines: Iterable[int], operations: Iterable[Operation], given: Iterable[Given]) -> None:
+    def extend(self, lines: Iterable[int], operations: Iterable[Operation], given: Iterable[ProvidedFields]) -> None:
         """Add some rows."""
         self.lines += lines
         self.operations += operations

@@ -13,17 +13,17 @@ from pytikv.tools.cli.failures import USAGE, Failure
 
 if TYPE_CHECKING:
     from pytikv.model import Table
-    from pytikv.model.formats.conversion.text_rows import TextRows
+    from pytikv.model.formats.conversion.record_converter import RecordConverter
 
 
 KeyArgument = Annotated[list[str], typer.Argument(metavar="KEY", help="One value for each field of the key.")]
 
 
-def texts_of(table: Table[Any]) -> TextRows[Any]:
+def texts_of(table: Table[Any]) -> RecordConverter[Any]:
     """Return the conversions of a table's values. Only an empty word means None."""
-    from pytikv.model.formats.conversion.text_rows import TextRows
+    from pytikv.model.formats.conversion.record_converter import RecordConverter
 
-    return TextRows(table.rows.records, null="")
+    return RecordConverter(table.rows.records, null="")
 
 
 def key_of(table: Table[Any], words: Sequence[str]) -> Any:

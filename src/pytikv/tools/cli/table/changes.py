@@ -72,7 +72,7 @@ def _record(table: Table[Any], row: str) -> Any:
 
 def _refuse_surplus(table: Table[Any], name: str, value: Any) -> None:
     """Raise Failure if the value of a field has a member that its class would ignore."""
-    from pytikv.model.formats.conversion.members import unknown_members
+    from pytikv.model.formats.conversion.nested_fields import unknown_members
 
     # A field with its own serializer may be written in any shape.
     field = None if name in texts_of(table).ambiguous else table.rows.records.fields.get(name)

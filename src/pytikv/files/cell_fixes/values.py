@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
+from pytikv.files.cell_fixes.code_formats import CodeFormat
 from pytikv.files.cells import Code, Unreadable
-from pytikv.files.misread.code_formats import CodeFormat
 
 Found = Iterator[tuple[int, int, object]]
 """The row, the column and the value of cells. Rows and columns count from 0."""

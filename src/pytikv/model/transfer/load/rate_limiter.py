@@ -6,7 +6,7 @@ from pytikv.jobs.dispatch import Budget
 from pytikv.rt.interface import Runtime
 
 
-class Pace:
+class RateLimiter:
     """Call `wait` before each step, and `spend` after it. `rate` is in rows per second, and None is no limit."""
 
     def __init__(self, rt: Runtime, rate: float | None) -> None:

@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
-from pytikv.files.misread.code_formats import CodeFormat, code_styles
-from pytikv.files.misread.package import Package, attributes, contains, local_name, tags
-from pytikv.files.misread.values import Found, check_extent, error, of_number
+from pytikv.files.cell_fixes.code_formats import CodeFormat, code_styles
+from pytikv.files.cell_fixes.package import Package, attributes, contains, local_name, tags
+from pytikv.files.cell_fixes.values import Found, check_extent, error, of_number
 
 _EMPTY: Final = re.compile(rb'<c r="\w+" s="\d+"(?: t="n")? ?/>(?=<c r=|</row>)')
 """A cell with nothing but a format, unless the next cell names no column and so depends on this one."""

@@ -26,8 +26,8 @@ from pytikv.jobs.slots import Slot, read_attachments
 from pytikv.model.formats.conversion.columns import Keyless, Numbered
 from pytikv.model.formats.sources.file_sets import PartReader, extent_of, left_out_of, rows_of
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.transfer.load.load_options import Load
-from pytikv.model.transfer.load.shared_keys import PackedKeys, pack_keys, unpack_keys
+from pytikv.model.transfer.load.duplicate_keys import PackedKeys, pack_keys, unpack_keys
+from pytikv.model.transfer.load.load_options import LoadContext
 
 CHUNK_BYTES = 512 << 10
 
@@ -84,7 +84,7 @@ class _Decoder:
             yield _decode(body)
 
 
-class Coverage:
+class KeyCoverage:
     """Counts, for each part, the rows from its start whose keys are known."""
 
     def __init__(self, parts: Sequence[JobPart]) -> None:
@@ -117,7 +117,7 @@ def keys_of(rows: Rows[Any], part: int, first: int, source: Iterable[Numbered | 
     return StepKeys(part, first, end, pack_keys(keys))
 
 
-class KeyFile:
+class KeyLogFile:
     """The keys of a load with a progress file. Raises OSError."""
 
     def __init__(self, progress_file: Path) -> None:
@@ -140,7 +140,7 @@ class KeyFile:
         if not self._path.exists():
             return
         with replace_atomically(self._path) as file:
-            file.writelines(step.encode() for step in filter(Coverage(parts).admit, self.read()))
+            file.writelines(step.encode() for step in filter(KeyCoverage(parts).admit, self.read()))
 
     def remove(self) -> None:
         """Delete the file."""
@@ -194,13 +194,13 @@ class Sample(NamedTuple):
 class EarlierRows:
     """The rows before the positions in `parts`. `steps` yields their keys."""
 
-    load: Load
+    load: LoadContext
     parts: Sequence[JobPart]
     steps: Callable[[], AsyncIterator[StepKeys]]
 
     async def sample(self) -> Sample:
         """Look up some rows, at even distances."""
-        known, sums = Coverage(self.parts), totals(self.parts)
+        known, sums = KeyCoverage(self.parts), totals(self.parts)
         keys, gap = set[bytes](), 0
         async for step in self.steps():
             if known.admit(step):
@@ -215,13 +215,13 @@ class EarlierRows:
             found += len(await snapshot.batch_get(some))
         return Sample(len(keys), len(keys) - found, sums["rows"], sums["bad"])
 
-    async def keep_keys(self, reader: PartReader, earlier: Sequence[JobPart], new: Sequence[JobPart]) -> bool:
+    async def have_same_keys(self, reader: PartReader, earlier: Sequence[JobPart], new: Sequence[JobPart]) -> bool:
         """Read the written rows of some `earlier` parts from the `new` ones, and tell whether all keys come again."""
         by_extent = {extent_of(part): part for part in new}
         if any(rows_of(part) and extent_of(part) not in by_extent for part in earlier):
             return False
         sources = {part.number: by_extent[extent_of(part)] for part in earlier if extent_of(part) in by_extent}
-        known, rt = Coverage(self.parts), backend_of(self.load.db).rt
+        known, rt = KeyCoverage(self.parts), backend_of(self.load.db).rt
         batch, rows, are_kept = list[StepKeys](), 0, True
         async for step in self.steps():
             if are_kept and step.part in sources:
@@ -229,13 +229,13 @@ class EarlierRows:
                 batch.append(step)
                 rows += step.end - step.first
             if rows >= _COMPARED_ROWS:
-                are_kept = await rt.run_blocking(self._come_again, reader, sources, batch)
+                are_kept = await rt.run_blocking(self._steps_have_same_keys, reader, sources, batch)
                 batch, rows = [], 0
         if not are_kept or any(map(known.missing, earlier)):
             return False
-        return await rt.run_blocking(self._come_again, reader, sources, batch)
+        return await rt.run_blocking(self._steps_have_same_keys, reader, sources, batch)
 
-    def _come_again(self, reader: PartReader, sources: dict[int, JobPart], steps: list[StepKeys]) -> bool:
+    def _steps_have_same_keys(self, reader: PartReader, sources: dict[int, JobPart], steps: list[StepKeys]) -> bool:
         """Compare the keys of some steps. The bookmarks in `sources` follow, for the next steps."""
         with contextlib.suppress(InvalidArgument):
             for number, group in itertools.groupby(sorted(steps), lambda step: step.part):
@@ -252,11 +252,11 @@ class EarlierRows:
 
     def incomplete(self, *, are_files: bool) -> dict[int, str]:
         """Return the parts whose rows lack a value that this load would store, each with the name of such a value."""
-        release = self.load.release
+        field_mapping = self.load.field_mapping
 
         @functools.cache
         def would_load(name: str) -> bool:
-            return release.would_load(name) or (are_files and release.would_respell(name))
+            return field_mapping.would_load(name) or (are_files and field_mapping.would_respell(name))
 
         return {part.number: name for part in self.parts for name in left_out_of(part) if would_load(name)}
 

@@ -23,7 +23,7 @@ _CACHE_KIB: Final = 8 << 10
 _KEYS_PER_QUERY: Final = 500  # older versions of SQLite allow 999 parameters
 
 
-class LargeMap:
+class SpillMap:
     """Maps bytes to bytes, for one thread at a time. Raises TikvError if its file cannot be written."""
 
     def __init__(self) -> None:
@@ -99,11 +99,11 @@ class LargeMap:
             raise TikvError(f"cannot use a temporary file ({error}): make room in TMPDIR") from None
 
 
-class LargeList(Generic[T]):
+class SpillList(Generic[T]):
     """A list of plain values, such as tuples of numbers and bytes. It returns copies of them."""
 
     def __init__(self) -> None:
-        self._items = LargeMap()
+        self._items = SpillMap()
         self._length = 0
 
     def __len__(self) -> int:
@@ -137,11 +137,11 @@ class LargeList(Generic[T]):
 # Count the rows of a load whose key occurred before.
 
 
-class Duplicates:
+class DuplicateCounter:
     """Remembers all keys, in a temporary file if they are many. Raises TikvError if that cannot be written."""
 
     def __init__(self) -> None:
-        self._seen = LargeMap()
+        self._seen = SpillMap()
         self.count = 0
 
     def add(self, keys: Iterable[bytes], rows: int) -> None:

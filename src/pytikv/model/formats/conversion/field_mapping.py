@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_head import letters_of
+from pytikv.files.csv_layout import letters_of
 from pytikv.model.records.classes import Records
 from pytikv.model.records.framing import BODY, VERSION
 from pytikv.model.records.hints import aliases_of, input_names, is_model, is_pydantic_dataclass, member_hints, reachable
@@ -42,7 +42,7 @@ def other_names(cls: type) -> Mapping[str, str]:
 
 
 @dataclasses.dataclass
-class Release:
+class FieldMapping:
     """The release that loads rows.
 
     `oldest` is the lowest version that needs no upgrade. `key` has the fields of the key, and `own` those

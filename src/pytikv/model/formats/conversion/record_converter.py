@@ -28,15 +28,23 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv._support.properties import cached_property
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_head import Wanted, some_of
-from pytikv.files.csv_rows import BadRow, Note, Piece, QuotedText, null_texts
+from pytikv.files.csv_layout import ExpectedColumns, join_names
+from pytikv.files.csv_rows import BadRow, Chunk, Note, QuotedText, null_markers
 from pytikv.model.errors import RowError, explained, shown
-from pytikv.model.formats.conversion.columns import DEFAULT, EXTRAS, Cells, Column, GivenCells, KeyCells, RowReader
-from pytikv.model.formats.conversion.members import NestedNames, renamer
-from pytikv.model.formats.conversion.notations import ANY_FORM, Form, for_one_value
-from pytikv.model.formats.conversion.releases import Release
-from pytikv.model.formats.conversion.spellings import AS_JSON as AS_JSON
-from pytikv.model.formats.conversion.spellings import GIVE_ALIAS, Spellings, dataclass_aliases
+from pytikv.model.formats.conversion.columns import (
+    DEFAULT,
+    EXTRAS,
+    CellParser,
+    Column,
+    EmptyKeyFinder,
+    ProvidedFieldTracker,
+    RowReader,
+)
+from pytikv.model.formats.conversion.field_mapping import FieldMapping
+from pytikv.model.formats.conversion.name_matching import AS_JSON as AS_JSON
+from pytikv.model.formats.conversion.name_matching import GIVE_ALIAS, NameMatcher, dataclass_aliases
+from pytikv.model.formats.conversion.nested_fields import NestedNames, renamer
+from pytikv.model.formats.conversion.notations import UNKNOWN_FORMAT, ValueFormat, for_one_value
 from pytikv.model.formats.conversion.text_values import (
     Reader,
     Translate,
@@ -50,7 +58,7 @@ from pytikv.model.formats.conversion.text_values import (
     plain_reader,
     translator,
 )
-from pytikv.model.formats.conversion.zones import has_aware_times, is_naive, read_in_zone, with_needed_zones
+from pytikv.model.formats.conversion.time_zones import has_aware_times, is_naive, read_in_zone, with_needed_zones
 from pytikv.model.records.classes import Records, require_msgspec
 from pytikv.model.records.fields import Field
 from pytikv.model.records.framing import VERSION
@@ -62,7 +70,7 @@ _NAN: Final = re.compile(r'"(?:NaN|-?Infinity)"')
 _EXTRAS_FIELD: Final = Field(EXTRAS, Any, None, dict)
 
 
-class TextRows(Generic[R]):
+class RecordConverter(Generic[R]):
     """Converts the records of one class. Thread-safe, except for the readers of a file.
 
     `null` is the text for None. By default an empty cell, `NULL` and `\\N` are read as None, and None is written empty.
@@ -70,7 +78,12 @@ class TextRows(Generic[R]):
     """
 
     def __init__(
-        self, records: Records[R], *, null: str | None = None, form: Form = ANY_FORM, release: Release | None = None
+        self,
+        records: Records[R],
+        *,
+        null: str | None = None,
+        form: ValueFormat = UNKNOWN_FORMAT,
+        field_mapping: FieldMapping | None = None,
     ) -> None:
         require_msgspec("files of rows")
         import msgspec
@@ -79,14 +92,14 @@ class TextRows(Generic[R]):
 
         self.records = records
         self.null = null or ""
-        self.nulls = null_texts(null)
+        self.nulls = null_markers(null)
         self.fields = tuple(records.fields)
         self._derived = {name for name, one in records.fields.items() if not one.is_argument and one.default is None}
         self.given = form
         # Numbers in JSON have a decimal point, whatever the caller has said about texts.
         self.form = form._replace(decimal=None)
-        self.release = release
-        self.note: Note = release.note if release else lambda text: None
+        self.field_mapping = field_mapping
+        self.note: Note = field_mapping.note if field_mapping else lambda text: None
         """Receives remarks about how a source is read."""
         self._plain = Plain("json", records.cls)
         self.raw_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -105,7 +118,7 @@ class TextRows(Generic[R]):
         self.renamers = {name: found for name, field in records.fields.items() if (found := renamer(field.hint))}
         self.nested: NestedNames | None = None
         """Reports the names within fields that a load drops. None if there can be none."""
-        if release and (nested := NestedNames(release, self.renamers, self.json_of)).known:
+        if field_mapping and (nested := NestedNames(field_mapping, self.renamers, self.json_of)).known:
             self.nested = nested
         self._aware = {name for name, one in records.fields.items() if form.zone and has_aware_times(one.hint)}
         self._any_form = {name: self.cells(name, self.form) for name in self.fields}
@@ -121,28 +134,28 @@ class TextRows(Generic[R]):
     # --- reading ------------------------------------------------------------------------------------------------------
 
     @cached_property
-    def wanted(self) -> Wanted:
+    def wanted(self) -> ExpectedColumns:
         """The possible and the required columns of a file."""
         fields = self.records.fields
         required = [name for name, field in fields.items() if field.is_required and name not in self.ambiguous]
         aliases = [pair for pair in aliases_of(self.records.cls).items() if pair[0] not in fields]
         aliases += dataclass_aliases(self.records.cls).items()
-        for old, new in self.release.renamed.items() if self.release else ():
+        for old, new in self.field_mapping.renamed.items() if self.field_mapping else ():
             aliases += [(old, new), (old + AS_JSON, new + AS_JSON)]
         known = (*fields, *(name + AS_JSON for name in (*fields, EXTRAS)))
-        wanted = Wanted(known, tuple(required), tuple(aliases))
+        wanted = ExpectedColumns(known, tuple(required), tuple(aliases))
         return wanted._replace(respell=self.spellings(wanted).columns)
 
-    def spellings(self, wanted: Wanted, *, keeps_any: bool = False) -> Spellings:
+    def spellings(self, wanted: ExpectedColumns, *, keeps_any: bool = False) -> NameMatcher:
         """Return the other spellings of the `wanted` columns. `keeps_any`: the class takes names that are no fields."""
-        release = self.release
+        field_mapping = self.field_mapping
         required = [name for name, field in self.records.fields.items() if field.is_required]
-        return Spellings(
+        return NameMatcher(
             wanted,
             required,
-            keeps_any=keeps_any or release is None,
-            may_drop=lambda name: release is not None and release.may_drop(name),
-            is_listed=lambda name: release is not None and release.lists_to_drop(name),
+            keeps_any=keeps_any or field_mapping is None,
+            may_drop=lambda name: field_mapping is not None and field_mapping.may_drop(name),
+            is_listed=lambda name: field_mapping is not None and field_mapping.lists_to_drop(name),
         )
 
     def _object_reader(self) -> Callable[[Any], R]:
@@ -165,8 +178,8 @@ class TextRows(Generic[R]):
 
     def from_mapping(self, row: Mapping[str, Any]) -> R:
         """Return the record of a mapping by field name. Values may be in their JSON form. Raises RowError."""
-        if self.release and not self.release.names.isdisjoint(row):
-            row = self.release.members(row)
+        if self.field_mapping and not self.field_mapping.names.isdisjoint(row):
+            row = self.field_mapping.members(row)
         # msgspec would ask for a field with `init=False`, which the class sets itself.
         if self._derived and not self._derived.issubset(row):
             return self._make({name: self._converted(name, row[name]) for name in self.fields if name in row})
@@ -192,7 +205,7 @@ class TextRows(Generic[R]):
             raise self.records.error(f"cannot be {shown(value)}: {error}", name) from None
 
     def columns(
-        self, names: Sequence[str], forms: Mapping[str, Form] | None = None, *, key: Sequence[str] | None = None
+        self, names: Sequence[str], forms: Mapping[str, ValueFormat] | None = None, *, key: Sequence[str] | None = None
     ) -> RowReader[R]:
         """Return a reader for rows with these columns.
 
@@ -210,31 +223,31 @@ class TextRows(Generic[R]):
         found = {column.name for column in taken}
         missing = [name for name, field in self.records.fields.items() if field.is_required and name not in found]
         if missing or not taken:
-            need = f"the column {missing[0]!r}" if missing else f"one of the columns {some_of(self.fields)}"
+            need = f"the column {missing[0]!r}" if missing else f"one of the columns {join_names(self.fields)}"
             advice = f"rename the column, or {GIVE_ALIAS}"
             # A line with the name of a field is a header, and `columns` would load it as a row.
             if not taken:
                 advice += ". Only if the file has no header, pass columns=... with their names"
-            shown_names = some_of(list(filter(None, names)))
+            shown_names = join_names(list(filter(None, names)))
             table = self.records.table
             raise InvalidArgument(f"table {table!r} needs {need}, but the columns are {shown_names}: {advice}")
         if key is None:
-            key = self.release.identifying if self.release else ()
-        key_cells = KeyCells(key, self.nulls)
+            key = self.field_mapping.identifying if self.field_mapping else ()
+        key_cells = EmptyKeyFinder(key, self.nulls)
         return RowReader(self.records, taken, self._make, self.nested, self._follower(taken), key_cells)
 
-    def _follower(self, columns: Sequence[Column]) -> GivenCells | None:
-        if self.release is None or not self.release.follows_rows:
+    def _follower(self, columns: Sequence[Column]) -> ProvidedFieldTracker | None:
+        if self.field_mapping is None or not self.field_mapping.follows_rows:
             return None
-        return GivenCells(self.release, columns, self.nulls)
+        return ProvidedFieldTracker(self.field_mapping, columns, self.nulls)
 
     def note_respelled(self, names: Sequence[str], columns: Sequence[str]) -> None:
         """Tell `note` of each name that only `spellings` has matched to its column, because that is a guess.
 
         Raises InvalidArgument if a name in `drop_columns` fills a field.
         """
-        if self.release:
-            self.release.refuse_loading_dropped(names, columns)
+        if self.field_mapping:
+            self.field_mapping.refuse_loading_dropped(names, columns)
         for name, plain, column in zip(names, self.wanted.columns_of(names), columns, strict=True):
             if column not in (name, plain):
                 self.note(f"{name!r} is read as the field {column.removesuffix(AS_JSON)!r}")
@@ -244,28 +257,28 @@ class TextRows(Generic[R]):
         known = set(self.wanted.known)
         self.note_dropped(name for name in columns if name not in known)
 
-    def noting_ignored(self, columns: Sequence[str], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
+    def noting_ignored(self, columns: Sequence[str], chunks: Iterator[Chunk | BadRow]) -> Iterator[Chunk | BadRow]:
         """Like `note_ignored`, for a file or sheet. A column without a name is only dropped if it has a value."""
         unnamed = [at for at, name in enumerate(columns) if not name]
         self.note_ignored(list(filter(None, columns)))
-        return self._noting_values(unnamed, pieces) if unnamed else pieces
+        return self._noting_values(unnamed, chunks) if unnamed else chunks
 
-    def _noting_values(self, unnamed: Sequence[int], pieces: Iterator[Piece | BadRow]) -> Iterator[Piece | BadRow]:
-        for piece in pieces:
-            rows = () if isinstance(piece, BadRow) else piece[1]
+    def _noting_values(self, unnamed: Sequence[int], chunks: Iterator[Chunk | BadRow]) -> Iterator[Chunk | BadRow]:
+        for chunk in chunks:
+            rows = () if isinstance(chunk, BadRow) else chunk[1]
             if any(_has_value(cells[at]) for cells in rows for at in unnamed):
                 self.note_dropped([""])
-            yield piece
+            yield chunk
 
     def note_dropped(self, names: Iterable[str]) -> None:
         """Tell the load of columns or members that are no fields."""
-        if self.release:
-            self.release.note_dropped(names)
+        if self.field_mapping:
+            self.field_mapping.note_dropped(names)
 
     def note_missing(self, columns: Collection[str]) -> None:
         """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
-        if self.release and EXTRAS + AS_JSON not in columns:
-            self.release.note_missing([name.removesuffix(AS_JSON) for name in columns])
+        if self.field_mapping and EXTRAS + AS_JSON not in columns:
+            self.field_mapping.note_missing([name.removesuffix(AS_JSON) for name in columns])
 
     def value(self, name: str, text: str) -> Any:
         """Convert the text of a field, as in CSV. Raises RowError."""
@@ -320,7 +333,7 @@ class TextRows(Generic[R]):
         config: Any = getattr(records.cls, "model_config", {})
         # A validator may read a member that is no field.
         takes_any = self._model is not None and config.get("extra") != "forbid"
-        members = self.release.members(members) if self.release else members
+        members = self.field_mapping.members(members) if self.field_mapping else members
         if not records.has_extras:
             self.note_dropped(name for name in members if by_stored_name.get(name, name) not in records.fields)
         for stored, raw in members.items():
@@ -350,7 +363,7 @@ class TextRows(Generic[R]):
 
     # --- single fields ------------------------------------------------------------------------------------------------
 
-    def cells(self, name: str, form: Form) -> Cells:
+    def cells(self, name: str, form: ValueFormat) -> CellParser:
         """Return the reader of a field's texts."""
         field = self.records.part(name)
         assert field is not None
@@ -364,7 +377,7 @@ class TextRows(Generic[R]):
         needs_changes = name in self.renamers or name in self._aware
         if self.records.kind in ("dataclass", "struct") and is_nested(field) and not needs_changes:
             read_many = functools.partial(_each, self._plain.decoder(field.hint))
-        return Cells(field, read, read_many, self.nulls, has_own_null=bool(self.null), note=self.note)
+        return CellParser(field, read, read_many, self.nulls, has_own_null=bool(self.null), note=self.note)
 
     def _in_zone(self, field: Field, read: Reader) -> Reader:
         if self.form.zone is None or field.name not in self._aware:
@@ -378,7 +391,7 @@ class TextRows(Generic[R]):
                 changed[name] = with_needed_zones(value, self.records.fields[field].hint, zone)
         return changed
 
-    def _reader(self, field: Field, form: Form) -> Reader:
+    def _reader(self, field: Field, form: ValueFormat) -> Reader:
         if self.records.kind == "protobuf":
             return message_reader(self.records.cls, field, form)
         if str in (field.classes or ()):
@@ -425,14 +438,14 @@ class TextRows(Generic[R]):
         return {name: self.json_reader(field) for name, field in self.records.fields.items()}
 
     @cached_property
-    def _json_columns(self) -> dict[str, Cells]:
+    def _json_columns(self) -> dict[str, CellParser]:
         readers = [
             (field, self._in_zone(field, self._json_readers[name])) for name, field in self.records.fields.items()
         ]
         readers.append((_EXTRAS_FIELD, lambda text: self.raw_members(str(text))))
         # JSON has its own null, so a cell without a value stands for the default.
         return {
-            field.name: Cells(field._replace(classes=()), read, None, self.nulls, has_own_null=False)
+            field.name: CellParser(field._replace(classes=()), read, None, self.nulls, has_own_null=False)
             for field, read in readers
         }
 

@@ -11,7 +11,7 @@ from pytikv.model.records.equality import comparer_of
 from pytikv.model.records.framing import VERSION
 
 
-class ReadBack:
+class RoundTripCheck:
     """Checks the records of one table. `key` has the fields that name a row in an error."""
 
     def __init__(self, records: Records[Any], key: Sequence[str], format: str) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
-_PIECE_BYTES: Final = 1 << 20
+_CHUNK_BYTES: Final = 1 << 20
 _LONGEST_MATCH: Final = 512
 
 
@@ -67,10 +67,10 @@ def contains(data: IO[bytes], pattern: re.Pattern[bytes]) -> bool:
     """
     tail = b""
     with data:
-        while piece := data.read(_PIECE_BYTES):
-            if pattern.search(tail + piece):
+        while chunk := data.read(_CHUNK_BYTES):
+            if pattern.search(tail + chunk):
                 return True
-            tail = piece[-_LONGEST_MATCH:]
+            tail = chunk[-_LONGEST_MATCH:]
     return False
 
 
@@ -78,11 +78,11 @@ def tags(data: IO[bytes], pattern: re.Pattern[bytes]) -> Iterator[Any]:
     """Yield the groups of a pattern that matches within one tag, and close the member. Faster than parsing it."""
     rest = b""
     with data:
-        while piece := data.read(_PIECE_BYTES):
-            whole, bracket, cut = (rest + piece).rpartition(b">")
+        while chunk := data.read(_CHUNK_BYTES):
+            whole, bracket, cut = (rest + chunk).rpartition(b">")
             yield from pattern.findall(whole + bracket)
             # A text between tags may be long, and is not needed.
-            rest = cut[cut.rfind(b"<") :][:_PIECE_BYTES]
+            rest = cut[cut.rfind(b"<") :][:_CHUNK_BYTES]
 
 
 def local_name(name: str) -> str:

@@ -24,7 +24,7 @@ _LETTERS: Final = frozenset("bfnrtvN")
 """`INTO OUTFILE` writes none of these escapes within a text."""
 
 
-class Signs:
+class DumpEvidence:
     r"""What the lines of the file `name` have shown. Each number is the first line with that sign, or 0.
 
     Attributes:
@@ -66,7 +66,7 @@ class Signs:
         """Return a line of the file for a message."""
         return f"line {line} of {self.name}" if self.name else f"line {line}"
 
-    def look(self, number: int, line: str) -> None:
+    def scan_line(self, number: int, line: str) -> None:
         """Take the next line into account."""
         if number == 1:
             self.has_quoted_header = _ALL_QUOTED.fullmatch(line) is not None
@@ -81,7 +81,7 @@ class Signs:
             # pg_dump ends the rows of a table with this line.
             self.bare_escape = self.bare_escape or number
         elif "\\" in line:
-            self._look_at_backslashes(number, line, bare)
+            self._scan_backslashes(number, line, bare)
 
     def _outside_quotes(self, number: int, line: str) -> str:
         def stand_in(cell: re.Match[str]) -> str:
@@ -102,7 +102,7 @@ class Signs:
         # In a dump with tabs, a text may begin with a quote that is never closed.
         return self._quoted.sub("x", line)
 
-    def _look_at_backslashes(self, number: int, line: str, bare: str) -> None:
+    def _scan_backslashes(self, number: int, line: str, bare: str) -> None:
         rest, nulls = self._null.subn("", line)
         escaped = set(_PAIR.findall(rest))
         self.escaped |= escaped
@@ -119,7 +119,7 @@ class Signs:
         if not escaped <= self._known:
             self.foreign = self.foreign or number
 
-    def look_as_csv(self, lines: Iterable[str]) -> None:
+    def scan_as_csv(self, lines: Iterable[str]) -> None:
         r"""Read the file again without escapes. In valid CSV, a `\N` within a quoted text is no null."""
         allow_large_cells()
         if self._is_in_quotes:
@@ -156,24 +156,24 @@ def delimiter_in(source: Source) -> str:
         return guess_delimiter(first_lines(lines, SAMPLE_LINES))
 
 
-def signs_of(source: Source, delimiter: str | None, name: str = "") -> Signs:
+def scan_for_evidence(source: Source, delimiter: str | None, name: str = "") -> DumpEvidence:
     """Read a file for its signs. Raises InvalidArgument, OSError."""
-    signs = Signs(delimiter or delimiter_in(source), name)
+    evidence = DumpEvidence(delimiter or delimiter_in(source), name)
     # Only with tabs can a file without any backslash be taken for a dump, and most files have none.
-    if signs.delimiter != "\t" and not _has_backslash(source):
-        return signs
+    if evidence.delimiter != "\t" and not _has_backslash(source):
+        return evidence
     with _lines_again(source) as lines:
         for number, line in enumerate(lines, 1):
-            signs.look(number, line)
-            if signs.foreign:
-                return signs
-    if signs.null or signs.escaped_quote:
+            evidence.scan_line(number, line)
+            if evidence.foreign:
+                return evidence
+    if evidence.null or evidence.escaped_quote:
         with _lines_again(source) as lines:
-            signs.look_as_csv(lines)
-    return signs
+            evidence.scan_as_csv(lines)
+    return evidence
 
 
 def _has_backslash(source: Source) -> bool:
     assert source.again is not None
     with contextlib.closing(source.again()) as again:
-        return any("\\" in piece for piece in iter(lambda: again.text.read(1 << 16), ""))
+        return any("\\" in chunk for chunk in iter(lambda: again.text.read(1 << 16), ""))

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 
 from pytikv._support.properties import cached_property
 from pytikv.introspection.libraries import is_root_model, pydantic_decorators
-from pytikv.model.formats.conversion.releases import Release
+from pytikv.model.formats.conversion.field_mapping import FieldMapping
 from pytikv.model.records.classes import Records
 from pytikv.model.records.fields import has_records
 from pytikv.model.records.hints import (
@@ -243,19 +243,23 @@ class NestedNames:
     """Looks into the fields of one load that may hold records. `TextRows` has `renamers` and `json_of`."""
 
     def __init__(
-        self, release: Release, renamers: Mapping[str, Callable[[str], str]], json_of: Callable[[Any], str]
+        self, field_mapping: FieldMapping, renamers: Mapping[str, Callable[[str], str]], json_of: Callable[[Any], str]
     ) -> None:
         import msgspec
 
-        self._release = release
+        self._field_mapping = field_mapping
         self._renamers = renamers
         self._json_of = json_of
         self._decode = msgspec.json.decode
-        self.known = _known_names(release.records)
+        self.known = _known_names(field_mapping.records)
         """The fields to look into."""
-        names = {**release.renamed, **aliases_of(release.records.cls), **{name: name for name in self.known}}
-        if release.records.kind == "protobuf":
-            names |= {one.json_name: one.name for one in release.records.cls.DESCRIPTOR.fields}
+        names = {
+            **field_mapping.renamed,
+            **aliases_of(field_mapping.records.cls),
+            **{name: name for name in self.known},
+        }
+        if field_mapping.records.kind == "protobuf":
+            names |= {one.json_name: one.name for one in field_mapping.records.cls.DESCRIPTOR.fields}
         self._fields = {name: field for name, field in names.items() if field in self.known}
 
     def in_mapping(self, row: Mapping[str, Any]) -> None:
@@ -297,7 +301,7 @@ class NestedNames:
         except RecursionError:
             return
         if names:
-            self._release.note_dropped(f"{field}.{name}" for name in names)
+            self._field_mapping.note_dropped(f"{field}.{name}" for name in names)
 
 
 def _known_names(records: Records[Any]) -> dict[str, KnownNames]:

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from typing import IO, Any, BinaryIO, Final
 from xml.etree import ElementTree
 
+from pytikv.files.cell_fixes.package import attributes, contains, local_name, tags
+from pytikv.files.cell_fixes.values import Found, check_extent, error
 from pytikv.files.cells import Code, cell_text, significant
-from pytikv.files.misread.package import attributes, contains, local_name, tags
-from pytikv.files.misread.values import Found, check_extent, error
 
 _ODD_TIME: Final = r"-PT|PT(?:2[4-9]|[3-9]\d|\d{3,})H|PT\d+H\d+M\d+\.\d{7}"
 """The start of a time that is negative, has 24 hours or more, or has the digits of a rounding error."""

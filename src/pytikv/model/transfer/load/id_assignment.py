@@ -13,8 +13,8 @@ from typing import Any, Final, Generic, TypeVar
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.files.csv_rows import BadRow
-from pytikv.files.large import Duplicates
 from pytikv.files.readers import EMPTY_KEY
+from pytikv.files.spilling import DuplicateCounter
 from pytikv.model.errors import RowError
 from pytikv.model.formats.conversion.columns import Keyless, Numbered
 from pytikv.model.rows.by_key import Rows
@@ -30,7 +30,7 @@ _LOOK_AHEAD: Final = 1000
 _NO_ID: Final = "the row has no id, but others have: load new rows by themselves, so that they get ids"
 
 
-class LoadKeys(Generic[R]):
+class IdAssigner(Generic[R]):
     """The keys of one load. `can_repeat`: it has a checkpoint, so it may write rows again.
 
     `has_begun`: earlier rows of the source were loaded, so the rows have their ids.
@@ -45,7 +45,7 @@ class LoadKeys(Generic[R]):
         self._can_repeat = can_repeat
         self._has_begun = has_begun
         self._numbering = numbering_fields(rows.schema, rows.records)
-        self._unset_keys = Duplicates()
+        self._unset_keys = DuplicateCounter()
         self._note: Callable[[str], None] | None = None
         self._stock: list[int] = []
         self._wanted = _FIRST_STOCK

@@ -23,7 +23,7 @@ from pytikv._support.atomic_files import replace_atomically
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_writer import CsvWriter
 from pytikv.files.escape import printable
-from pytikv.files.formulas import escaped, marked
+from pytikv.files.formulas import escape_formula, hex_escape_formula
 from pytikv.files.row_digest import changed_input
 from pytikv.files.template import ENCODED_AS, ENCODERS, EXPIRES
 from pytikv.rt.clock import monotonic
@@ -71,7 +71,9 @@ def dump(
 
 def pair_writer(delimiter: str, encoding: str, *, spreadsheet: bool = True) -> CsvWriter:
     """Return the writer of CSV for pairs in an `encoding`."""
-    return CsvWriter(delimiter, spreadsheet=spreadsheet, mark=escaped if encoding == "escaped" else marked)
+    return CsvWriter(
+        delimiter, spreadsheet=spreadsheet, mark=hex_escape_formula if encoding == "escaped" else escape_formula
+    )
 
 
 def _encoded(pairs: Iterable[Pair | TimedPair], encode: Callable[[bytes], str]) -> Iterator[Sequence[str]]:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_rows import BadRow, Note, Piece, refusing
+from pytikv.files.csv_rows import BadRow, Chunk, Note, with_bad_rows
 
 DELIMITERS: Final = (",", ";", "\t", "|")
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?,*\s*', re.IGNORECASE)
@@ -25,7 +25,7 @@ MAX_LISTED: Final = 20  # names in a message
 _NAMED: Final = {"\t": "tab", " ": "space"}
 
 
-class Wanted(NamedTuple):
+class ExpectedColumns(NamedTuple):
     """The columns that a reader can use, those that it needs, and pairs of an alias and the column that it names.
 
     `respell` gets all columns of a header, and may match further ones.
@@ -47,7 +47,7 @@ class Wanted(NamedTuple):
         """Like `columns_of`, for a whole header, whose names may have other spellings."""
         return self.respell(self.columns_of(names))
 
-    def searches(self) -> tuple[Wanted, Wanted]:
+    def searches(self) -> tuple[ExpectedColumns, ExpectedColumns]:
         """Return what to look for in turn. A header that fits as it is wins over one with other spellings."""
         return self._replace(respell=tuple), self
 
@@ -57,7 +57,7 @@ class Wanted(NamedTuple):
         return found.issuperset(self.required) and (not self.known or not found.isdisjoint(self.known))
 
 
-class Head(NamedTuple):
+class CsvLayout(NamedTuple):
     """How to read the records.
 
     Attributes:
@@ -81,7 +81,7 @@ class Head(NamedTuple):
     is_bare: bool = False
 
 
-def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] = DELIMITERS) -> Head:
+def detect_layout(sample: Sequence[str], wanted: ExpectedColumns, delimiters: Sequence[str] = DELIMITERS) -> CsvLayout:
     """Return how to read the file that begins with the lines `sample`. `delimiters`: separators to try, best first.
 
     If no record has the needed columns, the first one is the header, with the separator that gives most columns. So
@@ -90,7 +90,7 @@ def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] =
     above = 0
     if sample and (told := _SEPARATOR_LINE.fullmatch(sample[0])):
         above, delimiters = 1, [told[1]] if len(delimiters) > 1 else delimiters
-    for asked in (*wanted.searches(), Wanted()):
+    for asked in (*wanted.searches(), ExpectedColumns()):
         heads = list(filter(None, (_head(sample, above, delimiter, asked) for delimiter in delimiters)))
         if heads:
             break
@@ -98,11 +98,13 @@ def find_head(sample: Sequence[str], wanted: Wanted, delimiters: Sequence[str] =
         raise InvalidArgument("the input is empty: its first line must name the columns")
     known = set(asked.known)
     best = max(heads, key=lambda head: len(known.intersection(head.columns)) if known else len(head.names))
-    _refuse_twice(best)
+    _check_unique_columns(best)
     return _respelled(best, wanted)
 
 
-def head_of_columns(sample: Sequence[str], columns: Sequence[str], delimiters: Sequence[str] = DELIMITERS) -> Head:
+def layout_without_header(
+    sample: Sequence[str], columns: Sequence[str], delimiters: Sequence[str] = DELIMITERS
+) -> CsvLayout:
     """Return how to read a file without a header. The caller names the columns.
 
     The separator is the one that gives this number of cells most often. Raises InvalidArgument if another one does as
@@ -116,10 +118,10 @@ def head_of_columns(sample: Sequence[str], columns: Sequence[str], delimiters: S
     if len(rivals) > 1 and width > 1 and split:
         both = " or ".join(repr(_NAMED.get(one, one)) for one in rivals)
         raise InvalidArgument(f"the separator may be {both}: pass delimiter=...")
-    return Head(best, tuple(columns), tuple(columns))
+    return CsvLayout(best, tuple(columns), tuple(columns))
 
 
-def head_of_rows(rows: Sequence[tuple[int, Sequence[str]]], wanted: Wanted) -> Head:
+def detect_sheet_layout(rows: Sequence[tuple[int, Sequence[str]]], wanted: ExpectedColumns) -> CsvLayout:
     """Like `find_head`, for the first rows of a sheet that are not empty, each with its number."""
     if not rows:
         raise InvalidArgument("the sheet is empty: its first row must name the columns")
@@ -127,7 +129,7 @@ def head_of_rows(rows: Sequence[tuple[int, Sequence[str]]], wanted: Wanted) -> H
     at = next((at for one in wanted.searches() for at, cells in numbered if one.is_met_by(one.header_of(cells))), 0)
     line, cells = rows[at]
     head = _named(cells, "", line, wanted)
-    _refuse_twice(head)
+    _check_unique_columns(head)
     return head._replace(above=tuple(rows[:at]))
 
 
@@ -137,7 +139,7 @@ def is_numbered(cells: Sequence[str], *, is_filled: bool) -> bool:
     return is_filled or (len(values) > 1 and values[0].isdigit())
 
 
-def rows_above(head: Head, note: Note, is_row: Callable[..., bool] = is_numbered) -> list[BadRow]:
+def check_rows_above_header(head: CsvLayout, note: Note, is_row: Callable[..., bool] = is_numbered) -> list[BadRow]:
     """Report the titles above a header, and return an error for each record that `is_row` takes for data.
 
     `is_row` gets a cell for each column, and `is_filled`: whether the layout suggests a row.
@@ -169,7 +171,7 @@ def _is_filled(cells: Sequence[str]) -> bool:
     return 2 * len(values) > len(cells) or (bool(values) and values[0].isdigit())
 
 
-def _has_gap_below(head: Head, at: int) -> bool:
+def _has_gap_below(head: CsvLayout, at: int) -> bool:
     """Return True if a blank line is between the header and the record number `at` above it."""
     records = [*(cells for _, cells in head.above[at:]), head.names]
     used = sum(1 + "".join(cells).count("\n") for cells in records)
@@ -185,7 +187,7 @@ def _score(sample: Sequence[str], delimiter: str, width: int) -> tuple[float, fl
     return fitting / len(records), split / len(records)
 
 
-def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> Head | None:
+def _head(sample: Sequence[str], above: int, delimiter: str, wanted: ExpectedColumns) -> CsvLayout | None:
     """Return the first record with the needed columns, or None."""
     reader = csv.reader(sample[above:], delimiter=delimiter, skipinitialspace=True)
     passed: list[tuple[int, Sequence[str]]] = []
@@ -205,19 +207,19 @@ def _head(sample: Sequence[str], above: int, delimiter: str, wanted: Wanted) -> 
     return None
 
 
-def _named(cells: Sequence[str], delimiter: str, end: int, wanted: Wanted) -> Head:
+def _named(cells: Sequence[str], delimiter: str, end: int, wanted: ExpectedColumns) -> CsvLayout:
     names = tuple(cell.strip() for cell in cells)
-    return Head(delimiter, names, wanted.header_of(names), end, is_padded=names != tuple(cells))
+    return CsvLayout(delimiter, names, wanted.header_of(names), end, is_padded=names != tuple(cells))
 
 
-def _respelled(head: Head, wanted: Wanted) -> Head:
+def _respelled(head: CsvLayout, wanted: ExpectedColumns) -> CsvLayout:
     columns = wanted.header_of(head.names)
     if columns != wanted.columns_of(head.names):
-        refuse_rivals(head.names, columns, f"line {head.lines} contains")
+        refuse_duplicate_columns(head.names, columns, f"line {head.lines} contains")
     return head._replace(columns=columns)
 
 
-def refuse_rivals(names: Sequence[str], columns: Sequence[str], subject: str = "the source has") -> None:
+def refuse_duplicate_columns(names: Sequence[str], columns: Sequence[str], subject: str = "the source has") -> None:
     """Raise InvalidArgument if two different names stand for the same of the reader's `columns`."""
     first_names: dict[str, str] = {}
     for name, column in zip(names, columns, strict=True):
@@ -229,38 +231,38 @@ def refuse_rivals(names: Sequence[str], columns: Sequence[str], subject: str = "
             )
 
 
-def without_unexpected_header(pieces: Iterator[Piece | BadRow], columns: Sequence[str]) -> Iterator[Piece | BadRow]:
+def without_unexpected_header(chunks: Iterator[Chunk | BadRow], columns: Sequence[str]) -> Iterator[Chunk | BadRow]:
     """Yield the records of a source whose `columns` the caller has named. A first one that spells them is bad."""
 
-    def find(piece: Piece) -> list[int]:
-        letters = [letters_of(str(cell)) for cell in piece[1][0]]
+    def find(chunk: Chunk) -> list[int]:
+        letters = [letters_of(str(cell)) for cell in chunk[1][0]]
         return [0] if any(letters) and letters == list(map(letters_of, columns)) else []
 
     reason = "the row looks like a header: name the columns only if there is none"
-    yield from refusing(itertools.islice(pieces, 1), find, reason)
-    yield from pieces
+    yield from with_bad_rows(itertools.islice(chunks, 1), find, reason)
+    yield from chunks
 
 
-def without_separator_lines(pieces: Iterator[Piece | BadRow], first_line: str) -> Iterator[Piece | BadRow]:
+def without_separator_lines(chunks: Iterator[Chunk | BadRow], first_line: str) -> Iterator[Chunk | BadRow]:
     """Return the records of a file. If it begins with `sep=`, a further such line is from a joined file, and bad."""
 
-    def find(piece: Piece) -> list[int]:
-        starts = [at for at, cells in enumerate(piece[1]) if cells[0].lstrip("\ufeff").lower() == "sep="]
-        return [at for at in starts if not any(piece[1][at][1:])]
+    def find(chunk: Chunk) -> list[int]:
+        starts = [at for at, cells in enumerate(chunk[1]) if cells[0].lstrip("\ufeff").lower() == "sep="]
+        return [at for at in starts if not any(chunk[1][at][1:])]
 
     reason = "the line names a separator: remove it, or load joined files one by one"
-    return refusing(pieces, find, reason) if _SEPARATOR_LINE.fullmatch(first_line) else pieces
+    return with_bad_rows(chunks, find, reason) if _SEPARATOR_LINE.fullmatch(first_line) else chunks
 
 
-def _refuse_twice(head: Head) -> None:
-    refuse_rivals(head.names, head.columns, f"line {head.lines} contains")
+def _check_unique_columns(head: CsvLayout) -> None:
+    refuse_duplicate_columns(head.names, head.columns, f"line {head.lines} contains")
     for name, count in collections.Counter(head.columns).items():
         if name and count > 1:
             separator = f" (separator {_NAMED.get(head.delimiter, head.delimiter)!r})" if head.delimiter else ""
             raise InvalidArgument(f"line {head.lines} contains the column {name!r} twice{separator}")
 
 
-def some_of(names: Sequence[str]) -> str:
+def join_names(names: Sequence[str]) -> str:
     """Join the first `MAX_LISTED` names for a message, and count the others."""
     listed = ", ".join(names[:MAX_LISTED])
     more = len(names) - MAX_LISTED
@@ -270,11 +272,11 @@ def some_of(names: Sequence[str]) -> str:
 def match_names(names: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
     """Return the names in the spelling of `known` if only the case differs. Exact matches take precedence."""
     exact = set(names) & set(known)
-    by_form = {_form(name): name for name in known if name not in exact}
-    return tuple(name if name in exact else by_form.get(_form(name), name) for name in names)
+    by_form = {_normalized(name): name for name in known if name not in exact}
+    return tuple(name if name in exact else by_form.get(_normalized(name), name) for name in names)
 
 
-def _form(name: str) -> str:
+def _normalized(name: str) -> str:
     return unicodedata.normalize("NFC", name.strip()).casefold()
 
 
@@ -284,7 +286,7 @@ def letters_of(name: str) -> str:
     >>> letters_of("Date added"), letters_of("_Größe-2")
     ('dateadded', 'grösse2')
     """
-    folded = unicodedata.normalize("NFC", _form(name))
+    folded = unicodedata.normalize("NFC", _normalized(name))
     return "".join(one for one in folded if unicodedata.category(one)[0] in "LMN")
 
 
@@ -299,28 +301,28 @@ _LINE_END: Final = re.compile(r"\r\n|\r|\n")
 _DIGIT: Final = re.compile(r"\d")
 
 
-def noting_stray_quotes(pieces: Iterable[Piece | BadRow], delimiter: str, note: Note) -> Iterator[Piece | BadRow]:
+def noting_stray_quotes(chunks: Iterable[Chunk | BadRow], delimiter: str, note: Note) -> Iterator[Chunk | BadRow]:
     """Yield the records of a file, and report the cells whose lines look like rows."""
     count = 0
-    for piece in pieces:
-        for first, last in _swallowed_lines(piece, delimiter):
+    for chunk in chunks:
+        for first, last in _merged_line_ranges(chunk, delimiter):
             count += 1
             if count <= _MAX_NOTES:
                 note(
                     f"lines {first} to {last} look like rows, but a quote in the first and one in the last join them "
                     "into one: if these quotes are text, double them and put their cells in quotes"
                 )
-        yield piece
+        yield chunk
     if count > _MAX_NOTES:
         note(f"{count:,} cells in all have lines that look like rows")
 
 
-def _swallowed_lines(piece: Piece | BadRow, delimiter: str) -> Iterator[tuple[int, int]]:
+def _merged_line_ranges(chunk: Chunk | BadRow, delimiter: str) -> Iterator[tuple[int, int]]:
     """Yield the first and the last line of each cell that seems to hold rows."""
     # A record of several lines is always a piece of its own.
-    if isinstance(piece, BadRow) or len(piece[0]) != 1:
+    if isinstance(chunk, BadRow) or len(chunk[0]) != 1:
         return
-    (end,), (cells,) = piece
+    (end,), (cells,) = chunk
     breaks = len(_LINE_END.findall(delimiter.join(cells)))
     if not breaks:
         return

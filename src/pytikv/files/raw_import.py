@@ -25,8 +25,8 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pytikv._support.signals import handling
 from pytikv.calls.outcome import settle
 from pytikv.errors import BatchError, InvalidArgument, Outcome, TikvError
-from pytikv.files.large import Duplicates
 from pytikv.files.readers import BadRow, Row
+from pytikv.files.spilling import DuplicateCounter
 
 BadRows = list[BadRow]
 PutBatch = Callable[[Mapping[bytes, bytes] | list[tuple[bytes, bytes, int | None]]], None]
@@ -74,7 +74,7 @@ class LoadReport:
     interrupted: bool = False
     too_many_bad: bool = False
     error: TikvError | None = None
-    duplicates: Duplicates = dataclasses.field(default_factory=Duplicates)
+    duplicates: DuplicateCounter = dataclasses.field(default_factory=DuplicateCounter)
 
     @property
     def complete(self) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
-from pytikv.files.csv_head import Wanted, letters_of
+from pytikv.files.csv_layout import ExpectedColumns, letters_of
 from pytikv.introspection.libraries import is_pydantic_dataclass, pydantic_fields
 from pytikv.model.records.hints import input_names
 
@@ -20,7 +20,7 @@ GIVE_ALIAS: Final = "give its field an alias in pydantic"
 """The advice for a column that matches no field. In msgspec, an alias would also change the name in stored rows."""
 
 
-class Spellings:
+class NameMatcher:
     """The other spellings of the fields of one load.
 
     `keeps_any` says that the class takes columns that match no field. `may_drop` tells whether the load may leave out a
@@ -29,7 +29,7 @@ class Spellings:
 
     def __init__(
         self,
-        wanted: Wanted,
+        wanted: ExpectedColumns,
         required: Collection[str],
         *,
         keeps_any: bool,

@@ -6,8 +6,8 @@ import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, BinaryIO, Final
 
-from pytikv.files.misread.code_formats import CodeFormat, code_styles
-from pytikv.files.misread.values import ERRORS, Found, check_extent, error, of_number, rk_number
+from pytikv.files.cell_fixes.code_formats import CodeFormat, code_styles
+from pytikv.files.cell_fixes.values import ERRORS, Found, check_extent, error, of_number, rk_number
 
 _BOUND_SHEET, _FORMAT, _STYLE, _END = 0x85, 0x41E, 0xE0, 0x0A
 _BOOL_ERR, _FORMULA, _NUMBER, _RK, _MUL_RK = 0x205, 0x06, 0x203, 0x27E, 0xBD
@@ -111,8 +111,8 @@ def _numbers(data: bytes) -> tuple[int, ...]:
 
 def _chain(sectors: bytes, size: int, table: Sequence[int], at: int) -> bytes:
     """Join the sectors of a stream. `table` names the sector that follows each one."""
-    pieces: list[bytes] = []
-    while at <= _LAST_SECTOR and len(pieces) < len(table):
-        pieces.append(sectors[at * size : (at + 1) * size])
+    chunks: list[bytes] = []
+    while at <= _LAST_SECTOR and len(chunks) < len(table):
+        chunks.append(sectors[at * size : (at + 1) * size])
         at = table[at]
-    return b"".join(pieces)
+    return b"".join(chunks)

@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from pytikv.files.large import LargeList, LargeMap
+from pytikv.files.spilling import SpillList, SpillMap
 
 _COUNT: Final = struct.Struct(">I")
 
@@ -61,7 +61,7 @@ _LOW: Final = operator.attrgetter("low")
 _HIGH: Final = operator.attrgetter("high")
 
 
-class Shared(NamedTuple):
+class DuplicateKeys(NamedTuple):
     """`keys` counts the keys of a step that earlier steps had too. `key` is one of them, from the part `earlier`."""
 
     keys: int
@@ -69,14 +69,14 @@ class Shared(NamedTuple):
     earlier: int
 
 
-class SharedKeys:
+class DuplicateDetector:
     """Remembers the keys of all steps in bounded memory. Raises TikvError if a temporary file cannot be written."""
 
     def __init__(self) -> None:
         self._ranges: list[_Range] = []
         """The key ranges of the steps so far, ascending and without overlaps."""
-        self._steps: LargeList[tuple[int, bytes]] = LargeList()
-        self._parts = LargeMap()
+        self._steps: SpillList[tuple[int, bytes]] = SpillList()
+        self._parts = SpillMap()
         """The number of the part that had a key."""
         self._last_part = -1
 
@@ -86,7 +86,7 @@ class SharedKeys:
         self._unpack(self._overlapped(key, key))
         return self._parts.get(key) is not None
 
-    def add(self, part: int, keys: PackedKeys) -> Shared | None:
+    def add(self, part: int, keys: PackedKeys) -> DuplicateKeys | None:
         """Add the keys of a step. Return how many of them earlier steps had, with an example, or None if none."""
         if not keys.number:
             return None
@@ -101,7 +101,7 @@ class SharedKeys:
 
         new, shared = _unpacked(part, keys.packed), None
         if known := self._parts.known(new):
-            shared = Shared(len(known), min(known), int.from_bytes(self._parts.get(min(known)) or b""))
+            shared = DuplicateKeys(len(known), min(known), int.from_bytes(self._parts.get(min(known)) or b""))
         self._parts.update(new)
         return shared
 

@@ -15,9 +15,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from pytikv.errors import InvalidArgument
-from pytikv.files.csv_rows import MAX_ROW_CHARS, Note, first_lines, null_texts, too_long
-from pytikv.files.dialects import DUMP, Dialect, Given, choose_dialect, doubt_about, refuse_text_dump
-from pytikv.files.dump_signs import IN_QUOTES, NULL, SAMPLE_LINES, Signs, guess_delimiter, signs_of
+from pytikv.files.csv_rows import MAX_ROW_CHARS, Note, first_lines, null_markers, too_long
+from pytikv.files.dialects import DUMP, Dialect, DialectOptions, ambiguity_note, choose_dialect, refuse_text_dump
+from pytikv.files.dump_evidence import IN_QUOTES, NULL, SAMPLE_LINES, DumpEvidence, guess_delimiter, scan_for_evidence
 from pytikv.files.opening import Source
 
 _PAIR: Final = re.compile(r"\\(.)", re.DOTALL)
@@ -25,7 +25,7 @@ _QUOTED_PAIR: Final = re.compile(r'[\\"](.)', re.DOTALL)
 _ESCAPES: Final = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "0": "\0"}
 
 
-def as_plain_csv(source: Source, given: Given, note: Note) -> Source:
+def as_plain_csv(source: Source, given: DialectOptions, note: Note) -> Source:
     """Convert a dump to CSV. Other text stays. Raises InvalidArgument if the user must decide."""
     if source.again is not None or given.is_complete:
         return converted(source, dialect_of(source, given, note), given)
@@ -50,12 +50,12 @@ def _with_commas(lines: Iterator[str]) -> Iterator[str]:
     yield from itertools.chain(sample, lines)
 
 
-def dialect_of(source: Source, given: Given, note: Note) -> Dialect | None:
+def dialect_of(source: Source, given: DialectOptions, note: Note) -> Dialect | None:
     """Return the dialect of one file, or None for plain CSV. Raises InvalidArgument if the user must decide."""
-    return choose_dialect([] if given.is_complete else [signs_of(source, given.delimiter)], given, note)
+    return choose_dialect([] if given.is_complete else [scan_for_evidence(source, given.delimiter)], given, note)
 
 
-def converted(source: Source, dialect: Dialect | None, given: Given) -> Source:
+def converted(source: Source, dialect: Dialect | None, given: DialectOptions) -> Source:
     """Return a source whose lines are plain CSV."""
     if dialect is None and given.escapes != "none":
         return source
@@ -69,20 +69,20 @@ def converted(source: Source, dialect: Dialect | None, given: Given) -> Source:
     return plain
 
 
-def _watched(lines: Iterator[str], given: Given, note: Note) -> Iterator[str]:
+def _watched(lines: Iterator[str], given: DialectOptions, note: Note) -> Iterator[str]:
     """Yield the lines of a stream, and report the first doubtful one. Raises InvalidArgument for a dump."""
     sample = first_lines(lines, SAMPLE_LINES)
-    signs = Signs(given.delimiter or guess_delimiter(sample))
+    evidence = DumpEvidence(given.delimiter or guess_delimiter(sample))
     rest = itertools.chain(sample, lines)
     doubt = None
     for number, line in enumerate(rest, 1):
-        signs.look(number, line)
-        if signs.null:
-            refuse_text_dump(signs, given)
-        if doubt is None and (doubt := doubt_about([signs], given, is_stream=True)):
+        evidence.scan_line(number, line)
+        if evidence.null:
+            refuse_text_dump(evidence, given)
+        if doubt is None and (doubt := ambiguity_note([evidence], given, is_stream=True)):
             note(doubt)
         yield line
-        if signs.foreign or (doubt and signs.delimiter != "\t"):
+        if evidence.foreign or (doubt and evidence.delimiter != "\t"):
             break
     yield from rest
 
@@ -129,7 +129,7 @@ class _Converter:
     def __init__(self, dialect: Dialect, ends: tuple[str, ...]) -> None:
         self._dialect = dialect
         self._ends = ends
-        self._nulls = null_texts(dialect.null)
+        self._nulls = null_markers(dialect.null)
         self._kept: list[str] = []
         self._kept_chars = 0
         self._is_in_quotes = self._has_ended = False

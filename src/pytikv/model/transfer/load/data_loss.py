@@ -14,16 +14,16 @@ from typing import Any, Final
 
 from pytikv.client.txn.batches.record_batches import Operation
 from pytikv.errors import InvalidArgument, TikvError
-from pytikv.files.csv_head import some_of
+from pytikv.files.csv_layout import join_names
 from pytikv.files.csv_rows import BadRow
 from pytikv.model.errors import ReferenceViolation, shown
 from pytikv.model.formats.conversion.columns import Numbered
-from pytikv.model.formats.conversion.releases import Release
-from pytikv.model.formats.conversion.spellings import GIVE_ALIAS
+from pytikv.model.formats.conversion.field_mapping import FieldMapping
+from pytikv.model.formats.conversion.name_matching import GIVE_ALIAS
 from pytikv.model.references.declaration import nullable_fields
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.stamps import Updated
-from pytikv.model.transfer.load.resets import Resets
+from pytikv.model.transfer.load.resets import ResetFinder
 
 SourceRows = Iterator[Numbered | BadRow]
 
@@ -31,19 +31,19 @@ _MAX_ADVISED: Final = 100
 """The most names that an error lists for `drop_columns`, so that the user can copy them."""
 
 
-class Reset(TikvError):
+class WouldResetField(TikvError):
     """Ends a transaction of a load. A batch would search for the row of an InvalidArgument, and write all others."""
 
 
-class Losses:
+class DataLossGuard:
     """Watches one load. `keep_last`: of the rows with one key, the last one may replace the others."""
 
-    def __init__(self, rows: Rows[Any], release: Release, *, keep_last: bool) -> None:
+    def __init__(self, rows: Rows[Any], field_mapping: FieldMapping, *, keep_last: bool) -> None:
         self._rows = rows
-        self._release = release
+        self._field_mapping = field_mapping
         self._keep_last = keep_last
-        self._resets = Resets(release)
-        allowed = release.reset_fields
+        self._resets = ResetFinder(field_mapping)
+        allowed = field_mapping.reset_fields
         self._time_field = next((one.field for one in rows.writer.way.participants if isinstance(one, Updated)), "")
         # True allows what the source lacks. It does not say that the times of the source are meant.
         self._may_backdate = not isinstance(allowed, bool) and self._time_field in allowed
@@ -53,13 +53,13 @@ class Losses:
 
     def followed(self, source: SourceRows, look_ahead: Callable[[SourceRows], SourceRows]) -> SourceRows:
         """Return the rows of `look_ahead(source)`, and keep track of what the source gives for the latest of them."""
-        if not self._release.follows_rows:
+        if not self._field_mapping.follows_rows:
             return look_ahead(source)
         waiting: collections.deque[Mapping[str, Any] | None] = collections.deque()
 
         def read() -> SourceRows:
             for row in source:
-                waiting.append(self._release.partial())
+                waiting.append(self._field_mapping.partial())
                 yield row
 
         def taken() -> SourceRows:
@@ -94,33 +94,33 @@ class Losses:
     def note_kept_times(self) -> None:
         """Report the rows that `count_kept_times` has counted, if there are any."""
         if self.kept_times:
-            allowed = self._release.reset_fields
+            allowed = self._field_mapping.reset_fields
             needed = list(dict.fromkeys([*(() if isinstance(allowed, bool) else allowed), self._time_field]))
-            self._release.note(
+            self._field_mapping.note(
                 f"unchanged rows that kept their time, although the source has an earlier {self._time_field!r}: "
                 f"{self.kept_times:,}. To backdate them, load them again and pass reset_fields={needed!r}"
             )
 
     def check_wave(self, duplicates: int) -> None:
         """Raise InvalidArgument if a wave would lose a column or a row. `duplicates`: the repeated keys so far."""
-        if self._release.dropped:
+        if self._field_mapping.dropped:
             raise self._dropping()
         if duplicates and not self._keep_last:
             raise InvalidArgument("the source has several rows with one key: remove the others, or pass keep_last=True")
 
     def _dropping(self) -> InvalidArgument:
-        names = list(self._release.dropped)
+        names = list(self._field_mapping.dropped)
         shown_names = [repr(name) if name else "values in a column without a name" for name in names]
-        text = f"the source has {some_of(shown_names)}, which the class would drop"
+        text = f"the source has {join_names(shown_names)}, which the class would drop"
         allowed = names if len(names) <= _MAX_ADVISED else True
         advice = f"{GIVE_ALIAS}, rename what is misspelt, or pass drop_columns={allowed!r}"
         return InvalidArgument(f"{text}: {advice}")
 
     def _check_old(self, key: object, new: object, given: Mapping[str, Any], old: object) -> None:
         if names := self._resets.of_row(old, new, given):
-            allowed = self._release.reset_fields
+            allowed = self._field_mapping.reset_fields
             needed = names if isinstance(allowed, bool) else [*allowed, *names]
-            raise Reset(
+            raise WouldResetField(
                 f"the source lacks {', '.join(map(repr, names))}, so the stored row {shown(key)} "
                 f"would lose its value: add it to the source, or pass reset_fields={needed!r}"
             )

@@ -12,27 +12,31 @@ from typing import Any, Final, NamedTuple
 
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import BadRow, Note
+from pytikv.files.database_dumps import converted
 from pytikv.files.dialects import Dialect, advice_for, choose_dialect, choose_dialects
-from pytikv.files.dump_signs import Signs, signs_of
-from pytikv.files.dump_text import converted
+from pytikv.files.dump_evidence import DumpEvidence, scan_for_evidence
 from pytikv.files.opening import Source, open_source
 from pytikv.files.readers import read_objects
-from pytikv.model.formats.conversion.column_forms import ColumnForms, changed_by_neighbours, forms_of_files
-from pytikv.model.formats.conversion.columns import Pieces
+from pytikv.model.formats.conversion.columns import Chunks
+from pytikv.model.formats.conversion.format_detection import (
+    FormatDetector,
+    detect_folder_formats,
+    differs_in_folder_error,
+)
 from pytikv.model.formats.conversion.json_objects import ObjectReader
-from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows
-from pytikv.model.formats.sources.parquet_folders import partitions_above
-from pytikv.model.formats.sources.row_source import Reading, checked_format, csv_pieces, has_semicolons
+from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter
+from pytikv.model.formats.sources.folders import partitions_above
+from pytikv.model.formats.sources.row_source import FileOptions, checked_format, csv_chunks, has_semicolons
 
 _NUMBER_OR_DAY: Final = re.compile(r'"[\s(+-]*(?:[\d\s\']*[.,]\d|\d\d?[/-])')
 """Only an object of JSON with such a string can show a format."""
 
 
-class Look(NamedTuple):
+class FileScan(NamedTuple):
     """One pass over a file: for its `Signs`, or for its `Columns` in a dialect."""
 
     name: str
-    is_for_signs: bool
+    is_for_dialect: bool
     dialect: Dialect | None = None
 
 
@@ -41,60 +45,60 @@ class Columns(NamedTuple):
 
     name: str
     delimiter: str
-    forms: ColumnForms
+    forms: FormatDetector
 
 
-class Survey:
+class FolderPrescan:
     """Decides what the options leave open, in two rounds of looks. Raises InvalidArgument if the files are ambiguous.
 
     The result is `facts`, which has the `Bookmark.facts` of each file. Files are also ambiguous if others would
     change their values. For dialects, finding that out takes a third round: the `comparisons`.
     """
 
-    def __init__(self, names: Sequence[str], texts: TextRows[Any], reading: Reading, note: Note) -> None:
+    def __init__(self, names: Sequence[str], converter: RecordConverter[Any], reading: FileOptions, note: Note) -> None:
         self.facts: dict[str, dict[str, Any]] = {name: {} for name in names}
         self._given = reading.given
         self._note = note
-        self._needs_forms = bool(ColumnForms(texts.records, texts.fields, texts.given).columns)
+        self._needs_forms = bool(FormatDetector(converter.records, converter.fields, converter.given).columns)
         self._dialects: dict[str, Dialect | None] = {}
-        self.comparisons: list[Comparison] = []
+        self.comparisons: list[DialectComparison] = []
 
-    def looks_for_signs(self) -> list[Look]:
+    def dialect_scans(self) -> list[FileScan]:
         """Return the first round."""
-        return [] if self._given.is_complete else [Look(name, True) for name in self.facts]
+        return [] if self._given.is_complete else [FileScan(name, True) for name in self.facts]
 
-    def decide_dialects(self, found: Iterable[Signs | None]) -> None:
+    def decide_dialects(self, found: Iterable[DumpEvidence | None]) -> None:
         """Take the results of the first round."""
         if self._given.is_complete:
             self._dialects = dict.fromkeys(self.facts, choose_dialect([], self._given, self._note))
-        by_delimiter: dict[str, list[Signs]] = {}
-        for signs in filter(None, found):
-            by_delimiter.setdefault(signs.delimiter, []).append(signs)
+        by_delimiter: dict[str, list[DumpEvidence]] = {}
+        for evidence in filter(None, found):
+            by_delimiter.setdefault(evidence.delimiter, []).append(evidence)
         for alike in by_delimiter.values():
             self._dialects |= choose_dialects(alike, self._given, self._note)
             self.comparisons += filter(None, map(self._comparison, alike))
         for name, dialect in self._dialects.items():
             self.facts[name]["dialect"] = list(dialect or ())
 
-    def _comparison(self, file: Signs) -> Comparison | None:
+    def _comparison(self, file: DumpEvidence) -> DialectComparison | None:
         # A file that is refused by itself has no values that could change.
         with contextlib.suppress(InvalidArgument):
             alone, in_folder = choose_dialect([file], self._given, _ignore), self._dialects[file.name]
             if alone != in_folder:
-                return Comparison(file.name, alone, in_folder)
+                return DialectComparison(file.name, alone, in_folder)
         return None
 
-    def looks_for_columns(self) -> list[Look]:
+    def format_scans(self) -> list[FileScan]:
         """Return the second round."""
-        return [Look(name, False, self._dialects.get(name)) for name in self.facts] if self._needs_forms else []
+        return [FileScan(name, False, self._dialects.get(name)) for name in self.facts] if self._needs_forms else []
 
     def decide_forms(self, found: Iterable[Columns | None]) -> None:
         """Take the results of the second round."""
-        by_delimiter: dict[str, dict[str, ColumnForms]] = {}
+        by_delimiter: dict[str, dict[str, FormatDetector]] = {}
         for columns in filter(None, found):
             by_delimiter.setdefault(columns.delimiter, {})[columns.name] = columns.forms
         for alike in by_delimiter.values():
-            for name, forms in forms_of_files(alike, self._note).items():
+            for name, forms in detect_folder_formats(alike, self._note).items():
                 self.facts[name]["forms"] = forms
 
     def refuse_changes(self, found: Iterable[Change | None]) -> None:
@@ -103,30 +107,34 @@ class Survey:
         for name, column in filter(None, found):
             files.setdefault((column, advice_for(self._dialects[name])), []).append(name)
         for (column, advice), names in files.items():
-            raise changed_by_neighbours(column, names, "other files have other escapes or another null", advice)
+            raise differs_in_folder_error(column, names, "other files have other escapes or another null", advice)
 
 
-def take_look(look: Look, path: str, texts: TextRows[Any], reading: Reading) -> Signs | Columns | None:
+def scan_file(
+    look: FileScan, path: str, converter: RecordConverter[Any], reading: FileOptions
+) -> DumpEvidence | Columns | None:
     """Read a file. Return None if it has nothing to show. Raises OSError."""
     with contextlib.suppress(InvalidArgument):
         format = checked_format(path, reading, _ignore)
-        if format not in (("csv",) if look.is_for_signs else ("csv", "dump", "jsonl")):
+        if format not in (("csv",) if look.is_for_dialect else ("csv", "dump", "jsonl")):
             return None
         with contextlib.closing(open_source(path, reading.encoding)) as source:
-            if look.is_for_signs:
-                return signs_of(source, reading.delimiter, look.name)
+            if look.is_for_dialect:
+                return scan_for_evidence(source, reading.delimiter, look.name)
             if format == "jsonl":
-                return Columns(look.name, "", _forms_in(texts, texts.fields, _json_pieces(texts, source)))
+                return Columns(look.name, "", _forms_in(converter, converter.fields, _json_chunks(converter, source)))
             plain = converted(source, look.dialect, reading.given)
-            head, pieces = csv_pieces(texts, plain, reading, _ignore, partitions_above(path))
-            forms = _forms_in(texts, head.columns, pieces, semicolons=has_semicolons(plain, head))
+            head, chunks = csv_chunks(converter, plain, reading, _ignore, partitions_above(path))
+            forms = _forms_in(converter, head.columns, chunks, semicolons=has_semicolons(plain, head))
             return Columns(look.name, head.delimiter, forms)
     return None
 
 
-def _forms_in(texts: TextRows[Any], columns: Sequence[str], pieces: Pieces, *, semicolons: bool = False) -> ColumnForms:
-    forms = ColumnForms(texts.records, columns, texts.given, has_semicolons=semicolons)
-    forms.look(pieces)
+def _forms_in(
+    converter: RecordConverter[Any], columns: Sequence[str], chunks: Chunks, *, semicolons: bool = False
+) -> FormatDetector:
+    forms = FormatDetector(converter.records, columns, converter.given, has_semicolons=semicolons)
+    forms.look(chunks)
     return forms
 
 
@@ -134,8 +142,8 @@ def _ignore(note: str) -> None:
     """The load makes the same remarks when it reads the file."""
 
 
-def _json_pieces(texts: TextRows[Any], source: Source) -> Pieces:
-    reader = ObjectReader(texts, _ignore, lambda _: {})
+def _json_chunks(converter: RecordConverter[Any], source: Source) -> Chunks:
+    reader = ObjectReader(converter, _ignore, lambda _: {})
     for found in read_objects(source.text):
         if not isinstance(found, BadRow) and _NUMBER_OR_DAY.search(found[1]):
             yield [found[0]], [reader.texts_in(found[1])]
@@ -145,7 +153,7 @@ def _json_pieces(texts: TextRows[Any], source: Source) -> Pieces:
 # Find out whether a file has other values in the dialect of its folder than it has when it is loaded alone.
 
 
-class Comparison(NamedTuple):
+class DialectComparison(NamedTuple):
     """One pass over a file in two dialects. None is plain CSV."""
 
     name: str
@@ -163,20 +171,22 @@ class Change(NamedTuple):
 class _Reader:
     """The cells of a file in one dialect."""
 
-    def __init__(self, path: str, source: Source, texts: TextRows[Any], reading: Reading) -> None:
+    def __init__(self, path: str, source: Source, converter: RecordConverter[Any], reading: FileOptions) -> None:
         if source.null is not None:
-            texts = TextRows(texts.records, null=source.null, form=texts.given, release=texts.release)
-        head, self._pieces = csv_pieces(texts, source, reading, _ignore, partitions_above(path))
-        self.nulls = texts.nulls
+            converter = RecordConverter(
+                converter.records, null=source.null, form=converter.given, field_mapping=converter.field_mapping
+            )
+        head, self._chunks = csv_chunks(converter, source, reading, _ignore, partitions_above(path))
+        self.nulls = converter.nulls
         self.columns = head.columns
         # Without the release, the conversions add no notes to the load's report.
-        silent = TextRows(texts.records, null=reading.null if source.null is None else source.null)
-        self._fields = {name: silent.cells(name, texts.given) for name in texts.fields}
+        silent = RecordConverter(converter.records, null=reading.null if source.null is None else source.null)
+        self._fields = {name: silent.cells(name, converter.given) for name in converter.fields}
 
     def rows(self) -> Iterator[Sequence[str]]:
         """Yield the cells of each row. A bad row has none."""
-        for piece in self._pieces:
-            yield from [()] if isinstance(piece, BadRow) else piece[1]
+        for chunk in self._chunks:
+            yield from [()] if isinstance(chunk, BadRow) else chunk[1]
 
     def value(self, column: str, cell: str) -> object:
         """Return what a cell stands for, or None if its column is not loaded. Raises ValueError or TypeError."""
@@ -185,13 +195,15 @@ class _Reader:
         return cell if column.endswith(AS_JSON) else None
 
 
-def first_change(comparison: Comparison, path: str, texts: TextRows[Any], reading: Reading) -> Change | None:
+def first_change(
+    comparison: DialectComparison, path: str, converter: RecordConverter[Any], reading: FileOptions
+) -> Change | None:
     """Read a file up to the first cell with two values. An error in either dialect is no value. Raises OSError."""
     with contextlib.suppress(InvalidArgument), contextlib.ExitStack() as stack:
         readers = []
         for dialect in (comparison.alone, comparison.in_folder):
             source = stack.enter_context(contextlib.closing(open_source(path, reading.encoding)))
-            readers.append(_Reader(path, converted(source, dialect, reading.given), texts, reading))
+            readers.append(_Reader(path, converted(source, dialect, reading.given), converter, reading))
         if column := _changed_column(*readers):
             return Change(comparison.name, column)
     return None

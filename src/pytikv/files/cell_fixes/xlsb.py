@@ -6,9 +6,9 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Any, BinaryIO, Final
 
-from pytikv.files.misread.code_formats import CodeFormat, code_styles
-from pytikv.files.misread.package import Package
-from pytikv.files.misread.values import ERRORS, Found, check_extent, error, of_number, rk_number
+from pytikv.files.cell_fixes.code_formats import CodeFormat, code_styles
+from pytikv.files.cell_fixes.package import Package
+from pytikv.files.cell_fixes.values import ERRORS, Found, check_extent, error, of_number, rk_number
 
 _ROW, _RK, _ERROR, _REAL, _FORMULA_NUMBER, _FORMULA_ERROR, _RICH_TEXT = 0, 2, 3, 5, 9, 11, 62
 _BLANK: Final = 1

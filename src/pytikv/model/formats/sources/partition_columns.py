@@ -5,64 +5,64 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from pytikv.files.csv_head import Wanted
+from pytikv.files.csv_layout import ExpectedColumns
 from pytikv.files.csv_rows import BadRow, QuotedText, ShortRow
-from pytikv.model.formats.conversion.columns import Pieces
-from pytikv.model.formats.conversion.notations import Form
-from pytikv.model.formats.conversion.text_rows import AS_JSON, TextRows
+from pytikv.model.formats.conversion.columns import Chunks
+from pytikv.model.formats.conversion.notations import ValueFormat
+from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter
 from pytikv.model.formats.conversion.typed_cells import allows_none
-from pytikv.model.formats.sources.parquet_folders import Partitions
+from pytikv.model.formats.sources.folders import Partitions
 from pytikv.observe.redaction import with_values
 
 
-def wanted_beside(wanted: Wanted, partitions: Partitions) -> Wanted:
+def without_partition_columns(wanted: ExpectedColumns, partitions: Partitions) -> ExpectedColumns:
     """Return the columns to look for in a file whose folders have some."""
     given = _columns(wanted, partitions)
     return wanted._replace(required=tuple(name for name in wanted.required if name not in given))
 
 
-def _columns(wanted: Wanted, partitions: Partitions) -> list[str]:
+def _columns(wanted: ExpectedColumns, partitions: Partitions) -> list[str]:
     return [wanted.columns_of([name])[0] for name in partitions]
 
 
-class FolderColumns:
+class PartitionColumns:
     """The columns that the folders of one file give, unless the file has them among its own `columns`.
 
     `in_path` has all folders, and `within` those below the folder that is loaded. The latter must match fields.
     """
 
     def __init__(
-        self, texts: TextRows[Any], in_path: Partitions, within: Partitions, columns: Sequence[str] = ()
+        self, converter: RecordConverter[Any], in_path: Partitions, within: Partitions, columns: Sequence[str] = ()
     ) -> None:
-        self._texts = texts
+        self._converter = converter
         self.values: Partitions = {}
         """The texts by the names of their fields."""
         own = {name.removesuffix(AS_JSON) for name in columns}
-        for (name, text), column in zip(in_path.items(), _columns(texts.wanted, in_path), strict=True):
-            field = texts.records.fields.get(column)
+        for (name, text), column in zip(in_path.items(), _columns(converter.wanted, in_path), strict=True):
+            field = converter.records.fields.get(column)
             if column in own:
                 continue
             if field is None:
-                texts.note_dropped([name] if name in within else [])
+                converter.note_dropped([name] if name in within else [])
             elif text is not None or allows_none(field):
                 self.values[column] = text
                 if name not in within:
                     note = f"column {name!r} is {text!r} in all rows, from the name of their folder"
-                    texts.note(with_values(note, repr(text)))
+                    converter.note(with_values(note, repr(text)))
 
-    def forms(self) -> dict[str, Form]:
+    def forms(self) -> dict[str, ValueFormat]:
         """Return the format of each partition value. Partition folder names always use a decimal point."""
-        return dict.fromkeys(self.values, self._texts.given._replace(decimal="."))
+        return dict.fromkeys(self.values, self._converter.given._replace(decimal="."))
 
-    def added_to(self, pieces: Pieces) -> Pieces:
+    def added_to(self, chunks: Chunks) -> Chunks:
         """Return records that begin with the cells of the `values`."""
-        return self._added(pieces) if self.values else pieces
+        return self._added(chunks) if self.values else chunks
 
-    def _added(self, pieces: Pieces) -> Iterator[Any]:
-        texts = self._texts
-        cells = [texts.null if text is None else _cell(text, texts.nulls) for text in self.values.values()]
-        for piece in pieces:
-            yield piece if isinstance(piece, BadRow) else (piece[0], [_joined(cells, row) for row in piece[1]])
+    def _added(self, chunks: Chunks) -> Iterator[Any]:
+        converter = self._converter
+        cells = [converter.null if text is None else _cell(text, converter.nulls) for text in self.values.values()]
+        for chunk in chunks:
+            yield chunk if isinstance(chunk, BadRow) else (chunk[0], [_joined(cells, row) for row in chunk[1]])
 
 
 def _cell(text: str, nulls: frozenset[str]) -> str:
