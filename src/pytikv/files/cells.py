@@ -1,4 +1,4 @@
-"""Cells that have a type, as those of workbooks and Arrow do, and their texts. No I/O."""
+"""Special cell values of workbooks and Arrow, and the conversion of typed cells to strings. No I/O."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import datetime
 from typing import Any, Final
 
 _EXACT: Final = 2.0**53
-"""From here on, a float stands for several whole numbers."""
+"""From this magnitude on, a float cannot represent every integer."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
@@ -23,7 +23,7 @@ class Unreadable:
 
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
 class Code:
-    """A number of a workbook whose format makes a code of it: 2494, shown as `02494`."""
+    """A workbook number whose cell format displays it as a code, such as the postal code `02494` for 2494."""
 
     number: float
     text: str
@@ -34,7 +34,10 @@ class Code:
 
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
 class LongNumber:
-    """A number of a workbook with more digits than a spreadsheet shows. Only a float keeps the others."""
+    """A workbook number with more than the 15 significant digits that a spreadsheet displays.
+
+    A float field gets the exact number. Any other field gets it rounded to 15 digits.
+    """
 
     number: float
 
@@ -43,9 +46,9 @@ class LongNumber:
 
 
 def significant(number: float) -> float:
-    """Round to the 15 digits that spreadsheets show. Further digits are the errors of binary arithmetic.
+    """Round to the 15 significant digits that spreadsheets display, which removes floating-point noise.
 
-    Digits before the point are kept.
+    Digits before the decimal point are never rounded away.
 
     >>> significant(4.35 * 100), significant(0.1 + 0.2)
     (435.0, 0.3)
@@ -54,7 +57,7 @@ def significant(number: float) -> float:
 
 
 def is_exact_integer(value: float) -> bool:
-    """Tell whether a float stands for exactly one whole number."""
+    """Return True if a float is a whole number, and small enough not to have lost digits."""
     return value.is_integer() and abs(value) < _EXACT
 
 

@@ -1,7 +1,8 @@
 """Detect the separator, the header and the padding of a CSV file from its first lines. No I/O.
 
-Files may begin with a `sep=` line, blank lines or a title above the header. Names may differ in case and have spaces
-around them. `find_head` tries the usual separators and looks for the first record with the columns that are needed.
+A file may have a `sep=` line, blank lines or a title above its header. Column names may differ in case and have spaces
+around them. `detect_layout` tries the usual separators, and takes the first record that has the required columns as the
+header.
 """
 
 from __future__ import annotations
@@ -26,9 +27,13 @@ _NAMED: Final = {"\t": "tab", " ": "space"}
 
 
 class ExpectedColumns(NamedTuple):
-    """The columns that a reader can use, those that it needs, and pairs of an alias and the column that it names.
+    """The columns that a reader expects. They are used to recognize the header of a file.
 
-    `respell` gets all columns of a header, and may match further ones.
+    Attributes:
+        known: All columns that the reader can use.
+        required: The columns that the file must have.
+        aliases: Pairs of an alias and the known column that it stands for.
+        respell: Takes a whole header, and replaces other spellings, such as `Date added`, by the known names.
     """
 
     known: tuple[str, ...] = ()
@@ -37,38 +42,38 @@ class ExpectedColumns(NamedTuple):
     respell: Callable[[Sequence[str]], tuple[str, ...]] = tuple
 
     def columns_of(self, names: Sequence[str]) -> tuple[str, ...]:
-        """Return the reader's names for the columns of a file. A column's own name takes precedence over an alias."""
+        """Map column names to the known names, by case and by alias. A column's own name wins over an alias."""
         columns = match_names(names, self.known)
         given = set(columns)
         aliases = {alias: name for alias, name in self.aliases if name not in given}
         return tuple(aliases.get(name, name) for name in columns)
 
     def header_of(self, names: Sequence[str]) -> tuple[str, ...]:
-        """Like `columns_of`, for a whole header, whose names may have other spellings."""
+        """Like `columns_of`, but also match other spellings with `respell`. `names` must be a whole header."""
         return self.respell(self.columns_of(names))
 
     def searches(self) -> tuple[ExpectedColumns, ExpectedColumns]:
-        """Return what to look for in turn. A header that fits as it is wins over one with other spellings."""
+        """Return the expectations to try in order when searching for the header: without `respell`, then with it."""
         return self._replace(respell=tuple), self
 
     def is_met_by(self, columns: Sequence[str]) -> bool:
-        """Tell whether a header has the needed columns."""
+        """Return True if `columns` has all required columns, and at least one known column if any are known."""
         found = set(columns)
         return found.issuperset(self.required) and (not self.known or not found.isdisjoint(self.known))
 
 
 class CsvLayout(NamedTuple):
-    """How to read the records.
+    """The layout of a CSV file or a sheet, as detected from its first lines.
 
     Attributes:
         delimiter: The separator. Empty for a sheet.
-        names: Names of the columns in the file, without spaces around them. Empty for a column without a name.
-        columns: The same names, but in the reader's spelling if they match one of its columns.
-        lines: Number of lines before the first record.
+        names: The column names in the file, stripped of spaces. A column without a name has an empty string.
+        columns: The same names, mapped to the expected columns where they match one.
+        lines: The number of lines before the first data record.
         is_padded: Whether cells have extra spaces around them.
-        above: The records above the header, each with its line.
-        quotes: Number of quotes in the header.
-        is_bare: Whether the file begins with only the names, their separators and a line feed, as an export does.
+        above: The records above the header, each with its line number.
+        quotes: The number of quote characters in the header line.
+        is_bare: Whether the first line has only the names, separators and a line feed, as in our own exports.
     """
 
     delimiter: str
@@ -82,10 +87,11 @@ class CsvLayout(NamedTuple):
 
 
 def detect_layout(sample: Sequence[str], wanted: ExpectedColumns, delimiters: Sequence[str] = DELIMITERS) -> CsvLayout:
-    """Return how to read the file that begins with the lines `sample`. `delimiters`: separators to try, best first.
+    """Detect the layout of a file from its first lines, `sample`. `delimiters` are tried in order of preference.
 
-    If no record has the needed columns, the first one is the header, with the separator that gives most columns. So
-    the caller can say what is missing. Raises InvalidArgument if there is no header or if it contains a name twice.
+    If no record has the required columns, the first record is the header, with the separator that gives the most
+    columns. The caller can then report which columns are missing. Raises InvalidArgument if there is no header, or if
+    it contains a name twice.
     """
     above = 0
     if sample and (told := _SEPARATOR_LINE.fullmatch(sample[0])):
@@ -105,10 +111,10 @@ def detect_layout(sample: Sequence[str], wanted: ExpectedColumns, delimiters: Se
 def layout_without_header(
     sample: Sequence[str], columns: Sequence[str], delimiters: Sequence[str] = DELIMITERS
 ) -> CsvLayout:
-    """Return how to read a file without a header. The caller names the columns.
+    """Detect the separator of a file that has no header, given the names of its `columns`.
 
-    The separator is the one that gives this number of cells most often. Raises InvalidArgument if another one does as
-    well, or splits more records.
+    The separator that most often gives one cell for each column wins. Raises InvalidArgument if another separator does
+    equally well, or splits more of the records.
     """
     width = len(columns)
     scores = {one: _score(sample, one, width) for one in delimiters}
@@ -122,7 +128,7 @@ def layout_without_header(
 
 
 def detect_sheet_layout(rows: Sequence[tuple[int, Sequence[str]]], wanted: ExpectedColumns) -> CsvLayout:
-    """Like `find_head`, for the first rows of a sheet that are not empty, each with its number."""
+    """Like `detect_layout`, for a sheet. `rows` has its first non-empty rows, each with its row number."""
     if not rows:
         raise InvalidArgument("the sheet is empty: its first row must name the columns")
     numbered = list(enumerate(cells for _, cells in rows))
@@ -134,15 +140,19 @@ def detect_sheet_layout(rows: Sequence[tuple[int, Sequence[str]]], wanted: Expec
 
 
 def is_numbered(cells: Sequence[str], *, is_filled: bool) -> bool:
-    """Return True if a record of unknown types looks like a row: it is filled, or has a whole number and more."""
+    """Guess whether a record above the header is data, when the column types are unknown.
+
+    It is data if `is_filled` is set, or if it has several values and the first is a whole number.
+    """
     values = _values(cells)
     return is_filled or (len(values) > 1 and values[0].isdigit())
 
 
 def check_rows_above_header(head: CsvLayout, note: Note, is_row: Callable[..., bool] = is_numbered) -> list[BadRow]:
-    """Report the titles above a header, and return an error for each record that `is_row` takes for data.
+    """Return a `BadRow` for each record above the header that looks like data, and note that the others are ignored.
 
-    `is_row` gets a cell for each column, and `is_filled`: whether the layout suggests a row.
+    `is_row` makes the decision. It gets one cell for each column, and `is_filled`, which is True if the record is
+    directly above the header, and has mostly non-empty cells or begins with a whole number.
     """
     width = len(head.names)
     reason = (
@@ -172,23 +182,23 @@ def _is_filled(cells: Sequence[str]) -> bool:
 
 
 def _has_gap_below(head: CsvLayout, at: int) -> bool:
-    """Return True if a blank line is between the header and the record number `at` above it."""
+    """Return True if there is a blank line between the record `head.above[at]` and the header."""
     records = [*(cells for _, cells in head.above[at:]), head.names]
     used = sum(1 + "".join(cells).count("\n") for cells in records)
     return head.above[at][0] + used <= head.lines
 
 
 def _score(sample: Sequence[str], delimiter: str, width: int) -> tuple[float, float]:
-    """Return the share of the records that have `width` cells, and the share of those that have several."""
+    """Return the fraction of records that `delimiter` splits into `width` cells, and the fraction that it splits."""
     records = list(filter(None, csv.reader(sample, delimiter=delimiter))) or [[]]
-    # In a single column, a separator at the end of a line may be a part of the text.
+    # Trailing empty cells are tolerated, except with a single column, where the separator may be part of the value.
     fitting = sum(len(cells) == width or (1 < width < len(cells) and not any(cells[width:])) for cells in records)
     split = sum(len(cells) > 1 for cells in records)
     return fitting / len(records), split / len(records)
 
 
 def _head(sample: Sequence[str], above: int, delimiter: str, wanted: ExpectedColumns) -> CsvLayout | None:
-    """Return the first record with the needed columns, or None."""
+    """Return the layout whose header is the first record with the required columns, or None if there is none."""
     reader = csv.reader(sample[above:], delimiter=delimiter, skipinitialspace=True)
     passed: list[tuple[int, Sequence[str]]] = []
     start = above
@@ -220,7 +230,10 @@ def _respelled(head: CsvLayout, wanted: ExpectedColumns) -> CsvLayout:
 
 
 def refuse_duplicate_columns(names: Sequence[str], columns: Sequence[str], subject: str = "the source has") -> None:
-    """Raise InvalidArgument if two different names stand for the same of the reader's `columns`."""
+    """Raise InvalidArgument if two different `names` were mapped to the same entry of `columns`.
+
+    `subject` begins the error message.
+    """
     first_names: dict[str, str] = {}
     for name, column in zip(names, columns, strict=True):
         first = first_names.setdefault(column, name)
@@ -232,7 +245,7 @@ def refuse_duplicate_columns(names: Sequence[str], columns: Sequence[str], subje
 
 
 def without_unexpected_header(chunks: Iterator[Chunk | BadRow], columns: Sequence[str]) -> Iterator[Chunk | BadRow]:
-    """Yield the records of a source whose `columns` the caller has named. A first one that spells them is bad."""
+    """Pass on the chunks of a file that should have no header, but reject a first record that repeats `columns`."""
 
     def find(chunk: Chunk) -> list[int]:
         letters = [letters_of(str(cell)) for cell in chunk[1][0]]
@@ -244,7 +257,7 @@ def without_unexpected_header(chunks: Iterator[Chunk | BadRow], columns: Sequenc
 
 
 def without_separator_lines(chunks: Iterator[Chunk | BadRow], first_line: str) -> Iterator[Chunk | BadRow]:
-    """Return the records of a file. If it begins with `sep=`, a further such line is from a joined file, and bad."""
+    """Reject further `sep=` lines in a file that begins with one. They come from concatenating several files."""
 
     def find(chunk: Chunk) -> list[int]:
         starts = [at for at, cells in enumerate(chunk[1]) if cells[0].lstrip("\ufeff").lower() == "sep="]
@@ -270,7 +283,7 @@ def join_names(names: Sequence[str]) -> str:
 
 
 def match_names(names: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
-    """Return the names in the spelling of `known` if only the case differs. Exact matches take precedence."""
+    """Replace each name by the `known` name that differs from it only in case. Exact matches take precedence."""
     exact = set(names) & set(known)
     by_form = {_normalized(name): name for name in known if name not in exact}
     return tuple(name if name in exact else by_form.get(_normalized(name), name) for name in names)
@@ -281,7 +294,7 @@ def _normalized(name: str) -> str:
 
 
 def letters_of(name: str) -> str:
-    """Return the letters, marks and digits of a name, in any script and without their case.
+    """Return only the letters, combining marks and digits of a name, case-folded, for loose comparison.
 
     >>> letters_of("Date added"), letters_of("_Größe-2")
     ('dateadded', 'grösse2')
@@ -291,10 +304,10 @@ def letters_of(name: str) -> str:
 
 
 # --- stray quotes -----------------------------------------------------------------------------------------------------
-# Notice rows of CSV that have become a part of one cell.
+# Detect CSV rows that two stray quotes have merged into one cell.
 #
-# In a file that was written without quoting, one text may begin with a quote and a later one end with an inch mark.
-# That is valid CSV for a single cell with all lines between them, so it is reported and not refused.
+# In a file that was written without quoting, one value may begin with a quote and a later one end with an inch mark.
+# That is valid CSV for a single cell with all the lines between them, so it gets a note and not an error.
 
 _MAX_NOTES: Final = 10
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")
@@ -302,7 +315,7 @@ _DIGIT: Final = re.compile(r"\d")
 
 
 def noting_stray_quotes(chunks: Iterable[Chunk | BadRow], delimiter: str, note: Note) -> Iterator[Chunk | BadRow]:
-    """Yield the records of a file, and report the cells whose lines look like rows."""
+    """Pass on the chunks of a file, and note each multi-line cell whose lines look like separate rows."""
     count = 0
     for chunk in chunks:
         for first, last in _merged_line_ranges(chunk, delimiter):
@@ -318,8 +331,8 @@ def noting_stray_quotes(chunks: Iterable[Chunk | BadRow], delimiter: str, note: 
 
 
 def _merged_line_ranges(chunk: Chunk | BadRow, delimiter: str) -> Iterator[tuple[int, int]]:
-    """Yield the first and the last line of each cell that seems to hold rows."""
-    # A record of several lines is always a piece of its own.
+    """Yield the first and the last line number of each cell that seems to contain several rows."""
+    # A record that spans several lines is always alone in its chunk.
     if isinstance(chunk, BadRow) or len(chunk[0]) != 1:
         return
     (end,), (cells,) = chunk
@@ -336,8 +349,8 @@ def _merged_line_ranges(chunk: Chunk | BadRow, delimiter: str) -> Iterator[tuple
 
 
 def _are_rows(lines: Sequence[str], cells: Sequence[str], at: int, delimiter: str) -> bool:
-    """Tell whether the lines of the cell number `at` would be rows of the file without its quotes."""
-    # Two rows fit only if the cell has the separators of a whole row. So only a cell that long pays for the copies.
+    """Return True if `lines`, the content of `cells[at]`, would be valid rows if the cell's quotes were ignored."""
+    # Two merged rows put at least a whole row's separators into the cell. This cheap test avoids the copies below.
     if cells[at].count(delimiter) < len(cells) - 1:
         return False
     rows = [line.split(delimiter) for line in lines]
@@ -347,7 +360,7 @@ def _are_rows(lines: Sequence[str], cells: Sequence[str], at: int, delimiter: st
     fits = [_fits(row, len(cells), is_numbered=is_numbered) for row in rows if any(row)]
     if len(fits) < 2:
         return False
-    # A file without quoting may also have rows that are short, or that have the separator in a text.
+    # A file without quoting may also have short rows, or separators within values, so not every row has to fit.
     return (fits[0] and fits[-1]) or fits.count(True) > fits.count(False)
 
 

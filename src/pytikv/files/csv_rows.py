@@ -1,13 +1,14 @@
-r"""Parse the records of CSV. Each comes with the line on which it ends, or with the reason why it cannot be read.
+"""Parse CSV into records with their line numbers. A record that cannot be parsed becomes a `BadRow`.
 
 An error does not affect later rows: an unclosed quote is reported at its line, and parsing continues on the next line.
 Quotes inside quoted cells are doubled, or escaped by a backslash if the whole file does that.
 
-Null is written as a bare word or an empty cell. If the cell is quoted (``""``, ``"NULL"``), it is text and is returned
-as `QuotedText`.
+Only an unquoted cell can mean null. A quoted null marker (``""``, ``"NULL"``) is a string, and is returned as
+`QuotedText`.
 
-A record with the names of the header is bad, because it comes from joined files. The records below it
-follow its order. An export that has such a row quotes only its first cell, and then it is data.
+A record that repeats the column names is a bad row, because it usually comes from concatenating files. The records
+below it are read in its column order. If real data equals the column names, our exports quote only the first cell, and
+such a record is read as data.
 """
 
 from __future__ import annotations
@@ -26,23 +27,23 @@ from pytikv.errors import InvalidArgument
 
 _CHUNK_LINES: Final = 256
 FILE_NULLS: Final = frozenset(("", "NULL", r"\N"))
-"""Cells that mean null by default."""
+"""The default null markers."""
 _AROUND_NAME: Final = '\ufeff" \t'
 _BACKSLASH: Final = re.compile(r'\\(["\\\r\n]?)')
 
 
 def allow_large_cells() -> None:
-    """Raise the limit of the csv module for the whole process. Its default, 128 Ki, is too small for TiKV's values."""
+    """Raise the csv module's process-wide cell limit, because its default of 128 Ki is too small for TiKV's values."""
     csv.field_size_limit(MAX_ROW_CHARS)
 
 
 def null_markers(null: str | None) -> frozenset[str]:
-    """Return the unquoted cells that mean null: only the text `null` if it is given."""
+    """Return the unquoted cells that mean null: only `null` if it is given, or else the default markers."""
     return FILE_NULLS if null is None else frozenset((null,))
 
 
 Note = Callable[[str], None]
-"""Receives remarks for the user about how a file is read."""
+"""A callback that receives warnings for the user about how a file is read."""
 
 
 class BadRow(NamedTuple):
@@ -53,19 +54,19 @@ class BadRow(NamedTuple):
 
 
 class ShortRow(list[str]):
-    """The cells of a record that has ended after `width` of them. The others are filled in as empty."""
+    """A record that had only `width` cells in the file. The missing cells are filled in as empty strings."""
 
     width = 0
 
 
 class QuotedText(str):
-    """A quoted cell with a text that would otherwise mean null."""
+    """A cell that equals a null marker but was quoted, so that it is a string and not null."""
 
     __slots__ = ()
 
 
 Chunk = tuple[Sequence[int], Sequence[list[str]]]
-"""Some records in a row: the lines on which they end, and their cells."""
+"""Consecutive records, as two parallel sequences: the line on which each record ends, and its cells."""
 
 
 def is_blank(cell: object) -> bool:
@@ -76,7 +77,10 @@ def is_blank(cell: object) -> bool:
 def with_bad_rows(
     chunks: Iterable[Chunk | BadRow], find: Callable[[Chunk], Sequence[int]], reason: str
 ) -> Iterator[Chunk | BadRow]:
-    """Yield the records of some pieces, with a `BadRow` for each at the positions that `find` returns, in order."""
+    """Pass on chunks, but replace some of their records by a `BadRow` with `reason`.
+
+    `find` takes a chunk, and returns the ascending indexes of the records to replace.
+    """
     for chunk in chunks:
         if isinstance(chunk, BadRow) or not (positions := find(chunk)):
             yield chunk
@@ -102,11 +106,14 @@ REORDERED_HEADER: Final = (
 
 
 class HeaderMatcher:
-    """Recognizes the records that have the names of the columns, in any order. `quotes`: how many its line has."""
+    """Recognizes records that repeat the header of a file, in any column order.
+
+    `quotes` is the number of quote characters in the original header line.
+    """
 
     def __init__(self, names: Sequence[str], quotes: int = 0) -> None:
         self.quotes = quotes
-        # In a single column, the name in another case is a likely value.
+        # With a single column, a cell that differs from the name only in case is probably data.
         self._fold: Callable[[str], str] = str.casefold if len(names) > 1 else str
         self._in_order = self._folded(names)
         self._names = self._sorted(names)
@@ -121,26 +128,29 @@ class HeaderMatcher:
         return sorted(filter(None, self._folded(cells)))
 
     def is_among(self, records: Sequence[Sequence[str]]) -> bool:
-        """Return True if one of some records has the names. Each must have a cell."""
+        """Return True if any of `records` consists of the column names. No record may be empty."""
         firsts = map(str.strip, map(_first, records), itertools.repeat(_AROUND_NAME))
         if self._starts.isdisjoint(map(self._fold, firsts)):
             return False
         return any(map(self.is_spelled_by, records))
 
     def is_spelled_by(self, cells: Sequence[str]) -> bool:
-        """Return True if the cells are the names."""
+        """Return True if the cells are the column names, in any order."""
         if not cells or self._fold(cells[0].strip(_AROUND_NAME)) not in self._starts:
             return False
         return self._sorted(cells) == self._names
 
     def is_repeated_by(self, cells: Sequence[str], line: str) -> bool:
-        """Like `is_spelled_by`, unless the quotes in the line mark it as data. A short record may lack some names."""
+        """Return True if a record is a repeated header, judging by its cells and by the quotes in its raw `line`.
+
+        A short record counts if it has nothing but column names.
+        """
         if not self.is_spelled_by(cells) and not self._is_begun_by(cells):
             return False
         quotes = line.count('"')
         if quotes in (0, self.quotes) or line.startswith("\ufeff"):
             return True
-        # Many programs quote every name. In a single column, that is also the mark of an export.
+        # Many tools quote every name of a header. With a single column, our exports quote data in the same way.
         is_bare = all(cell == cell.strip(_AROUND_NAME) for cell in cells)
         return len(cells) > 1 and quotes == 2 * len(cells) and is_bare
 
@@ -151,9 +161,9 @@ class HeaderMatcher:
         return len(names) == len(cells) and names <= self._starts
 
     def order_of(self, cells: Sequence[str], line: int) -> list[int] | None:
-        """Return where a second header has each of the columns, or None if it has them in the same places.
+        """Return the index of each original column in a repeated header, or None if the order is the same.
 
-        Raises InvalidArgument if its columns are others, because the rows below it would be misread.
+        Raises InvalidArgument if the repeated header has other columns, because the rows below it would be misread.
         """
         names = self._folded(cells)
         if all(one == other for one, other in zip(names, self._in_order, strict=False)):
@@ -166,7 +176,7 @@ class HeaderMatcher:
 
 
 class _Reader:
-    """Reads records, and keeps the lines of the current one so that they can be read again."""
+    """Wraps `csv.reader`, and keeps the raw lines of the current record in `kept` so that they can be parsed again."""
 
     def __init__(self, lines: Iterator[str], delimiter: str, *, by_backslash: bool, skips_spaces: bool) -> None:
         allow_large_cells()
@@ -179,7 +189,7 @@ class _Reader:
         self.kept: list[str] = []
 
     def records(self) -> Iterator[list[str]]:
-        """Return the remaining records. After a csv.Error, call `push_back` and then this again."""
+        """Return an iterator over the remaining records. After a csv.Error, call `push_back` and get a new iterator."""
         return csv.reader(self._feed(), **self._options)
 
     def _feed(self) -> Iterator[str]:
@@ -193,7 +203,7 @@ class _Reader:
             yield _only_quotes_escaped(line) if self._by_backslash else line
 
     def push_back(self, lines: Sequence[str]) -> None:
-        """Read some lines again."""
+        """Put lines back, so that they are read next."""
         self._again.extend(reversed(lines))
 
     def take(self, count: int) -> list[str]:
@@ -202,7 +212,7 @@ class _Reader:
         return taken or first_lines(self._lines, count)
 
     def one_a_line(self, lines: list[str], width: int) -> list[list[str]] | None:
-        """Parse lines, each of which is a whole record with `width` cells. Return None if they are not."""
+        """Parse `lines` on the fast path. Return None unless each line is a complete record with `width` cells."""
         try:
             records = list(csv.reader(lines, **self._options))
         except csv.Error:
@@ -225,12 +235,19 @@ def _only_quotes_escaped(line: str) -> str:
 
 @dataclasses.dataclass
 class CsvRecords:
-    """The records of CSV.
+    """Parses the lines of a CSV file after its header.
 
-    `line`: number of lines before the next record. `width`: number of columns. Each record has that many cells: missing
-    ones are empty, but a record with fewer than `min_width` is bad. Blank records are skipped, unless a cell is quoted.
-    `is_pipe`: return each record before the next line is read. An empty cell in quotes is a `QuotedText`, whatever the
-    `nulls` are. Reading raises InvalidArgument if the text ends within a record, or has a header with other columns.
+    Blank records are skipped unless they have a quoted cell. Reading raises InvalidArgument if the input ends within a
+    record, or if a repeated header has other columns.
+
+    Attributes:
+        width: The number of columns. A shorter record is padded with empty cells.
+        min_width: A record with fewer cells is a bad row.
+        line: The number of lines before the next record.
+        by_backslash: Whether quotes are escaped by backslashes.
+        is_padded: Whether to strip spaces from the cells.
+        nulls: The null markers. If quoted, these and the empty string are returned as `QuotedText`.
+        is_pipe: Whether to yield each record before reading the next line, which may block.
     """
 
     lines: Iterator[str]
@@ -249,10 +266,10 @@ class CsvRecords:
         self._is_usual = not self.by_backslash and not self.is_padded
         self._told_apart = self.nulls | {""}
         self._order: list[int] | None = None
-        """Where the latest header has the columns, if that differs from the first one."""
+        """The index of each column in the latest repeated header, if its order differs from the first header's."""
 
     def chunks(self) -> Iterator[Chunk | BadRow]:
-        """Yield records by the hundreds, as long as each is one complete line, and all others one by one."""
+        """Yield the records in chunks. Irregular records, such as those of several lines, get a chunk each."""
         if self.is_pipe:
             yield from self._one_by_one(math.inf)
             return
@@ -269,7 +286,7 @@ class CsvRecords:
             yield range(first, self.line + 1), records
 
     def _one_by_one(self, end: float) -> Iterator[Chunk | BadRow]:
-        """Read up to the record that contains the line `end`."""
+        """Yield single records, up to and including the one that contains line `end`. This is the slow path."""
         reader, kept = self._reader, self._reader.kept
         while self.line < end:
             try:
@@ -297,13 +314,13 @@ class CsvRecords:
             kept.clear()
 
     def _is_joined(self, cells: list[str], lines: Sequence[str]) -> bool:
-        """Tell whether an unclosed quote has joined several records: they have more separators than one."""
+        """Return True if a multi-line record seems to be several records that an unclosed quote has merged."""
         if len(lines) == 1 or len(cells) == self.width:
             return False
         return "".join(lines).count(self.delimiter) >= self.width
 
     def _record(self, cells: list[str], lines: Sequence[str]) -> Iterator[Chunk | BadRow]:
-        """Yield the record that has just ended, unless it is blank."""
+        """Check a parsed record, and yield it as a chunk or a `BadRow`. Yield nothing if it is blank."""
         width = self.width
         has_quoted_text = '"' in lines[0] and (self.nulls or any(cells))
         if not ("".join(cells).strip() or (cells and width == 1) or has_quoted_text):
@@ -327,7 +344,7 @@ class CsvRecords:
             yield (self.line,), (cells,)
 
     def _with_nulls(self, cells: list[str], lines: Sequence[str]) -> list[str]:
-        """Replace quoted cells that look like null by `QuotedText`."""
+        """Replace each quoted null marker by a `QuotedText`. The raw `lines` show which cells were quoted."""
         if '"' not in lines[0] or self._told_apart.isdisjoint(cells):
             return cells
         found = _cell_pattern(self.delimiter).finditer("".join(lines))
@@ -349,7 +366,10 @@ def _cut_off(line: int, sign: str) -> InvalidArgument:
 
 
 def _opening_line(kept: list[str], *, to_the_end: bool = False) -> int:
-    """Return the line of a broken record, from 1, with the quote that runs on into the next lines."""
+    """Return the number, from 1, of the line in `kept` that opens the unclosed quote.
+
+    `to_the_end` says that the quote was still open at the end of the file.
+    """
     opened, is_open, found = 1, False, len(kept)
     for number, text in enumerate(kept, 1):
         count = text.count('"')
@@ -373,7 +393,7 @@ def _cell_pattern(delimiter: str) -> re.Pattern[str]:
 
 
 def escapes_by_backslash(lines: Iterable[str], delimiter: str, width: int) -> bool:
-    r"""Tell whether the text escapes quotes as ``\"``: true if some record can only be read that way."""
+    r"""Return True if the file escapes quotes as ``\"``, judging by whether some record can only be parsed so."""
     reader = _Reader(iter(lines), delimiter, by_backslash=False, skips_spaces=False)
     while True:
         try:
@@ -395,15 +415,15 @@ def _fits_by_backslash(lines: list[str], delimiter: str, width: int) -> bool:
 
 
 # --- lines ------------------------------------------------------------------------------------------------------------
-# Read the lines of a text without ever holding more of one than a row may have.
+# Read lines with a limit on their length, so that a file without line breaks cannot exhaust memory.
 
 MAX_ROW_CHARS: Final = 64 << 20
-"""The limit for a line, a cell of CSV and an object of JSON, like that for the largest message."""
+"""The longest line, CSV cell or JSON object. It corresponds to the size limit of a gRPC message."""
 _CHUNK_CHARS: Final = 1 << 20
 
 
 def too_long(what: str) -> InvalidArgument:
-    """Return the error for something over the limit."""
+    """Return the error for a line or a record that exceeds `MAX_ROW_CHARS`. `what` names it in the message."""
     return InvalidArgument(f"{what} has more than {MAX_ROW_CHARS:,} characters, which is the limit for a row")
 
 

@@ -18,7 +18,7 @@ from pytikv.files.formulas import escape_formula, is_formula
 
 
 class _ByName(str):
-    """A comma that the caller has not chosen."""
+    """The type of `BY_NAME`, which tells the default comma from one that the caller has passed."""
 
     __slots__ = ()
 
@@ -34,7 +34,11 @@ def delimiter_for(name: str, delimiter: str) -> str:
 
 
 class CsvWriter:
-    """Formats records as lines. `null`: how to write None. `spreadsheet`: pass each text through `mark`."""
+    """Formats records as CSV lines.
+
+    `null` is the marker to write for None. If `spreadsheet` is set, each value passes through `mark`, which escapes
+    what a spreadsheet would run as a formula.
+    """
 
     def __init__(
         self,
@@ -58,14 +62,17 @@ class CsvWriter:
         self._nulls = frozenset[str]() if null is None else FILE_NULLS | {null}
         self._mark = mark if spreadsheet else None
         self._header = HeaderMatcher(())
-        # pytikv 0.6 has one apostrophe here, for marks that a load cannot undo.
+        # pytikv 0.6 used one apostrophe here. Its escapes cannot be undone, so its files must not be mixed with ours.
         self.variant = delimiter.replace(",", "") + ("''" if spreadsheet else "") + (f" null={null}" if null else "")
-        """Tells apart lines that must not be joined in one file."""
+        """Identifies the options of this writer. A resumed export can only combine files of the same variant."""
         self.formulas = 0
         """Number of written cells that look like formulas. With `spreadsheet`, these cells were escaped."""
 
     def header(self, names: Sequence[str]) -> str:
-        """Return the first line. Its quotes tell a file with tabs and `\\N` from the text dump of a database."""
+        r"""Return the header line.
+
+        With tabs and `\\N`, the names are quoted, so that a load does not mistake the file for a database dump.
+        """
         is_like_dump = (self._delimiter, self._null) == ("\t", r"\N") and len(names) > 1
         cells = [_quoted(name) if is_like_dump else self._cell(name, len(names) == 1) for name in names]
         line = self._delimiter.join(cells) + "\n"
@@ -73,7 +80,11 @@ class CsvWriter:
         return line
 
     def line(self, cells: Sequence[str | None], key: Sequence[int] = ()) -> str:
-        """Return the line of a record. `key`: the positions of its key, which a load refuses if all are empty."""
+        """Return the line for a record.
+
+        `key` has the indexes of the key columns. If all of them are empty, the first is written as `NULL`, because a
+        load rejects a row with an empty key.
+        """
         is_alone = len(cells) == 1
         written = [self._cell(text, is_alone) for text in cells]
         if key and not written[key[0]] and not any(written[at] for at in key):
@@ -96,7 +107,7 @@ class CsvWriter:
         elif (safe := self._mark(text)) != text:
             text = safe
             self.formulas += 1
-        # The header of a single column does not show the separator, so a reader may take any.
+        # With a single column, a reader cannot detect the separator from the header, and may choose any of them.
         may_be_split = is_alone and any(one in text for one in DELIMITERS)
         if text in self._nulls or self._must_quote(text) or text.isspace() or may_be_split:
             return _quoted(text)

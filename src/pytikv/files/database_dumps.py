@@ -1,7 +1,8 @@
-r"""Convert the dumps of databases to plain CSV. `dialects` decides which files are dumps.
+r"""Convert database dumps to plain CSV. `dialects` decides which files are dumps.
 
-PostgreSQL's `COPY ... TO` and MySQL's `SELECT ... INTO OUTFILE` write tabs between cells, `\N` for null, and
-backslashes as in C. Quotes are ordinary characters, and an empty cell is an empty text. Each of these can be changed.
+PostgreSQL's `COPY ... TO` and MySQL's `SELECT ... INTO OUTFILE` write tabs between cells, `\N` for null, and backslash
+escapes as in C. Quotes are ordinary characters, and an empty cell is an empty string. Options of these commands can
+change each of these rules.
 
 Source: PostgreSQL's documentation of COPY, "Text Format", and the files that PostgreSQL and MariaDB write.
 """
@@ -26,10 +27,13 @@ _ESCAPES: Final = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "
 
 
 def as_plain_csv(source: Source, given: DialectOptions, note: Note) -> Source:
-    """Convert a dump to CSV. Other text stays. Raises InvalidArgument if the user must decide."""
+    """Return a source that yields plain CSV lines, converting them if `source` is a database dump.
+
+    Raises InvalidArgument if the input is ambiguous, so that the user must pass an option.
+    """
     if source.again is not None or given.is_complete:
         return converted(source, dialect_of(source, given, note), given)
-    # A stream cannot be read twice, so only the options make it a dump.
+    # A stream cannot be scanned in advance, so it is converted only if the options ask for that.
     if given.escapes is None:
         return dataclasses.replace(source, convert=lambda lines: _watched(lines, given, note))
     quotes = given.delimiter != "\t" or given.format == "csv"
@@ -56,7 +60,7 @@ def dialect_of(source: Source, given: DialectOptions, note: Note) -> Dialect | N
 
 
 def converted(source: Source, dialect: Dialect | None, given: DialectOptions) -> Source:
-    """Return a source whose lines are plain CSV."""
+    """Return a source that converts the lines of `source` from `dialect` to plain CSV. None needs no conversion."""
     if dialect is None and given.escapes != "none":
         return source
     reopen = source.again
@@ -70,7 +74,7 @@ def converted(source: Source, dialect: Dialect | None, given: DialectOptions) ->
 
 
 def _watched(lines: Iterator[str], given: DialectOptions, note: Note) -> Iterator[str]:
-    """Yield the lines of a stream, and report the first doubtful one. Raises InvalidArgument for a dump."""
+    """Pass on the lines of a stream, and warn once if it might be a dump. Raises InvalidArgument if it is one."""
     sample = first_lines(lines, SAMPLE_LINES)
     evidence = DumpEvidence(given.delimiter or guess_delimiter(sample))
     rest = itertools.chain(sample, lines)
@@ -88,7 +92,11 @@ def _watched(lines: Iterator[str], given: DialectOptions, note: Note) -> Iterato
 
 
 def csv_lines(lines: Iterable[str], dialect: Dialect = DUMP, *, has_header: bool = True) -> Iterator[str]:
-    """Convert the lines of a dump to CSV. A record over several lines follows empty lines in their place."""
+    """Convert the lines of a dump to CSV.
+
+    A record of several lines is yielded as one, after an empty line for each of the others, so that line numbers stay
+    right.
+    """
     rest = iter(lines)
     sample = first_lines(rest, SAMPLE_LINES)
     converter = _Converter(dialect, _line_ends(sample, dialect, has_header))
@@ -98,7 +106,7 @@ def csv_lines(lines: Iterable[str], dialect: Dialect = DUMP, *, has_header: bool
 
 
 def _line_ends(sample: Sequence[str], dialect: Dialect, has_header: bool) -> tuple[str, ...]:
-    """Return the texts that end a record. MySQL does not escape a carriage return, so that may be part of a cell."""
+    """Detect which line endings end a record. MySQL does not escape a carriage return, so one may be in a cell."""
     ended = [line for line in sample if line.endswith("\n")]
     if dialect.has_quotes or not ended:
         return "\r\n", "\n", "\r"
@@ -107,9 +115,9 @@ def _line_ends(sample: Sequence[str], dialect: Dialect, has_header: bool) -> tup
         return ("\n",)
     filled = [line for line in sample if line != "\n"]
     if not _is_rectangular(filled, "\n", dialect) and _is_rectangular(filled, "\r\n", dialect):
-        # With `LINES TERMINATED BY '\r\n'`, a line feed within a text has no escape.
+        # With `LINES TERMINATED BY '\r\n'`, a line feed within a value is not escaped.
         return ("\r\n",)
-    # Another program may have added the header, or empty lines.
+    # Ignore the header and empty lines, because another tool may have added them with its own line ending.
     rows = [line for line in ended[has_header:] or ended if line != "\n" and not line.endswith("\\\n")]
     follows_null = any(line.endswith(f"{dialect.delimiter}{NULL}\r\n") for line in rows)
     is_crlf = follows_null or (bool(rows) and all(line.endswith("\r\n") for line in rows))
@@ -117,7 +125,7 @@ def _line_ends(sample: Sequence[str], dialect: Dialect, has_header: bool) -> tup
 
 
 def _is_rectangular(sample: Sequence[str], end: str, dialect: Dialect) -> bool:
-    """Tell whether a line end gives several records, and all have the same number of cells."""
+    """Return True if splitting the sample at `end` gives several records, all with the same number of cells."""
     text = "".join(sample)
     records = (_PAIR.sub("_", text) if dialect.has_escapes else text).split(end)[:-1]
     return len(records) > 1 and len({record.count(dialect.delimiter) for record in records}) == 1
@@ -142,7 +150,10 @@ class _Converter:
         self._unlike_csv = re.compile(rf'["\r\n]|\\(?!N(?:{stop}|\Z))|(?:^|{stop})\s*?(?:NULL)?(?:{stop}|\Z)')
 
     def take(self, line: str) -> str:
-        """Return the record that a line completes, or else an empty line."""
+        """Consume a line of the dump.
+
+        Return the CSV record that it completes, or an empty line if the record goes on.
+        """
         body = line.removesuffix(next(filter(line.endswith, self._ends), ""))
         # pg_dump ends the rows of a table with this line.
         self._has_ended = not self._kept and (body == "\\." or (self._has_ended and not body))
@@ -156,11 +167,11 @@ class _Converter:
             return "\n"
         record = "".join([*self._kept, body])
         self._kept, self._kept_chars = [], 0
-        # The reader of CSV needs to see that the last line has no end.
+        # Keep a missing line end missing, because the CSV parser uses it to detect a truncated file.
         return self._as_csv(record) + ("" if body == line else "\n")
 
     def unfinished(self) -> str:
-        """Return the record within which the file has ended, if any."""
+        """Return the incomplete record at the end of the file, or an empty string. Raises InvalidArgument."""
         if self._is_in_quotes:
             raise InvalidArgument(f"a quote in the last {len(self._kept):,} lines of the file is never closed")
         return self._as_csv("".join(self._kept)) if self._kept else ""

@@ -1,11 +1,13 @@
-r"""Decide how the text files of a load write quotes, backslashes and null, from its options and their `Signs`. No I/O.
+r"""Decide whether text files are plain CSV or database dumps, and in which dialect. No I/O.
 
-A dump does not always differ from CSV with backslashes in its texts. Files are taken for dumps only in these cases:
+The decision follows from the user's options and from the `DumpEvidence` of the files. A dump can look like CSV whose
+values contain backslashes, so files count as dumps only in these cases:
 
-* They have tabs and a bare `\N`. If they also have quoted cells, the user must decide.
-* They fit `INTO OUTFILE` with quotes, and either are no valid CSV, or have `\N`, an escaped line break and no header.
+* They have tabs and an unquoted `\N`. If they also have quoted cells, the user must decide.
+* They look like the output of `INTO OUTFILE` with quotes, and either are not valid CSV, or have `\N`, an escaped line
+  break and no header.
 
-Other files keep their backslashes. If these could be escapes, a note names the options.
+Other files keep their backslashes. If these could be escapes, a note tells the user which options to pass.
 """
 
 from __future__ import annotations
@@ -20,7 +22,11 @@ from pytikv.files.dump_evidence import NULL, DumpEvidence
 
 
 class Dialect(NamedTuple):
-    """How a dump is written. `null` None: as in CSV. `is_null_assumed`: no option or cell has shown that word."""
+    """The separator, quoting, escapes and null marker of a database dump.
+
+    If `null` is None, the default null markers of CSV apply. `is_null_assumed` says that `null` is only the format's
+    default, which neither an option nor a cell has confirmed.
+    """
 
     delimiter: str
     has_quotes: bool
@@ -36,7 +42,7 @@ _AS_IT_IS: Final = "to keep the backslashes, pass escapes='none'"
 
 @dataclasses.dataclass(frozen=True)
 class DialectOptions:
-    """The user's options. Those that are None are detected. Raises InvalidArgument."""
+    """The user's options that affect the dialect. An option that is None is detected. Raises InvalidArgument."""
 
     format: str | None = None
     delimiter: str | None = None
@@ -52,12 +58,15 @@ class DialectOptions:
 
     @property
     def is_complete(self) -> bool:
-        """Whether the options decide without a look at the files."""
+        """Whether the options determine the dialect, so that the files need not be scanned."""
         return self.format == "dump" or self.escapes == "none"
 
 
 def choose_dialect(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) -> Dialect | None:
-    """Return the one dialect of some files with the same separator, or None for plain CSV. Raises InvalidArgument."""
+    """Return the common dialect of files that have the same separator, or None for plain CSV.
+
+    Raises InvalidArgument if the files are ambiguous, so that the user must pass an option.
+    """
     if given.format == "dump":
         return _named_dump(given.delimiter or "\t", given)
     if given.escapes == "none":
@@ -72,7 +81,11 @@ def choose_dialect(files: Sequence[DumpEvidence], given: DialectOptions, note: N
 
 
 def choose_dialects(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) -> dict[str, Dialect | None]:
-    """Like `choose_dialect`, by the name of each file. Files that do not fit a dump among them decide without it."""
+    """Return the dialect of each file by its name, or None for plain CSV.
+
+    If one file is certainly a dump, the files that are consistent with it get its dialect. The others are judged
+    without it.
+    """
     dump = None if given.escapes else next((file for file in files if _certain_dialect([file], given)), None)
     others = {file.name: file for file in files if dump and not _fits(file, dump, given)}
     alike = [file for file in files if file.name not in others]
@@ -94,7 +107,10 @@ def choose_dialects(files: Sequence[DumpEvidence], given: DialectOptions, note: 
 
 
 def refuse_text_dump(stream: DumpEvidence, given: DialectOptions) -> None:
-    """Raise InvalidArgument if a file with the lines of a stream would be read as a dump with tabs."""
+    """Raise InvalidArgument if a stream looks like a tab-separated dump.
+
+    A file with these lines would be converted. A stream cannot be, because its earlier lines were read as CSV.
+    """
     if _fit_tabs([stream]) and not stream.quoted and _certain_dialect([stream], given):
         raise InvalidArgument(
             rf"line {stream.null} has \N, like the text dump of a database, but a stream is not detected as one: "
@@ -103,7 +119,7 @@ def refuse_text_dump(stream: DumpEvidence, given: DialectOptions) -> None:
 
 
 def advice_for(dialect: Dialect | None) -> str:
-    """Return the options with which every file is read in a dialect."""
+    """Return advice for an error message: the options that force all files to be read in `dialect`."""
     if dialect is None:
         return "pass escapes='none'"
     if not dialect.has_quotes:
@@ -113,7 +129,7 @@ def advice_for(dialect: Dialect | None) -> str:
 
 
 def _certain_dialect(files: Sequence[DumpEvidence], given: DialectOptions) -> Dialect | None:
-    """Return the dialect of files that are dumps beyond doubt."""
+    """Return the dialect if the files are certainly dumps, or None if they are CSV or ambiguous."""
     try:
         return _detected(files, given, lambda _: None)
     except InvalidArgument:
@@ -124,12 +140,12 @@ def _fits(file: DumpEvidence, dump: DumpEvidence, given: DialectOptions) -> bool
     alone, together = _certain_dialect([dump], given), _certain_dialect([dump, file], given)
     if alone is None or together is None or alone.has_quotes != together.has_quotes:
         return False
-    # `INTO OUTFILE` with quotes encloses every text.
+    # With quotes, `INTO OUTFILE` encloses every string, so an escape outside of quotes points to another writer.
     return not (alone.has_quotes and file.bare_escape) or _certain_dialect([file], given) is not None
 
 
 def _first(files: Sequence[DumpEvidence], line_of: Callable[[DumpEvidence], int]) -> str:
-    """Return the first place with a sign, or an empty text."""
+    """Return "line N of FILE" for the first file in which `line_of` finds a line, or an empty string."""
     return next((file.place(line_of(file)) for file in files if line_of(file)), "")
 
 
@@ -174,7 +190,7 @@ def _detected(files: Sequence[DumpEvidence], given: DialectOptions, note: Note) 
         return None
     if any(file.escaped_quote and not file.is_csv for file in files):
         return _outfile(files, given)
-    # `INTO OUTFILE` with quotes encloses every text.
+    # With quotes, `INTO OUTFILE` encloses every string, so it writes no escape outside of quotes.
     is_enclosed = not any(file.bare_escape for file in files)
     if has_null and is_enclosed and not given.has_header and any("\n" in file.escaped for file in files):
         note(f"backslashes are read as escapes, as INTO OUTFILE writes them: {_AS_IT_IS}")
@@ -199,12 +215,12 @@ def _text_dump(files: Sequence[DumpEvidence], given: DialectOptions, note: Note)
 
 
 def ambiguity_note(files: Sequence[DumpEvidence], given: DialectOptions, *, is_stream: bool = False) -> str | None:
-    """Return a note if files that are read as plain CSV would have other values as dumps."""
+    """Return a warning if files that are read as plain CSV might be dumps, and would then have other values."""
     if any(file.foreign for file in files):
         return None
     has_null = given.null in (None, NULL) and any(file.null for file in files)
     if _fit_tabs(files) and has_null and not is_stream:
-        # `_text_dump` has spoken of these.
+        # `_text_dump` has already warned about this case.
         return None
     if place := _first(files, lambda file: _first_dump_like_line(file, given)):
         advice = _advice_for_dump(files, given)
@@ -218,13 +234,13 @@ def ambiguity_note(files: Sequence[DumpEvidence], given: DialectOptions, *, is_s
 
 
 def _first_dump_like_line(file: DumpEvidence, given: DialectOptions) -> int:
-    """Return the first line that suggests a dump without quotes."""
+    """Return the number of the first line that suggests a dump without quotes, or 0."""
     if _fit_tabs([file]):
-        # Quoted cells are usual in CSV, unless the user expects the null of a dump.
+        # Quoted cells are normal in CSV. They are suspicious only if the user has passed a dump's null marker.
         if given.null in (NULL, "NULL") and file.quoted:
             return file.quoted
         return file.bare_escape or (file.null if given.null in (None, NULL) else 0)
-    # Other separators are rare in dumps, so a path such as `C:\temp` below a header is no reason to ask.
+    # Dumps seldom use another separator than tab, so a path such as `C:\temp` below a header needs no warning.
     is_likely = not given.has_header or not file.escaped.isdisjoint("\\n\n" + file.delimiter)
     return file.bare_escape if is_likely and not file.escaped_quote and not file.has_quoted_header else 0
 

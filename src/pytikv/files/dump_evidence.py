@@ -1,4 +1,4 @@
-"""Look through a text file for the signs that tell the dump of a database from plain CSV."""
+"""Scan a text file for evidence of whether it is a database dump or plain CSV. `dialects` draws the conclusion."""
 
 from __future__ import annotations
 
@@ -21,26 +21,28 @@ _NO_DELIMITER: Final = re.compile(rf'\\.|(?<![^,;|\t\n])"{IN_QUOTES}"(?![^,;|\t\
 _QUOTED_NAME: Final = r'"(?:[^"\t]|""|\\")*"'
 _ALL_QUOTED: Final = re.compile(rf"{_QUOTED_NAME}(?:\t{_QUOTED_NAME})+\s*")
 _LETTERS: Final = frozenset("bfnrtvN")
-"""`INTO OUTFILE` writes none of these escapes within a text."""
+"""`INTO OUTFILE` never writes a backslash before one of these letters within a string."""
 
 
 class DumpEvidence:
-    r"""What the lines of the file `name` have shown. Each number is the first line with that sign, or 0.
+    r"""Collects the features of one file that indicate its dialect.
+
+    Each integer attribute is the number of the first line with that feature, or 0 if no line has it.
 
     Attributes:
-        null: A bare cell is `\N`.
-        null_word: A bare cell is `NULL`.
-        empty: A bare cell is empty.
+        null: An unquoted cell is `\N`.
+        null_word: An unquoted cell is `NULL`.
+        empty: An unquoted cell is empty.
         quoted: A cell is in quotes.
         opened: A cell begins with a quote, which a later cell or line may close.
-        escape: A backslash may be an escape, and is not before a quote.
-        bare_escape: The same, outside of quotes.
-        escaped_quote: A backslash stands before a quote.
-        foreign: No dump has such a backslash.
+        escape: A backslash precedes a character other than a quote, and may be an escape.
+        bare_escape: Such a backslash is outside of quotes.
+        escaped_quote: A backslash precedes a quote.
+        foreign: A backslash begins a sequence that no database writes, so the file is not a dump.
         unlike_outfile: `INTO OUTFILE` with quotes cannot have written the line.
-        escaped: The characters after the backslashes.
+        escaped: All characters that follow a backslash.
         has_quoted_header: Whether the first line has tabs, and only quoted cells.
-        is_csv: Whether the file is valid without escapes. It is only checked if that matters.
+        is_csv: Whether the file is valid CSV without escapes. True unless `scan_as_csv` has found otherwise.
     """
 
     def __init__(self, delimiter: str, name: str = "") -> None:
@@ -63,11 +65,11 @@ class DumpEvidence:
         self._known = _LETTERS | set('0\\"\r\n' + delimiter)
 
     def place(self, line: int) -> str:
-        """Return a line of the file for a message."""
+        """Return "line N of FILE" for a message."""
         return f"line {line} of {self.name}" if self.name else f"line {line}"
 
     def scan_line(self, number: int, line: str) -> None:
-        """Take the next line into account."""
+        """Record the features of the next line, whose line number is `number`."""
         if number == 1:
             self.has_quoted_header = _ALL_QUOTED.fullmatch(line) is not None
         if not self.null_word and "NULL" in line and self._null_word.search(line):
@@ -99,7 +101,7 @@ class DumpEvidence:
         if self.delimiter != "\t":
             self.quoted = self.quoted or number
             return bare
-        # In a dump with tabs, a text may begin with a quote that is never closed.
+        # In a tab-separated dump, a value may begin with a quote that is never closed.
         return self._quoted.sub("x", line)
 
     def _scan_backslashes(self, number: int, line: str, bare: str) -> None:
@@ -120,7 +122,10 @@ class DumpEvidence:
             self.foreign = self.foreign or number
 
     def scan_as_csv(self, lines: Iterable[str]) -> None:
-        r"""Read the file again without escapes. In valid CSV, a `\N` within a quoted text is no null."""
+        r"""Parse the file as plain CSV, and set `is_csv`.
+
+        Clear `null` if each `\N` is only a part of a quoted string.
+        """
         allow_large_cells()
         if self._is_in_quotes:
             self.unlike_outfile = self.unlike_outfile or 1
@@ -151,15 +156,15 @@ def _lines_again(source: Source) -> Iterator[Iterator[str]]:
 
 
 def delimiter_in(source: Source) -> str:
-    """Return `guess_delimiter` for a file."""
+    """Guess the separator of a file from its first lines, without moving the position of `source`."""
     with _lines_again(source) as lines:
         return guess_delimiter(first_lines(lines, SAMPLE_LINES))
 
 
 def scan_for_evidence(source: Source, delimiter: str | None, name: str = "") -> DumpEvidence:
-    """Read a file for its signs. Raises InvalidArgument, OSError."""
+    """Scan a whole file, and return the evidence about its dialect. Raises InvalidArgument, OSError."""
     evidence = DumpEvidence(delimiter or delimiter_in(source), name)
-    # Only with tabs can a file without any backslash be taken for a dump, and most files have none.
+    # Most files have no backslash. Such a file can only be a dump if it has tabs, so skip the slow scan.
     if evidence.delimiter != "\t" and not _has_backslash(source):
         return evidence
     with _lines_again(source) as lines:

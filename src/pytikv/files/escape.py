@@ -26,7 +26,7 @@ def escape(data: bytes) -> str:
 
 
 def printable(text: str, form: str = "\\x{:02x}") -> str:
-    r"""Return `text` without the characters that control a terminal. Tabs and line feeds stay.
+    r"""Return `text` with its control characters escaped by the format string `form`. Tabs and line feeds stay.
 
     >>> print(printable("\x1b[2Jé"))
     \x1b[2Jé
@@ -35,7 +35,7 @@ def printable(text: str, form: str = "\\x{:02x}") -> str:
 
 
 def unescape(text: str) -> bytes:
-    r"""Return the bytes that `text` stands for.
+    r"""Return the bytes for an escaped string. This is the inverse of `escape`.
 
     >>> unescape(r"user\x00\\1")
     b'user\x00\\1'

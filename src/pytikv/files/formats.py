@@ -1,4 +1,4 @@
-"""Tell the format of a file. Workbooks and Parquet are recognized by their content, whatever their names are."""
+"""Detect the format of a file. Workbooks and Parquet are recognized by their content, whatever their names are."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _BINARY: Final = (*WORKBOOKS, "parquet")
 _SUFFIXES: Final = {".xlsm": "xlsx", ".pq": "parquet"} | {f".{name}": name for name in _BINARY}
 _PARQUET: Final = b"PAR1"
 _COMPOUND_FILE: Final = bytes.fromhex("d0cf11e0a1b11ae1")
-"""Begins an `.xls` file and an encrypted `.xlsx` file (MS-CFB)."""
+"""The first bytes of an `.xls` file or an encrypted `.xlsx` file (MS-CFB)."""
 _MAIN_PARTS: Final = {"workbook.xml": "xlsx", "workbook.bin": "xlsb"}
 
 
 def input_format(name: str, given: str | None, note: Callable[[str], None]) -> str:
-    """Return csv, dump, jsonl, parquet or one of `WORKBOOKS`.
+    """Return the format of an input file: csv, dump, jsonl, parquet or one of `WORKBOOKS`.
 
-    `given` is the user's choice. Raises InvalidArgument, OSError.
+    `given` is the format that the user has named, if any. Raises InvalidArgument, OSError.
     """
     if given not in (None, "csv", "dump", "jsonl", *_BINARY):
         raise InvalidArgument(f"format must be csv, dump, jsonl, parquet, xlsx, xlsb, xls or ods, not {given!r}")
@@ -60,7 +60,7 @@ def output_format(name: str, given: str | None) -> str:
 
 
 def is_parquet(path: Path) -> bool:
-    """Tell whether a file begins and ends as Parquet does. Raises OSError."""
+    """Return True if a file begins and ends with Parquet's magic bytes. Raises OSError."""
     return _by_content(path) == "parquet"
 
 
@@ -85,7 +85,7 @@ def _by_content(path: Path) -> str | None:
 
 
 def _by_members(members: list[str]) -> str | None:
-    """Tell the format of an archive. The main part of a workbook may be in any folder, and have any case."""
+    """Return the workbook format of a zip archive, or None. The main part may be in any folder, and in any case."""
     if "META-INF/manifest.xml" in members:
         return "ods"
     paths = [member.replace("\\", "/").lower() for member in members]
@@ -95,7 +95,7 @@ def _by_members(members: list[str]) -> str | None:
 
 
 def _is_text(path: Path) -> bool:
-    """Tell whether a file with the name of a workbook is text, as many programs export it. Refuse HTML and XML."""
+    """Return True if a file that is named like a workbook is really text. Raises InvalidArgument for HTML and XML."""
     with path.open("rb") as file:
         start = file.read(512)
     if start.lstrip(b"\xef\xbb\xbf\xff\xfe\0 \t\r\n").startswith(b"<"):

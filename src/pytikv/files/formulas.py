@@ -1,9 +1,9 @@
-"""Keep the texts of exported CSV from running in a spreadsheet, in a way that a load can undo. No I/O.
+"""Escape the CSV values that a spreadsheet would run as formulas, in a way that a load can undo. No I/O.
 
 A spreadsheet runs a cell that begins with `=`, `+`, `-` or `@` as a formula, whether it is quoted or not. An apostrophe
 before the cell prevents that. Source: OWASP, "CSV Injection".
 
-A text that has apostrophes before a formula gets one more too, so that a load always removes exactly one.
+A value that already has apostrophes before a formula gets one more, so that a load can always remove exactly one.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ _TO_KEEP: Final = "to keep it, pass spreadsheet=False"
 
 
 def is_formula(text: str) -> bool:
-    """Return True if a spreadsheet would run a text."""
+    """Return True if a spreadsheet would run `text` as a formula."""
     return _FORMULA.match(text) is not None and _NUMBER.fullmatch(text) is None
 
 
 def escape_formula(text: str) -> str:
-    """Return a text that no spreadsheet runs.
+    """Put an apostrophe before `text` if it is a formula, or a formula after apostrophes.
 
     >>> [marked(text) for text in ("=A1", "'=A1", "'t Hooft", "-5")]
     ["'=A1", "''=A1", "'t Hooft", '-5']
@@ -34,7 +34,7 @@ def escape_formula(text: str) -> str:
 
 
 def hex_escape_formula(text: str) -> str:
-    r"""Like `marked`, for a result of `escape`. It needs no undoing beyond `unescape`.
+    r"""Escape the first character of a formula as `\xNN`. Use it for the output of `escape`; `unescape` undoes both.
 
     >>> print(escaped("=A1"))
     \x3dA1
@@ -43,7 +43,10 @@ def hex_escape_formula(text: str) -> str:
 
 
 def unescape_formulas(chunks: Iterable[Chunk | BadRow], nulls: frozenset[str], note: Note) -> Iterator[Chunk | BadRow]:
-    """Undo `marked` in the records of a file, and report the first such line. A marked text is none of the `nulls`."""
+    """Undo `escape_formula` in all cells, and note the first line that changes.
+
+    A cell that equals one of the null markers `nulls` after unescaping stays a string.
+    """
     is_reported = False
     for chunk in chunks:
         if not isinstance(chunk, BadRow) and "'" in "".join(map("".join, chunk[1])):

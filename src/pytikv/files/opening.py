@@ -29,20 +29,19 @@ _UTF_8: Final = "utf-8-sig"
 
 @dataclasses.dataclass(slots=True)
 class Source:
-    """An open input.
+    """An open text file or stream.
 
     Attributes:
-        text: The text.
-        size_bytes: Size on disk, or None if unknown.
+        text: The decompressed and decoded content.
+        size_bytes: The size on disk, or None if it is unknown.
         position: Returns how many of these bytes were read.
         close: Closes the input.
-        name: Name of the file, or of the member in an archive.
-        again: Opens the same text once more. None for a stream.
-        may_escape_quotes: Whether the text contains a backslash before a quote. `read_csv` clears it if that is no
-            escape.
-        null: The unquoted cell that means null, in the text dump of a database.
-        convert: Turns the lines of such a dump into those of CSV.
-        delimiter: The separator of such a dump. None for any other text.
+        name: The name of the file, or of the member in an archive.
+        again: Opens the same file once more, at its start. None for a stream.
+        may_escape_quotes: Whether a backslash precedes a quote anywhere. `read_csv` clears it if that is no escape.
+        null: The null marker, if the input is a database dump.
+        convert: Converts the lines of a database dump to plain CSV.
+        delimiter: The separator, if the input is a database dump. Otherwise None.
         is_null_assumed: Whether `null` is only the default of the format.
     """
 
@@ -59,7 +58,7 @@ class Source:
     is_null_assumed: bool = False
 
     def lines(self) -> Iterator[str]:
-        """Return the lines of the text. One that is too long raises InvalidArgument before it is read whole."""
+        """Return an iterator over the lines. An overlong line raises InvalidArgument before all of it is in memory."""
         return self.convert(bounded_lines(self.text))
 
 
@@ -80,8 +79,9 @@ def open_source(
 ) -> Source:
     """Open a file, or standard input for ``-``. `.gz` and `.zip` are decompressed; a `.zip` must contain one file.
 
-    `encoding` None: UTF-8. `keep_bytes`: preserve bytes that cannot be decoded (surrogateescape). If an earlier reader
-    has found `may_escape_quotes`, a file is not read in advance. Raises InvalidArgument, OSError.
+    `encoding` defaults to UTF-8. With `keep_bytes`, undecodable bytes are preserved (surrogateescape). A file is read
+    once in advance to check its encoding and to find `Source.may_escape_quotes`. Pass that value, if it is known, to
+    skip this pass. Raises InvalidArgument, OSError.
     """
     codec = check_encoding(encoding) if encoding else _UTF_8
 
@@ -122,7 +122,7 @@ def _has_escaped_quote(text: io.TextIOWrapper) -> bool:
 
 
 class _Checked(io.RawIOBase):
-    """The data of a compressed file. Raises InvalidArgument if the file is damaged or truncated."""
+    """Wraps a decompressing reader, and raises InvalidArgument if the file is damaged or truncated."""
 
     def __init__(self, data: BinaryIO, name: str) -> None:
         self._data = data
@@ -144,7 +144,7 @@ def _checked(data: Any, name: str) -> BinaryIO:
 
 @contextlib.contextmanager
 def _unpacked(name: str) -> Iterator[tuple[BinaryIO, BinaryIO, str]]:
-    """Open a file and decompress it. Yield the file on disk, its data and the name of the data."""
+    """Open a file, and yield the raw file, a reader of its decompressed content, and the name of that content."""
     with Path(name).open("rb", _CHUNK_BYTES) as raw:
         if name.lower().endswith(".gz"):
             with gzip.GzipFile(fileobj=raw) as data:
@@ -174,7 +174,7 @@ def _single_member(archive: zipfile.ZipFile, name: str) -> zipfile.ZipInfo:
 
 
 def _is_of_macos(member: str) -> bool:
-    """Tell whether a member is one of the extra files that macOS adds to archives."""
+    """Return True if an archive member is one of the metadata files that macOS adds."""
     path = PurePosixPath(member)
     return "__MACOSX" in path.parts or path.name == ".DS_Store" or path.name.startswith("._")
 
@@ -183,9 +183,9 @@ def _is_of_macos(member: str) -> bool:
 
 
 class _Decodable(io.RawIOBase):
-    """Passes bytes on, and raises InvalidArgument for those that are invalid in an encoding.
+    """Wraps a binary reader, and raises InvalidArgument at the first byte that is invalid in `encoding`.
 
-    The error of `TextIOWrapper` would not name the line.
+    Unlike the error of `TextIOWrapper`, this one names the line.
     """
 
     def __init__(self, data: BinaryIO, encoding: str) -> None:

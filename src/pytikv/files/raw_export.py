@@ -1,7 +1,9 @@
-"""Write pairs to a file that appears only when it is complete.
+"""Export raw key-value pairs to a file that appears only when it is complete.
 
-The pairs are written to a temporary file beside the target, which is synced and renamed at the end. If the dump fails,
-the target stays as it was. `-` is standard output, which has no such guarantee.
+The pairs are written to a temporary file beside the target, which is synced and renamed at the end. If the export
+fails, the target stays as it was. `-` is standard output, which has no such guarantee.
+
+This module also has `Checkpoint`, the progress file of an import of raw pairs.
 """
 
 from __future__ import annotations
@@ -45,12 +47,12 @@ def dump(
 ) -> int:
     """Write `pairs` to the file `name`, compressed if it ends in `.gz` or `.zip`. Return their number.
 
-    `with_expiry` needs a `TimedPair` for each pair. It adds a column to CSV, and a member to JSON if the key expires.
-    An `encoding` other than the default is named in the same way.
+    With `with_expiry`, each pair must be a `TimedPair`, and the file gets the column `EXPIRES`. With an `encoding`
+    other than the default, it gets the column `ENCODED_AS`. `csv` formats the lines of a CSV file. `progress` is called
+    with the number of written pairs after every 1000.
 
-    `csv` formats the lines of CSV. `progress` is called with the number after every 1000 pairs. Raises InvalidArgument
-    if `encoding` cannot represent a pair, and OSError if the file cannot be written. In both cases an existing file
-    stays as it was.
+    Raises InvalidArgument if `encoding` cannot represent a pair, and OSError if the file cannot be written. In both
+    cases an existing file stays as it was.
     """
     count = 0
     columns = ["key", "value", EXPIRES] if with_expiry else ["key", "value"]
@@ -70,7 +72,7 @@ def dump(
 
 
 def pair_writer(delimiter: str, encoding: str, *, spreadsheet: bool = True) -> CsvWriter:
-    """Return the writer of CSV for pairs in an `encoding`."""
+    """Return a CSV writer for raw pairs, which escapes formulas in the way that suits `encoding`."""
     return CsvWriter(
         delimiter, spreadsheet=spreadsheet, mark=hex_escape_formula if encoding == "escaped" else escape_formula
     )
@@ -92,7 +94,7 @@ def _json_line(columns: Sequence[str], cells: Sequence[str]) -> str:
 
 
 class _Terminal(io.RawIOBase):
-    """Writes UTF-8 to a terminal, and escapes the characters that would control it. Give it whole characters."""
+    """Writes UTF-8 to a terminal, with control characters escaped. A write must not end within a character."""
 
     def __init__(self, out: BinaryIO, form: str) -> None:
         self._out = out
@@ -108,7 +110,7 @@ class _Terminal(io.RawIOBase):
 
 
 def standard_output(format: str) -> BinaryIO:
-    """Return standard output for an export. A pipe or a file gets the exact bytes, and a terminal only text."""
+    """Return standard output for an export. Control characters are escaped if it is a terminal."""
     sys.stdout.flush()
     if not sys.stdout.isatty():
         return sys.stdout.buffer
@@ -118,7 +120,7 @@ def standard_output(format: str) -> BinaryIO:
 
 @contextlib.contextmanager
 def _text(name: str, format: str) -> Iterator[io.TextIOBase]:
-    """Open the target of a dump. Standard output stays open afterwards."""
+    """Open the target of an export for writing text. Standard output stays open afterwards."""
     if names_folder(name):
         raise InvalidArgument(f"{name} names a folder: name a file, or - for standard output")
     with contextlib.ExitStack() as stack:
@@ -131,12 +133,12 @@ def _text(name: str, format: str) -> Iterator[io.TextIOBase]:
 
 
 def names_folder(name: str) -> bool:
-    """Tell whether a name ends in a slash, which `Path` would drop."""
+    """Return True if a name ends in a slash. `Path` would drop the slash."""
     return name.endswith(("/", os.sep))
 
 
 def check_target(path: Path) -> None:
-    """Raise InvalidArgument if an export would replace a pipe, a device, or the file that the program prints to."""
+    """Raise InvalidArgument if `path` is not a regular file, or is this process's standard output or error."""
     if path.exists() and not path.is_file():
         raise InvalidArgument(f"{path} is not a regular file: name a file, or - for standard output")
     if any(_is_open_as(descriptor, path) for descriptor in (1, 2)):
@@ -152,9 +154,9 @@ def _is_open_as(descriptor: int, path: Path) -> bool:
 
 @contextlib.contextmanager
 def exported_file(path: Path) -> Iterator[BinaryIO]:
-    """Like `replace_atomically`, but if the name ends in `.zip`, write the only file of such an archive.
+    """Open a file that atomically replaces `path` when the block ends. For `.zip`, yield the archive's only member.
 
-    If a file exists, only its content changes: its permissions and a symbolic link to it stay.
+    An existing file keeps its permissions, and a symbolic link keeps pointing to it.
     """
     check_target(path)
     with replace_atomically(Path(os.path.realpath(path)) if path.is_symlink() else path) as out:
@@ -189,13 +191,17 @@ _FORMAT = 1
 
 
 class Checkpoint:
-    """The progress file `path` for the input `source`, which is read from `file`."""
+    """The progress file of an import of raw pairs, stored at `path`.
+
+    `source` identifies the input, so that another import cannot use the file. `file` is the path of the input, whose
+    size and modification time show whether it has changed.
+    """
 
     def __init__(self, path: Path, source: str, *, file: str | None = None) -> None:
         self._stamp = _stamp_of(file)
         self._is_stream = file is not None and self._stamp is None and not os.path.isdir(file)
         self.digest: list[int] | None = None
-        """The checksum that `load` has found. The caller must compare it with the rows that it skips."""
+        """The checksum of the acknowledged rows, as read by `load`. The caller must verify the rows that it skips."""
         self._path = path
         self._source = source
         self._store: str | None = None
@@ -226,7 +232,7 @@ class Checkpoint:
         return rows
 
     def bind(self, store: str) -> None:
-        """Name the store that gets the rows. Raises InvalidArgument if the earlier run has written to another one."""
+        """Record the cluster and keyspace of the import. Raises InvalidArgument if the earlier run used others."""
         if self._store not in (None, store):
             raise InvalidArgument(
                 f"{self._path} belongs to an import into another cluster or keyspace, so the rows that it counts would "

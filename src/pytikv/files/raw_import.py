@@ -1,14 +1,15 @@
-"""Write a stream of rows to a store in parallel batches, and report exactly which rows were written.
+"""Import raw key-value pairs in parallel batches, and report exactly which rows were written.
 
-Rows are numbered from 1 in input order, including bad ones. Worker threads write the batches, at most `2 * jobs` at a
-time. A repeated key stops the load before its batch. With `keep_last`, a batch waits for earlier batches that share a
-key with it instead.
+Rows are numbered from 1 in input order, including bad ones. Worker threads write the batches, and at most `2 * jobs`
+batches are pending. A repeated key stops the import before its batch is sent. With `keep_last`, the batch instead waits
+for the earlier batches that share a key with it.
+
 `acknowledged` is the largest number for which *all* rows up to it were written or reported as bad. `--skip
-acknowledged` resumes the load there. Some later rows may have been written too, and writing them again does no harm.
+acknowledged` resumes the import there. Some later rows may have been written too, and writing them again does no harm.
 
-A load stops early after a bad row (policy ``stop``), more than `max_bad` bad rows, an error of the store, or Ctrl-C. It
-then sends nothing more, waits for the running batches and returns its report instead of raising. A second Ctrl-C stops
-waiting.
+An import stops early after a bad row (with `stop_on_bad_row`), more than `max_bad` bad rows, a database error, or
+Ctrl-C. It then sends nothing more, waits for the running batches, and returns its report instead of raising. A second
+Ctrl-C stops the waiting.
 """
 
 from __future__ import annotations
@@ -58,10 +59,13 @@ class LoadOptions:
 
 @dataclasses.dataclass(slots=True)
 class LoadReport:
-    """The result of a load. `rows` is the number of written rows, `skipped` that of rows skipped at the start.
+    """The result of an import.
 
-    `duplicates` counts the rows whose key an earlier row had, and `expired` the rows that were left out
-    because their expiry time has passed.
+    Attributes:
+        rows: The number of written rows.
+        skipped: The number of rows at the start that `LoadOptions.skip` has left out.
+        expired: The number of rows that were left out because their expiry time has passed.
+        duplicates: Counts the rows whose key an earlier row had.
     """
 
     rows: int = 0
@@ -100,7 +104,7 @@ class _Batch:
 
 
 class Loader:
-    """One load. `put_batch` writes a batch and is called from several threads, `progress` from the caller's thread."""
+    """Runs one import. `put_batch` is called from several threads, and `progress` from the caller's thread."""
 
     def __init__(
         self,
@@ -120,7 +124,7 @@ class Loader:
         self._failures: list[TikvError] = []
 
     def run(self, rows: Iterable[Row | BadRow]) -> LoadReport:
-        """Write all rows. Return the report, also after Ctrl-C or an error of the store."""
+        """Write all rows, and return the report. It is also returned after Ctrl-C or a database error."""
         started = time.perf_counter()
         with handling(self._stop.heard, signal.SIGINT, signal.SIGTERM):
             pool = ThreadPoolExecutor(self._options.jobs, thread_name_prefix="pytikv-load")
@@ -195,7 +199,7 @@ class Loader:
         yield self._checked(batch)
 
     def _checked(self, batch: _Batch) -> _Batch:
-        """Remember the keys of a batch. Raises InvalidArgument if an earlier row had one, unless `keep_last`."""
+        """Remember the keys of a batch. Raises InvalidArgument for a repeated key, unless `keep_last` is set."""
         duplicates = self._report.duplicates
         if not self._options.keep_last and (repeated := duplicates.known(batch.pairs)):
             raise _repeated_key(min(batch.lines[key] for key in repeated))
@@ -203,14 +207,14 @@ class Loader:
         return batch
 
     def _note_bad(self, row: BadRow) -> bool:
-        """Report a bad row. Return whether it ends the load."""
+        """Add a bad row to the report. Return True if the import must stop."""
         self._report.bad.append(row)
         if self._options.stop_on_bad_row or len(self._report.bad) > self._options.max_bad:
             self._report.too_many_bad = True
         return self._report.too_many_bad
 
     def _write(self, pairs: Mapping[bytes, bytes], lines: Mapping[bytes, int], expires: Mapping[bytes, int]) -> BadRows:
-        """Write a batch, in a worker thread. Return the rows that the store refuses as invalid."""
+        """Write a batch, in a worker thread. Return the rows that were rejected as invalid."""
         if not pairs:
             return []
         try:
@@ -230,7 +234,7 @@ class Loader:
     # --- accounting ---------------------------------------------------------------------------------------------------
 
     def _wait_for_room(self, batch: _Batch) -> bool:
-        """Wait until a worker is free and no running batch shares a key with `batch`. False: the load has ended."""
+        """Wait until `batch` can be queued and shares no key with a pending one. Return False if the import stops."""
         while True:
             self._settle()
             if self._stop.seen or self._halted:
@@ -247,7 +251,7 @@ class Loader:
         self._report.interrupted = self._stop.seen
 
     def _wait_for_oldest(self) -> None:
-        """Batches are settled in order, so the end of a later one changes nothing."""
+        """Wait briefly for the oldest batch. Results are processed in order, so later batches do not matter yet."""
         _, future = self._pending[0]
         wait([future], timeout=0.5)  # short, to react to a second Ctrl-C
 
@@ -301,7 +305,7 @@ class _StopSignal:
 
     @contextlib.contextmanager
     def interruptible(self) -> Iterator[None]:
-        """Raise KeyboardInterrupt within the block, since reading the input may block forever."""
+        """Let Ctrl-C raise KeyboardInterrupt within the block, because reading the input may block forever."""
         if self.seen:
             raise KeyboardInterrupt
         self._reading = True
@@ -311,7 +315,7 @@ class _StopSignal:
             self._reading = False
 
     def heard(self, number: int, frame: object) -> None:
-        """Handle a signal."""
+        """Handle SIGINT or SIGTERM. A second signal sets `urgent`, and interrupts at once."""
         self.urgent = self.seen
         self.seen = True
         if self._reading or self.urgent:

@@ -1,11 +1,11 @@
-"""Read rows from CSV and JSON files, plain, `.gz` or `.zip`, as a stream, or from the sheet of a workbook.
+"""Read raw key-value pairs from CSV files, JSON files and sheets. Table loads share the CSV and JSON parts.
 
-`read_rows` yields a `Row` or a `BadRow` for every record, with the line on which it ends. A bad record does not end the
-stream; the loader decides what to do. Only the current record is in memory.
+`read_rows` yields a `Row` or a `BadRow` for every record, with the line on which it ends. A bad row does not end the
+iteration; the caller decides what to do. The file is streamed, so memory does not grow with its size.
 
 The header of a CSV file names the columns, unless `columns` are given. In JSON, the members of an object are the
-columns. Strings are used as they are, numbers and booleans as the file writes them. Arrays and objects can only be
-values, not keys.
+columns. Strings are used as they are, and numbers and booleans as the file writes them. Arrays and objects can be
+values, but not keys.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ EMPTY_KEY: Final = 'the key is empty: give the row a key, or remove it. In CSV, 
 
 
 class Row(NamedTuple):
-    """A record to write, with the line on which it ends. `expires` is a Unix time, or 0 for never."""
+    """A key-value pair to write, with the line on which its record ends. `expires` is a Unix time, or 0 for never."""
 
     line: int
     key: bytes
@@ -73,12 +73,18 @@ class Row(NamedTuple):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class PairOptions:
-    """How to turn records into rows.
+    """The options that turn the records of a file into key-value pairs.
 
-    `key` and `value` are field specs (see `template`). `whole_row` stores the whole row as a JSON object instead of
-    `value`. `encoding` None: ``escaped`` for files written by `export`, with columns ``key`` and ``value``, otherwise
-    ``text``. `delimiter` None: detect it. `with_expiry`: read the column `EXPIRES` of such a file.
-    `spreadsheet`: remove the marks of formulas from CSV, unless it is ``escaped``.
+    Attributes:
+        key: The field spec of the key; see `template`.
+        value: The field spec of the value.
+        whole_row: Whether to store the whole record as a JSON object, in place of `value`.
+        encoding: How strings become bytes. By default ``escaped`` if the field specs are those of our own exports, and
+            otherwise ``text``.
+        delimiter: The separator, or None to detect it.
+        columns: The column names of a file without a header.
+        with_expiry: Whether to read the column `EXPIRES` of our own exports.
+        spreadsheet: Whether to undo the escaping of formulas in CSV. The encoding ``escaped`` does not need that.
     """
 
     format: str = "csv"
@@ -105,10 +111,7 @@ class PairOptions:
 
 
 def read_rows(opened: Source, source: PairOptions, note: Note = lambda text: None) -> Iterator[Row | BadRow]:
-    """Yield a `Row` or a `BadRow` for each record. Raises InvalidArgument immediately if columns are missing.
-
-    `note` receives remarks about how the file is read.
-    """
+    """Yield a `Row` or a `BadRow` for each record. Raises InvalidArgument immediately if columns are missing."""
     if source.format != "csv":
         return _json_rows(opened.text, source, note)
     null = opened.null
@@ -120,7 +123,7 @@ def read_rows(opened: Source, source: PairOptions, note: Note = lambda text: Non
 
 
 def sheet_rows(sheet: Sheet, source: PairOptions, note: Note) -> Iterator[Row | BadRow]:
-    """Like `read_rows`, for a sheet. Its cells become texts; see `cell_text`."""
+    """Like `read_rows`, for a sheet. Its typed cells are converted to strings with `cell_text`."""
     return _csv_rows(sheet.head, _sheet_texts(sheet, source), source, None, note)
 
 
@@ -148,26 +151,26 @@ def _sheet_texts(sheet: Sheet, source: PairOptions) -> Iterator[Chunk | BadRow]:
 
 
 class EmptyKeyCells:
-    """Reports columns that are empty in some rows and a part of the key. Such rows are written all the same."""
+    """Warns about empty cells in the columns of a composite key. Such rows are still written."""
 
     def __init__(self, columns: Iterable[str], note: Note) -> None:
         self.counts = dict.fromkeys(columns, 0)
         self._note = note
 
     def found(self, column: str, line: int) -> None:
-        """Count an empty cell, and report the first one of its column."""
+        """Count an empty cell, and warn if it is the first one in its column."""
         if not self.counts[column]:
             self._note(f"line {line}: column {column!r} is empty, but is a part of the key")
         self.counts[column] += 1
 
     def finish(self) -> None:
-        """Report the columns that had several empty cells."""
+        """Warn with the total for each column that had more than one empty cell."""
         for column, count in self.counts.items():
             if count > 1:
                 self._note(f"column {column!r} of the key is empty in {count:,} rows")
 
     def watched(self, head: CsvLayout, chunks: Iterable[Any]) -> Iterator[Any]:
-        """Yield the records of a file, and report their empty cells."""
+        """Pass on the chunks of a file, and warn about their empty key cells."""
         columns = [(at, name) for at, name in enumerate(head.columns) if name in self.counts]
         for chunk in chunks:
             if not isinstance(chunk, BadRow):
@@ -179,7 +182,7 @@ class EmptyKeyCells:
 
 
 def _expiry(cell: object) -> int:
-    """Return the time in the column `EXPIRES`, or 0 if it is empty. Raises ValueError."""
+    """Parse a cell of the column `EXPIRES` as a Unix time, or 0 if it is empty. Raises ValueError."""
     if cell is None or cell == "":
         return 0
     if not _UNIX_TIME.fullmatch(str(cell)):
@@ -188,12 +191,12 @@ def _expiry(cell: object) -> int:
 
 
 def _is_export(columns: Collection[str]) -> bool:
-    """Return True if a record has the columns that `export` writes. In other files, no column has a special meaning."""
+    """Return True if these are the columns of `pytikv export`. Only then are `EXPIRES` and `ENCODED_AS` special."""
     return "key" in columns and "value" in columns
 
 
 def _check_encoding(cell: object, source: PairOptions) -> None:
-    """Raise ValueError if the column `ENCODED_AS` names another encoding, unless the cells are wanted as text."""
+    """Raise ValueError if a cell of `ENCODED_AS` names another encoding than `source`, unless that is ``text``."""
     if source.encoding != "text" and cell != source.text_encoding and isinstance(cell, str) and cell in DECODERS:
         raise ValueError(f"the row was exported with --encoding {cell}: pass that option here too")
 
@@ -216,12 +219,17 @@ def read_csv(
     optional: Collection[str] = (),
     after_line: int = 0,
 ) -> tuple[CsvLayout, Iterator[Chunk | BadRow]]:
-    """Return the header and the records of a CSV file.
+    """Detect the layout of a CSV file, and return it with an iterator over the records.
 
-    `delimiter` None: detect it. `columns`: names for a file without a header. `nulls`: texts that are returned as
-    `QuotedText` if they are quoted. A row that ends before a required column may have been cut off, so it is bad,
-    unless that column is `optional`. The records begin after `after_line`, on which one must end. Raises
-    InvalidArgument if there are no column names. The caller must pass the header to `rows_above`.
+    The caller must pass the layout to `check_rows_above_header`. Raises InvalidArgument if there are no column names.
+
+    Args:
+        delimiter: The separator, or None to detect it.
+        columns: The column names of a file without a header.
+        nulls: The null markers. If quoted, they are returned as `QuotedText`.
+        optional: The required columns that a short record may lack. A record that ends before any other required column
+            may have been cut off, so it is a bad row.
+        after_line: Skip this many lines. A record must end on the last of them.
     """
     lines = opened.lines()
     # The sample is small, so that the first rows of a pipe are processed soon.
@@ -245,7 +253,7 @@ def read_csv(
     chunks = without_separator_lines(records.chunks(), "".join(sample[:1]))
     if columns and not after_line:
         chunks = without_unexpected_header(chunks, columns)
-    # The quotes in a converted dump are our own.
+    # A converted dump cannot have stray quotes, because the conversion has written its quotes.
     if opened.delimiter is None:
         chunks = noting_stray_quotes(chunks, head.delimiter, note)
     if opened.is_null_assumed:
@@ -254,7 +262,7 @@ def read_csv(
 
 
 def _noting_null_word(chunks: Iterator[Chunk | BadRow], note: Note) -> Iterator[Chunk | BadRow]:
-    r"""Yield the records of a dump, and report the word NULL unless `\N` has shown how the dump writes null."""
+    r"""Pass on the chunks of a dump, and warn if the word NULL occurs before any `\N`, because it may mean null."""
     for chunk in chunks:
         rows = () if isinstance(chunk, BadRow) else chunk[1]
         has_null = any(cell == r"\N" and type(cell) is str for cells in rows if r"\N" in cells for cell in cells)
@@ -294,7 +302,7 @@ def _escapes_by_backslash(opened: Source, sample: list[str], head: CsvLayout) ->
 def _csv_rows(
     head: CsvLayout, chunks: Iterable[Chunk | BadRow], source: PairOptions, null: str | None, note: Note
 ) -> Iterator[Row | BadRow]:
-    # This is no generator itself, so that a missing column is refused at once.
+    # This function is not a generator itself, so that a missing column raises before the first row is requested.
     key_of = compile_spec(source.key, head.columns, null)
     value_of = json_object(head.names, null) if source.whole_row else compile_spec(source.value, head.columns, null)
     decode = DECODERS[source.text_encoding]
@@ -379,9 +387,9 @@ def _member_text(row: dict[str, Any], name: str, nested: bool) -> str:
 # --- json rows --------------------------------------------------------------------------------------------------------
 # Read the objects of a JSON file: one per line, spread over several lines, or in an array.
 #
-# `read_objects` yields the text of each object with the line on which it ends. Text keeps all digits of numbers. JSON
-# lines are not parsed here. In the other formats, one object at a time is in memory, and a syntax error ends the
-# reading: after it, nothing tells a row from an object within a row.
+# `read_objects` yields the source text of each object, which keeps all digits of its numbers. Files with one object per
+# line are not parsed here. In the other layouts, a syntax error ends the reading, because a row could no longer be told
+# from an object nested in a row.
 
 _CHUNK_CHARS: Final = 1 << 16
 _TAIL: Final = 12  # an incomplete literal or escape is reported up to this many characters before the end
@@ -394,7 +402,10 @@ Found = tuple[int, str] | BadRow
 
 
 def read_objects(text: TextIO) -> Iterator[Found]:
-    """Yield the text of each object with its line, or a BadRow. The content of JSON lines is not checked."""
+    """Yield the last line number and the source text of each JSON object, or a `BadRow`.
+
+    If the file has one object per line, the lines are not validated.
+    """
     line, record = _first_line(text)
     if not record:
         return
@@ -409,7 +420,7 @@ def read_objects(text: TextIO) -> Iterator[Found]:
 
 
 def _first_line(text: TextIO) -> tuple[int, str]:
-    """Return the first line that is not blank, with its number. Of an array or a very long line, only the start."""
+    """Return the number and the text of the first non-blank line. An array or an overlong line is cut short."""
     line = 1
     while (start := text.readline(_CHUNK_CHARS)).isspace():
         line += start.endswith(("\n", "\r"))
@@ -427,7 +438,7 @@ def _is_value(record: str) -> bool:
 
 
 class _Objects:
-    """Reads objects that are not one per line. `buffer` contains unread text from position `at`."""
+    """Reads JSON objects that span several lines or are in an array. `buffer` is the text read so far, from `line`."""
 
     def __init__(self, text: TextIO, buffer: str, line: int) -> None:
         self._text = text
@@ -457,7 +468,10 @@ class _Objects:
         self._at = at
 
     def _more(self) -> bool:
-        """Read as much again as is left, so that an object of any size is parsed only a few times."""
+        """Extend the buffer, and return False at the end of the input.
+
+        The unparsed text doubles each time, so that a large object is parsed only a few times.
+        """
         left = self._buffer[self._at :]
         if len(left) > MAX_ROW_CHARS:
             raise too_long(f"the value at line {self._line}")
@@ -493,7 +507,7 @@ class _Objects:
 
 
 def explained(error: Exception) -> str:
-    """Return why a row cannot be read."""
+    """Return the reason for a bad row, given the error from parsing its JSON."""
     if isinstance(error, json.JSONDecodeError):
         return f"not JSON: {error.msg} at column {error.colno}"
     return "nested too deeply" if isinstance(error, RecursionError) else str(error)
@@ -503,7 +517,7 @@ def explained(error: Exception) -> str:
 
 
 class JsonNumber(str):
-    """A number as it is written in JSON text."""
+    """A JSON number that is kept as its source text, so that no digit is lost."""
 
     __slots__ = ()
 
@@ -513,12 +527,12 @@ def _refuse(constant: str) -> Any:
 
 
 def read_json(record: str) -> Any:
-    """Parse JSON. Numbers with a fraction or an exponent become `Digits`. Raises ValueError."""
+    """Parse JSON. Numbers with a fraction or an exponent become `JsonNumber`. Raises ValueError."""
     return json.loads(record, parse_float=JsonNumber, parse_constant=_refuse)
 
 
 def compact_json(record: str) -> str:
-    """Remove the spaces between the parts of a JSON text."""
+    """Remove the whitespace outside of strings from a JSON document."""
     return _SPACE.sub(lambda match: match[1] or "", record)
 
 

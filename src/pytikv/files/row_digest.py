@@ -1,4 +1,4 @@
-"""A running checksum of the rows of a source, so that a resumed load skips only rows that it has handled. No I/O.
+"""A running checksum of input rows, which lets a resumed load verify the rows that it skips. No I/O.
 
 A progress file keeps the number of acknowledged rows with their checksum. The checksum covers the content of the rows
 and not their lines, so rows after them can be corrected, and the file can be saved with other line ends.
@@ -17,12 +17,12 @@ from pytikv.files.csv_rows import BadRow, Chunk
 T = TypeVar("T")
 
 MAX_PENDING_ROWS: Final = 1 << 24
-"""The most checksums of rows that are read but not acknowledged. Older ones are forgotten."""
+"""The most rows whose checksums are kept while they are read but not acknowledged. Older ones are dropped."""
 _START_AGAIN: Final = "To load all rows again, delete the progress file"
 
 
 def changed_input() -> InvalidArgument:
-    """Return the error for a progress file without a checksum, if the input is not known to be unchanged."""
+    """Return the error for resuming from a progress file without a checksum when the input may have changed."""
     return InvalidArgument(
         "the input may have changed since the earlier run, and the progress file does not show which rows that run "
         f"has written. {_START_AGAIN}"
@@ -30,9 +30,10 @@ def changed_input() -> InvalidArgument:
 
 
 class RowDigest:
-    """Follows one reader. `expected` is what `at` has returned in an earlier run.
+    """Computes a running checksum over the rows of one pass through the input.
 
-    The reader gets InvalidArgument if the rows up to there differ.
+    `expected` is the row count and checksum that `at` returned in an earlier run. Reading raises InvalidArgument if the
+    first rows no longer match it.
     """
 
     def __init__(self, expected: Sequence[int] | None = None) -> None:
@@ -43,7 +44,11 @@ class RowDigest:
         self._latest = [self.expected_rows, self._expected_sum]
 
     def begin(self, columns: Sequence[str], rows: int = 0) -> None:
-        """Note the header. A reader of an unchanged file may begin after some of the expected `rows`."""
+        """Start the checksum with the header `columns`.
+
+        If the file is known to be unchanged, the reader may start after `rows` rows. The expected checksum is then
+        trusted.
+        """
         if rows:
             self._unread = self.expected_rows - rows
             self._rows, self._sum = self.expected_rows, self._expected_sum
@@ -51,14 +56,14 @@ class RowDigest:
             self._sum = zlib.crc32(ascii(tuple(columns)).encode())
 
     def of_rows(self, rows: Iterable[T | BadRow], content: Callable[[T], bytes]) -> Iterator[T | BadRow]:
-        """Yield single rows, each after its `content` was added."""
+        """Pass on single rows, and add `content(row)` of each to the checksum."""
         for row in rows:
             self._add([b"" if isinstance(row, BadRow) else content(row)])
             yield row
         self._end()
 
     def of_chunks(self, chunks: Iterable[Chunk | BadRow], text: Callable[[Any], str]) -> Iterator[Chunk | BadRow]:
-        """Like `of_rows`, for records by the hundreds. `text` returns the cells of a record as one string."""
+        """Like `of_rows`, for chunks. `text` joins the cells of a record into one string."""
         for chunk in chunks:
             texts = [""] if isinstance(chunk, BadRow) else map(text, chunk[1])
             self._add([one.encode("utf-8", "surrogatepass") for one in texts])
@@ -66,7 +71,10 @@ class RowDigest:
         self._end()
 
     def at(self, rows: int) -> list[int] | None:
-        """Return the checksum of the first rows as JSON, or None if it is forgotten. `rows` must not decrease."""
+        """Return `[rows, checksum]` for the first `rows` rows, or None if that checksum was dropped.
+
+        `rows` must not decrease between calls.
+        """
         later = self._rows - rows
         if 0 <= later < len(self._sums):
             self._latest = [rows, self._sums[-later - 1]]

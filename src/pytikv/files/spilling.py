@@ -1,4 +1,4 @@
-"""A map and a list of any size in bounded memory. What does not fit moves to a temporary SQLite database."""
+"""A map and a list that use bounded memory, by spilling to a temporary SQLite database."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 MEMORY_BYTES = 32 << 20
-"""The memory that one map may take for its newest pairs."""
+"""The memory that one map may use before it spills its pairs to disk."""
 
 _PAIR_BYTES: Final = 100  # what Python needs for a pair beside its content
 _CACHE_KIB: Final = 8 << 10
@@ -24,7 +24,7 @@ _KEYS_PER_QUERY: Final = 500  # older versions of SQLite allow 999 parameters
 
 
 class SpillMap:
-    """Maps bytes to bytes, for one thread at a time. Raises TikvError if its file cannot be written."""
+    """A map of bytes to bytes that spills to disk. Not thread-safe. Raises TikvError if the file cannot be written."""
 
     def __init__(self) -> None:
         self._newest: dict[bytes, bytes] = {}
@@ -41,7 +41,7 @@ class SpillMap:
         return None if found is None else bytes(found[0])
 
     def known(self, keys: Collection[bytes]) -> set[bytes]:
-        """Return those of some keys that have a value."""
+        """Return the subset of `keys` that are in the map."""
         found = set(filter(self._newest.__contains__, keys))
         if self._file is None:
             return found
@@ -77,7 +77,7 @@ class SpillMap:
         self._newest_bytes += size_bytes
         if self._newest_bytes > MEMORY_BYTES:
             with self._using() as file:
-                # In the order of the keys, each page of the index is read only once.
+                # Inserting in key order reads each page of SQLite's index only once.
                 pairs = ((key, self._newest[key]) for key in sorted(self._newest))
                 file.executemany("INSERT OR REPLACE INTO pair VALUES (?, ?)", pairs)
             self._newest, self._newest_bytes = {}, 0
@@ -100,7 +100,7 @@ class SpillMap:
 
 
 class SpillList(Generic[T]):
-    """A list of plain values, such as tuples of numbers and bytes. It returns copies of them."""
+    """A list that spills to disk. Its items must be values that `marshal` supports, and are returned as copies."""
 
     def __init__(self) -> None:
         self._items = SpillMap()
@@ -138,24 +138,24 @@ class SpillList(Generic[T]):
 
 
 class DuplicateCounter:
-    """Remembers all keys, in a temporary file if they are many. Raises TikvError if that cannot be written."""
+    """Counts the rows whose key occurred before. Raises TikvError if its temporary file cannot be written."""
 
     def __init__(self) -> None:
         self._seen = SpillMap()
         self.count = 0
 
     def add(self, keys: Iterable[bytes], rows: int) -> None:
-        """Take a batch into account: its keys and its number of rows."""
+        """Add the `keys` of a batch of `rows` rows, and count the duplicates within it and with earlier batches."""
         distinct = dict.fromkeys(keys, b"")
         self.count += rows - len(distinct) + len(self._seen.known(distinct))
         self._seen.update(distinct)
 
     def known(self, keys: Collection[bytes]) -> set[bytes]:
-        """Return those of some keys that occurred before."""
+        """Return the subset of `keys` that occurred before."""
         return self._seen.known(keys)
 
     def remember(self, key: bytes) -> None:
-        """Note the key of a row that an earlier run has counted."""
+        """Add the key of a row that an earlier run has written, without counting it as a duplicate."""
         self._seen.put(key, b"")
 
     def close(self) -> None:
@@ -164,11 +164,11 @@ class DuplicateCounter:
 
     @property
     def note(self) -> str:
-        """A remark for the user, if `count` is not 0."""
+        """The warning about the duplicates. Use it only if `count` is not 0."""
         return duplicates_note(self.count)
 
 
 def duplicates_note(count: int) -> str:
-    """Return the remark about some rows whose keys occurred before."""
+    """Return the warning that `count` rows had duplicate keys."""
     rows = "1 row has" if count == 1 else f"{count:,} rows have"
     return f"{rows} a duplicate key: of the rows with one key, the last one is kept"

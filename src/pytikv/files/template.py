@@ -35,9 +35,10 @@ def spec_columns(spec: str) -> list[str]:
 
 
 def compile_spec(spec: str, columns: Sequence[str], null: str | None = None) -> Callable[[Fields], str]:
-    """Return a function that applies a field spec to the fields of a row.
+    """Return a function that applies a field spec to the cells of a record with these `columns`.
 
-    It raises ValueError if one of them is `null`. Raises InvalidArgument for an unknown column or an unmatched brace.
+    That function raises ValueError if a cell that it needs is the null marker `null`. This one raises InvalidArgument
+    for an unknown column or an unmatched brace.
     """
     if null is not None:
         return _without_null(spec, columns, null)
@@ -69,7 +70,7 @@ def _is_template(spec: str) -> bool:
 
 
 def _layout(spec: str, columns: Sequence[str]) -> tuple[str, list[tuple[int, int]]]:
-    """Return a %-format, and the column and padding of each placeholder."""
+    """Translate a template to a %-format string, and the column index and the padding width of each placeholder."""
     picks: list[tuple[int, int]] = []
 
     def translated(match: re.Match[str]) -> str:

@@ -1,8 +1,8 @@
 """Read one sheet of an `.xlsx`, `.xlsb`, `.xls` or `.ods` workbook with python-calamine (extra `excel`).
 
-The header is found as in CSV. Cells keep their types, and a whole number is an int. A number that the sheet shows with
-other digits than it holds is a `Code` or a `LongNumber`. The line of a record is the number of its row in the sheet.
-The whole sheet is held in memory; `misread.values.check_extent` limits that.
+The header is detected as in CSV. Cells keep their types, and a whole number is an int. A number whose displayed digits
+differ from its stored value is a `Code` or a `LongNumber`. The line number of a record is its row number in the sheet.
+The whole sheet is held in memory; `cell_fixes.values.check_extent` limits its size.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 _CHUNK_ROWS: Final = 256
 _SIXTEEN_DIGITS: Final = 10**15
 _WITHOUT_CENTS: Final = 10**13
-"""From here on, 15 digits do not reach to the second decimal."""
+"""From this magnitude on, 15 significant digits do not include the second decimal place."""
 
 
 def _refusing_headers(chunks: Iterator[Chunk | BadRow], header: HeaderMatcher) -> Iterator[Chunk | BadRow]:
-    """Yield a `BadRow` for each further header, and the rows below it with the columns in the order of the first."""
+    """Replace each repeated header by a `BadRow`, and reorder the rows below it to match the first header."""
 
     def is_header(cells: Sequence[Any]) -> bool:
         return all(type(cell) is str for cell in cells) and header.is_spelled_by(cells)
@@ -68,11 +68,11 @@ class Sheet:
         self._warned: set[str] = set()
 
     def position(self) -> int:
-        """Return the share of `size_bytes` that stands for the rows that were read."""
+        """Estimate how many bytes of the file were read, from the fraction of rows that were read."""
         return int(self.size_bytes * self._line // (self._cells.end[0] + 1))
 
     def chunks(self) -> Iterator[Chunk | BadRow]:
-        """Yield the records by the hundreds: their lines and their typed cells. Empty rows are left out."""
+        """Yield the non-empty rows in chunks, with typed cells."""
         chunks = self._chunks() if self.head.lines else without_unexpected_header(self._chunks(), self.head.names)
         return _refusing_headers(chunks, HeaderMatcher(self.head.names))
 
@@ -102,7 +102,7 @@ class Sheet:
         return LongNumber(number)
 
     def _warn(self, number: float, text: str) -> None:
-        """Report the first number that a text applies to."""
+        """Warn that `text` applies to `number`. Each kind of warning is given only once."""
         if text not in self._warned:
             self._warned.add(text)
             self._note(quoting(f"{number} {text}", f"a number {text}"))
@@ -111,9 +111,9 @@ class Sheet:
 def read_sheet(
     name: str, format: str, wanted: ExpectedColumns, note: Note, *, sheet: str | None, columns: Sequence[str] | None
 ) -> Sheet:
-    """Read a sheet, given by its name or its number from 1. None: the only visible sheet with the needed columns.
+    """Read the `sheet` with that name or number (from 1). By default, read the visible sheet with the wanted columns.
 
-    `columns`: names for a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
+    `columns` names the columns of a sheet without a header. Raises InvalidArgument, ConfigError, OSError.
     """
     from pytikv.files.cell_fixes import ods, xls, xlsb, xlsx
     from pytikv.files.cell_fixes.values import Corrections
@@ -124,7 +124,7 @@ def read_sheet(
         raise ConfigError(f'{format} workbooks need python-calamine: run pip install "pytikv[excel]"') from None
     path = Path(name)
     finder: Any = {"xlsx": xlsx, "xlsb": xlsb, "xls": xls, "ods": ods}[format]
-    # With a name instead of a file, calamine would trust the suffix.
+    # Pass calamine an open file. Given a name, it would choose the format by the suffix.
     with path.open("rb") as file, _refusing_damage(name, format):
         # calamine reads all sheets of these two formats when it opens the file.
         if format in ("xls", "ods"):
@@ -172,7 +172,10 @@ def _named(names: Sequence[str], sheet: str) -> str:
 
 
 def _only_sheet(sheets: Iterator[Any], wanted: ExpectedColumns, columns: Sequence[str] | None, note: Note) -> Any:
-    """Return the sheet with the needed columns. If none has them, return the first, so that the caller can say so."""
+    """Return the only sheet with the required columns. Raises InvalidArgument if there are several.
+
+    If no sheet has them, return the first, so that the caller can report the missing columns.
+    """
     filled = [one for one in sheets if one.start is not None]
     if not filled:
         raise InvalidArgument("the sheet is empty: its first row must name the columns")
@@ -195,12 +198,12 @@ def _has_header(cells: Any, wanted: ExpectedColumns) -> bool:
 
 
 def _texts(cells: Any) -> list[tuple[int, list[str]]]:
-    """Return the rows that may be the header."""
+    """Return the first rows of a sheet as strings, with their row numbers, for the detection of the header."""
     return [(line, list(map(cell_text, row))) for line, row in itertools.islice(_rows(cells, None), MAX_ABOVE)]
 
 
 def _rows(cells: Any, corrections: Corrections | None) -> Iterator[tuple[int, list[Any]]]:
-    """Yield the rows that are not empty. calamine begins with the first row, but with the first column that is used."""
+    """Yield each non-empty row with its number. calamine keeps leading empty rows, but omits leading empty columns."""
     first_column = cells.start[1]
     for at, row in enumerate(cells.iter_rows()):
         if corrections is not None:

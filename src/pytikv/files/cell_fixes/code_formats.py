@@ -1,7 +1,7 @@
-"""Excel's number formats that make a code of a number, such as `00000` or `000-00-0000`. No I/O.
+"""Parse Excel's number formats that display a number as a code, such as `00000` or `000-00-0000`. No I/O.
 
-A format is one for codes if it adds digits, or puts text between them. Formats for amounts, with thousands, a percent
-sign, a currency or a unit, are not. The syntax is that of ECMA-376, part 1, 18.8.31.
+A *code format* adds digits to the number, or puts text between its digits. Formats for amounts, with thousands
+separators, a percent sign, a currency or a unit, are not code formats. The syntax is that of ECMA-376, part 1, 18.8.31.
 """
 
 from __future__ import annotations
@@ -26,13 +26,17 @@ _COMPARE: Final[dict[str, Callable[[float, float], bool]]] = {
 }
 _PLACEHOLDERS: Final = ("0", "#", "?")
 _SPECIAL: Final = re.compile(r"[,%/@A-Za-z]")
-"""Outside quotes, these belong to amounts, fractions, dates or `General`."""
+"""Outside of quotes, these characters indicate a format for amounts, fractions or dates, or `General`."""
 _MAX_CHARS: Final = 255  # Excel's own limit
 _LARGEST: Final = 1e15
 
 
 class _Digits(NamedTuple):
-    """The places of a section's digits. `texts` has the text before each place, and the one after the last."""
+    """One section of a number format, split at its digit placeholders.
+
+    `places` has the placeholders (`0`, `#` or `?`), and the last `decimals` of them follow the decimal point. `texts`
+    has the literal text before each placeholder, and after the last one.
+    """
 
     places: str
     texts: Sequence[str]
@@ -63,7 +67,7 @@ class _Section(NamedTuple):
 
 
 class CodeFormat(NamedTuple):
-    """A format for codes."""
+    """A parsed number format that displays numbers as codes."""
 
     sections: Sequence[_Section]
 
@@ -76,7 +80,7 @@ class CodeFormat(NamedTuple):
 
 
 def code_format(format: str) -> CodeFormat | None:
-    """Parse a number format. Return None if it is not one for codes.
+    """Parse a number format. Return None if it does not display numbers as codes.
 
     >>> code_format("00000-0000").text(24941234), code_format("#,##0.00")
     ('02494-1234', None)
@@ -98,7 +102,10 @@ def code_format(format: str) -> CodeFormat | None:
 
 
 def code_styles(formats: Mapping[int, str], styles: Sequence[int]) -> dict[int, CodeFormat]:
-    """Return the formats for codes by the number of their cell style. `styles` has the id of each style's format."""
+    """Return the code format of each cell style that has one, by the index of the style.
+
+    `formats` has the number formats by id, and `styles` has the format id of each style.
+    """
     codes = {id: code_format(format) for id, format in formats.items()}
     return {style: code for style, id in enumerate(styles) if (code := codes.get(id))}
 
@@ -112,7 +119,7 @@ def _condition(tokens: Sequence[str]) -> Callable[[float], bool]:
 
 
 def _digits(tokens: Sequence[str]) -> _Digits | None:
-    """Parse a section. Return None unless it has only digits and plain text."""
+    """Parse one section of a format. Return None unless it has only digit placeholders and literal text."""
     places, texts, point = "", [""], None
     for token in tokens:
         if _SPECIAL.fullmatch(token):

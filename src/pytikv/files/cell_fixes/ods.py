@@ -1,4 +1,4 @@
-"""The misread cells of `.ods` (OpenDocument 1.3)."""
+"""Find the misread cells of an `.ods` file (OpenDocument 1.3)."""
 
 from __future__ import annotations
 
@@ -25,17 +25,20 @@ _SUSPECT: Final = re.compile(
     rf"""value-type=["']error|time-value=["'](?:{_ODD_TIME})|"""
     rf"""value-type=["']float["'][^>]*>\s*<text:p>(?:{_CODE.pattern})""".encode()
 )
-"""Finds at least the files with misread cells. Errors have no standard type; LibreOffice uses `calcext:value-type`."""
+"""Matches in every file with misread cells, and in some others. It is a quick test before the XML is parsed.
+
+Errors have no standard value type; LibreOffice uses `calcext:value-type`.
+"""
 _TAG: Final = re.compile(rb"<\w+:(table|table-row|(?:covered-)?table-cell)(?=[\s/>])([^>]*)>")
 _NAME: Final = re.compile(rb""":name=["']([^"']*)""")
 _REPEATED: Final = re.compile(rb"""-repeated=["'](\d+)""")
 
 
 def find(file: BinaryIO, sheet: Any) -> Found:
-    """Yield the misread cells of a sheet.
+    """Yield the corrections for the misread cells of a sheet.
 
-    Each cell has the text that it shows, so formats need not be parsed. If a column has a text that only a format for
-    codes gives, its other numbers are codes too.
+    The file stores the displayed text of each cell, so number formats need not be parsed. If one number in a column is
+    displayed as a code, all numbers of that column count as codes.
     """
     with zipfile.ZipFile(file) as archive:
         if not contains(archive.open("content.xml"), _SUSPECT):
@@ -47,14 +50,14 @@ def find(file: BinaryIO, sheet: Any) -> Found:
 
 
 def check_extents(file: BinaryIO) -> None:
-    """Call `check_extent` for all sheets."""
+    """Raise InvalidArgument if any sheet would need too much memory; see `check_extent`."""
     with zipfile.ZipFile(file) as archive:
         for sheet, cells in itertools.groupby(_filled(archive.open("content.xml")), operator.itemgetter(0)):
             check_extent(sheet, (cell for _, cell in cells))
 
 
 def _filled(data: IO[bytes]) -> Iterator[tuple[str, tuple[int, int]]]:
-    """Yield each filled cell with its sheet. Of a repeated cell, only the first and the last are yielded."""
+    """Yield the sheet name and the position of each non-empty cell. A repeated cell yields only its two corners."""
     sheet, rows, column = "", range(0), 0
     for tag, rest in tags(data, _TAG):
         repeated = _REPEATED.search(rest)
@@ -104,7 +107,7 @@ def _shown(cell: ElementTree.Element) -> str:
 
 
 def _code(number: float, shown: str) -> Code | None:
-    """Return a number as a code, unless it is negative or its text hides digits."""
+    """Return a `Code` for a number that is displayed as `shown`, or None if it is negative or digits are hidden."""
     digits = re.sub(r"\D", "", cell_text(significant(number))).strip("0")
     if number >= 0 and shown and digits in re.sub(r"\D", "", shown):
         return Code(number, shown)

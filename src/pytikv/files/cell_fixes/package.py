@@ -1,7 +1,7 @@
-"""Read the archive of a workbook: find its parts, and search their XML.
+"""Read the zip archive of a workbook: find its members, which the standard calls *parts*, and search their XML.
 
-In `.xlsx` and `.xlsb` (ECMA-376, part 2), relationships say where the parts are, and not every program puts them where
-Excel does. Names have no case, and some programs write them with backslashes.
+In `.xlsx` and `.xlsb` (ECMA-376, part 2), relationship files say where the parts are, and not every tool puts them
+where Excel does. Part names are case-insensitive, and some tools write them with backslashes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ _LONGEST_MATCH: Final = 512
 
 
 class Package:
-    """The parts in an `.xlsx` or `.xlsb` file, which the caller closes. A missing part raises KeyError."""
+    """The members (*parts*) of an `.xlsx` or `.xlsb` archive. A missing part raises KeyError.
+
+    The caller closes `file`.
+    """
 
     def __init__(self, file: BinaryIO) -> None:
         self._archive = zipfile.ZipFile(file)
@@ -61,7 +64,7 @@ class Package:
 
 
 def contains(data: IO[bytes], pattern: re.Pattern[bytes]) -> bool:
-    """Search the bytes of a member and close it. That is much faster than parsing them.
+    """Return True if `pattern` occurs in an archive member, and close it. That is much faster than parsing the XML.
 
     Without a match the whole member is read, which verifies its checksum.
     """
@@ -75,13 +78,13 @@ def contains(data: IO[bytes], pattern: re.Pattern[bytes]) -> bool:
 
 
 def tags(data: IO[bytes], pattern: re.Pattern[bytes]) -> Iterator[Any]:
-    """Yield the groups of a pattern that matches within one tag, and close the member. Faster than parsing it."""
+    """Yield the groups of each match of `pattern`, which must lie within one XML tag, and close `data`."""
     rest = b""
     with data:
         while chunk := data.read(_CHUNK_BYTES):
             whole, bracket, cut = (rest + chunk).rpartition(b">")
             yield from pattern.findall(whole + bracket)
-            # A text between tags may be long, and is not needed.
+            # Keep only the unfinished tag for the next read. The text between tags may be long, and is not needed.
             rest = cut[cut.rfind(b"<") :][:_CHUNK_BYTES]
 
 

@@ -1,4 +1,4 @@
-"""What the finders of all formats share: the values of misread cells, Excel's numbers, the limit of a sheet."""
+"""Helpers for all workbook formats: corrected cell values, Excel's number encoding, and the size limit of a sheet."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from pytikv.files.cell_fixes.code_formats import CodeFormat
 from pytikv.files.cells import Code, Unreadable
 
 Found = Iterator[tuple[int, int, object]]
-"""The row, the column and the value of cells. Rows and columns count from 0."""
+"""Corrections of cells, each as its row, its column and its right value. Rows and columns count from 0."""
 
 TOO_EARLY: Final = Unreadable(
     "this date", "a date before 1900 (or 1904) cannot be read: store it as text, or save the workbook as .ods"
 )
-"""Stands for any number up to -1. Only calamine knows whether its cell has the format of a date."""
+"""The correction for any number up to -1. It is applied only if calamine has read that cell as a time of day."""
 ERRORS: Final = {0: "#NULL!", 7: "#DIV/0!", 15: "#VALUE!", 23: "#REF!", 29: "#NAME?", 36: "#NUM!", 42: "#N/A"}
 """The errors of the binary formats (BErr in MS-XLS and MS-XLSB)."""
 
@@ -32,7 +32,7 @@ def error(text: str | None) -> Unreadable:
 
 
 def of_number(number: float, format: CodeFormat | None) -> object | None:
-    """Return the correction of a number of Excel, or None if it needs none. `format`: that of its cell."""
+    """Return the corrected value of a numeric Excel cell with the code `format`, or None if it needs no correction."""
     if number <= -1:
         return TOO_EARLY
     text = None if format is None else format.text(number)
@@ -40,17 +40,17 @@ def of_number(number: float, format: CodeFormat | None) -> object | None:
 
 
 def rk_number(bits: int) -> float:
-    """Decode an integer or the upper 30 bits of a float. The two lowest bits say which, and if it is hundredths."""
+    """Decode Excel's RK number: a 30-bit integer or truncated float (bit 1), possibly in hundredths (bit 0)."""
     number: float = bits >> 2 if bits & 2 else struct.unpack("<d", struct.pack("<4xi", bits & ~3))[0]
     return number / 100 if bits & 1 else float(number)
 
 
 def check_extent(sheet: str, cells: Iterable[tuple[int, int]]) -> None:
-    """Raise InvalidArgument if a sheet is large and nearly empty. `cells`: row and column of each filled one.
+    """Raise InvalidArgument if a sheet is huge but nearly empty. `cells` has the position of each non-empty cell.
 
-    This must come before python-calamine reads the sheet. The library holds the whole rectangle around the filled
-    cells, at 32 bytes for each cell. One stray blank in the last row would cost gigabytes, and the library aborts the
-    process if it does not get them.
+    Call this before python-calamine reads the sheet. That library allocates the whole rectangle around the non-empty
+    cells, at 32 bytes for each cell. One stray space in the last row would cost gigabytes, and the library aborts the
+    process if the allocation fails.
     """
     top = left = math.inf
     bottom = right = filled = 0
@@ -72,7 +72,7 @@ def check_extent(sheet: str, cells: Iterable[tuple[int, int]]) -> None:
 
 
 class Corrections:
-    """The misread cells of a sheet. A damaged file may raise any Exception."""
+    """The corrections for one sheet, indexed by row. With a damaged file, the constructor may raise any Exception."""
 
     def __init__(self, found: Found) -> None:
         self._rows: dict[int, list[tuple[int, object]]] = {}

@@ -1,4 +1,4 @@
-"""The misread cells of `.xls` (MS-XLS, in a compound file of MS-CFB)."""
+"""Find the misread cells of an `.xls` file (MS-XLS, in a compound file of MS-CFB)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _MINI_SECTOR_BYTES: Final = 64
 
 
 def find(file: BinaryIO, sheet: Any) -> Found:
-    """Yield the misread cells of a sheet."""
+    """Yield the corrections for the misread cells of a sheet."""
     file.seek(0)
     stream = _workbook_stream(file.read())
     head = list(_records(stream, 0))
@@ -30,7 +30,7 @@ def find(file: BinaryIO, sheet: Any) -> Found:
 
 
 def check_extents(file: BinaryIO) -> None:
-    """Call `check_extent` for all sheets."""
+    """Raise InvalidArgument if any sheet would need too much memory; see `check_extent`."""
     file.seek(0)
     stream = _workbook_stream(file.read())
     for kind, body in _records(stream, 0):
@@ -40,12 +40,12 @@ def check_extents(file: BinaryIO) -> None:
 
 
 def _text(data: bytes) -> str:
-    """Decode a text that follows its flags."""
+    """Decode a string whose first byte says whether it is UTF-16 or Latin-1."""
     return data[1:].decode("utf-16-le" if data and data[0] & 1 else "latin-1", "replace")
 
 
 def _cells(stream: bytes, start: int, codes: Mapping[int, CodeFormat]) -> Found:
-    """Yield all filled cells of a sheet. Those that need no correction have None."""
+    """Yield the position and the correction of each non-empty cell. A cell that is read correctly has None."""
     for kind, body in _records(stream, start):
         for at, held in enumerate(_corrections(kind, body, codes)):
             row, column = struct.unpack_from("<HH", body)
@@ -53,7 +53,10 @@ def _cells(stream: bytes, start: int, codes: Mapping[int, CodeFormat]) -> Found:
 
 
 def _corrections(kind: int, body: bytes, codes: Mapping[int, CodeFormat]) -> list[object]:
-    """Return the correction of each cell in a record, or None. A formula with a non-numeric result has NaN."""
+    """Return the correction, or None, for each cell in a BIFF record.
+
+    A formula with a non-numeric result stores NaN as its number, so it gets no correction.
+    """
     if kind == _FORMULA and body[6] == 2 and body[12:14] == b"\xff\xff":
         return [error(ERRORS.get(body[8]))]
     if kind == _BOOL_ERR and body[7]:
@@ -96,7 +99,7 @@ def _workbook_stream(data: bytes) -> bytes:
 
 
 def _sector_table(data: bytes, sectors: bytes, size: int) -> tuple[int, ...]:
-    """Return the FAT. The header lists its first sectors, and a chain of further lists has the others."""
+    """Return the file allocation table (FAT). The header lists its first sectors, and a chain of lists the others."""
     places = list(_numbers(data[76:512]))
     next_list, lists = struct.unpack_from("<2I", data, 68)
     for _ in range(min(lists, len(sectors) // size)):

@@ -1,4 +1,4 @@
-"""The misread cells of `.xlsb` (MS-XLSB)."""
+"""Find the misread cells of an `.xlsb` file (MS-XLSB)."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ _BLANK: Final = 1
 _FORMAT, _STYLE, _SHEET, _END_OF_CELLS, _CELL_STYLES, _END_OF_CELL_STYLES = 44, 47, 156, 146, 617, 618
 _CELLS: Final = frozenset((*range(1, 12), _RICH_TEXT))
 _SHORT_CELLS: Final = {short: short - 11 for short in range(12, 19)}
-"""Cells that follow the one before and name no column, as SheetJS writes them, and the types that they shorten."""
+"""Maps the record types of short cells to the full types. SheetJS writes short cells, which omit their column."""
 
 
 def find(file: BinaryIO, sheet: Any) -> Found:
-    """Yield the misread cells of a sheet."""
+    """Yield the corrections for the misread cells of a sheet."""
     package = Package(file)
     codes = _code_styles(package)
     for row, column, kind, body in _cells(_records(package, _sheet_part(package, sheet.name))):
@@ -34,7 +34,7 @@ def find(file: BinaryIO, sheet: Any) -> Found:
 
 
 def check_extents(file: BinaryIO, sheets: Sequence[str]) -> None:
-    """Call `check_extent` for some sheets."""
+    """Raise InvalidArgument if one of `sheets` would need too much memory; see `check_extent`."""
     package = Package(file)
     for sheet in sheets:
         cells = _cells(_records(package, _sheet_part(package, sheet)))
@@ -42,7 +42,7 @@ def check_extents(file: BinaryIO, sheets: Sequence[str]) -> None:
 
 
 def _cells(records: Iterator[tuple[int, bytes]]) -> Iterator[tuple[int, int, int, bytes]]:
-    """Yield the row, the column and the type of each cell, and its body from the style on."""
+    """Yield the row, the column and the record type of each cell, and the bytes that follow its column number."""
     row, column = 0, -1
     for kind, body in records:
         if kind == _ROW:
@@ -83,13 +83,13 @@ def _code_styles(package: Package) -> dict[int, CodeFormat]:
 
 
 def _text(body: bytes, at: int) -> tuple[str, int]:
-    """Return a text and the position after it."""
+    """Decode the length-prefixed UTF-16 string at offset `at`. Return it and the offset after it."""
     end = at + 4 + 2 * int.from_bytes(body[at : at + 4], "little")
     return body[at + 4 : end].decode("utf-16-le", "replace"), end
 
 
 def _records(package: Package, part: str) -> Iterator[tuple[int, bytes]]:
-    """Yield the types and bodies of the records of a part."""
+    """Yield the type and the body of each binary record in an archive member."""
     with package.open(part) as file:
         data = file.read()
     at = 0
@@ -101,7 +101,7 @@ def _records(package: Package, part: str) -> Iterator[tuple[int, bytes]]:
 
 
 def _varint(data: bytes, at: int) -> tuple[int, int]:
-    """Return a number of up to four times seven bits, and the position after it."""
+    """Decode the varint of up to four bytes at offset `at`. Return it and the offset after it."""
     number = 0
     for shift in (0, 7, 14, 21):
         number |= (data[at] & 0x7F) << shift

@@ -1,4 +1,4 @@
-"""The misread cells of `.xlsx` (ECMA-376)."""
+"""Find the misread cells of an `.xlsx` file (ECMA-376)."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from pytikv.files.cell_fixes.package import Package, attributes, contains, local
 from pytikv.files.cell_fixes.values import Found, check_extent, error, of_number
 
 _EMPTY: Final = re.compile(rb'<c r="\w+" s="\d+"(?: t="n")? ?/>(?=<c r=|</row>)')
-"""A cell with nothing but a format, unless the next cell names no column and so depends on this one."""
+"""Matches a cell that has only a style. It does not match if the next cell derives its column from this one."""
 _ROW_OR_CELL: Final = re.compile(rb"""<(?:\w+:)?(row|c)(?=[\s/>])(?:[^>]*?\sr=["']([A-Za-z]*)(\d+))?([^>]*)>""")
 
 
 class _WithoutEmptyCells:
-    """Reads the XML of a sheet. A formatted range may have millions of empty cells, which are slow to parse."""
+    """Filters empty cells out of a sheet's XML. A formatted range may have millions, which are slow to parse."""
 
     def __init__(self, data: IO[bytes]) -> None:
         self._data = data
@@ -29,7 +29,7 @@ class _WithoutEmptyCells:
 
 
 def find(file: BinaryIO, sheet: Any) -> Found:
-    """Yield the misread cells of a sheet."""
+    """Yield the corrections for the misread cells of a sheet."""
     has_times = any(datetime.time in map(type, row) for row in sheet.iter_rows())
     package = Package(file)
     part = _sheet_part(package, sheet.name)
@@ -46,7 +46,7 @@ def find(file: BinaryIO, sheet: Any) -> Found:
 
 
 def check_extents(file: BinaryIO, sheets: Sequence[str]) -> None:
-    """Call `check_extent` for some sheets."""
+    """Raise InvalidArgument if one of `sheets` would need too much memory; see `check_extent`."""
     package = Package(file)
     for sheet in sheets:
         check_extent(sheet, _filled(package.open(_sheet_part(package, sheet))))
@@ -69,12 +69,12 @@ def _sheet_part(package: Package, sheet: str) -> str:
 
 
 def _suspect(codes: Mapping[int, CodeFormat], has_times: bool) -> re.Pattern[bytes]:
-    """Return a pattern that finds at least the sheets with misread cells."""
+    """Return a pattern for a quick test: it matches in every sheet with misread cells, and in some others."""
     patterns = [r"""t=["']e["']|<(?:\w+:)?f[ >/]"""]
     if has_times:
         patterns.append("v>-")
     if codes:
-        # A cell that names no style has the first.
+        # A cell without a style attribute has style 0, so then any value may be a code.
         patterns.append("v>" if 0 in codes else f"""s=["'](?:{"|".join(map(str, codes))})["']""")
     return re.compile("|".join(patterns).encode())
 

@@ -47,7 +47,7 @@ class UnsetKeys(Participant):
         return record
 
     def _unset(self, write: Write[Any]) -> Iterator[tuple[RowChange[Any], str]]:
-        # A load must take back the rows of an export, so it guards such keys itself; see `load_keys`.
+        # A load must take back the rows of an export, so it guards such keys itself; see `id_assignment`.
         for row, new in write.written() if self.judges_puts and write.kind == PUT and write.source == PROGRAM else ():
             if unset := [name for name in self._numbering if new.key[self._names.index(name)] is None]:
                 yield row, unset[0]

@@ -21,7 +21,7 @@ _BATCH_BYTES: Final = 1 << 20
 
 
 class BatchFormat:
-    """The columns of a table's batches, and their decoders. Immutable. Raises RowError and WrongType."""
+    """The Arrow columns and the page decoder for some `fields` of a table. Immutable. Raises RowError, WrongType."""
 
     def __init__(self, rows: Rows[Any], fields: Sequence[str] | None, types: Mapping[str, Any] | None) -> None:
         self.rows = rows
@@ -31,9 +31,10 @@ class BatchFormat:
 
 
 class BatchPages:
-    """One reading of a query. It starts with the first `next_batch`. Use it in one task or thread at a time.
+    """One pass over the results of a query, as Arrow batches. Use it in one task or thread at a time.
 
-    `check` is called with the rows and the batch of each page that the codec has decoded.
+    Nothing is read before the first `next_batch`. If the codec has decoded a page, `check` is called with its records
+    and the resulting batch.
     """
 
     def __init__(
@@ -56,7 +57,7 @@ class BatchPages:
 
     @property
     def last_key(self) -> bytes | None:
-        """The stored key up to which the batches so far have read."""
+        """The last stored key that the returned batches cover. A later pass can resume after it."""
         return self._pages.last_key
 
     async def _next_batch(self) -> Any:
@@ -79,10 +80,10 @@ class BatchPages:
                 return batch[: pages.accept(batch.num_rows)]
 
     async def _gathered(self) -> tuple[list[Sequence[Found]], list[bytes]]:
-        """Return the next pages and their values.
+        """Fetch enough pages for one batch, and return them with a flat list of their stored values.
 
-        The small pages of shards or of a limit are joined, because a call of pyarrow's reader costs as much as 500
-        rows. The first batches stay small, for a caller that stops early.
+        Small pages, as shards or a limit cause them, are combined, because each call of pyarrow's JSON reader costs as
+        much as 500 rows. The first batches stay small, in case the caller stops early.
         """
         pages = self._pages
         wanted = min(pages.rows_read, _BATCH_ROWS)

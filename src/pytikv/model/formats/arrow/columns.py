@@ -1,6 +1,7 @@
-"""The Arrow schema of a table's fields, and the conversion of rows to batches. No I/O.
+"""Derive the Arrow schema of a table's fields, and convert records to batches. No I/O.
 
-A field that has no shape (see `shapes`) has the same name and texts as in an exported CSV file.
+A field without a shape (see `shapes`) becomes a string column, with the same name and values as in an exported CSV
+file.
 """
 
 from __future__ import annotations
@@ -25,25 +26,25 @@ from pytikv.model.storage.layout import given_key
 
 _MISFITS: Final = (pa.ArrowException, ValueError, TypeError, OverflowError, AttributeError)
 _BY_CLASS: Final[dict[str, type]] = {"datetime": datetime.datetime, "Decimal": decimal.Decimal}
-"""The classes whose name in `types` stands for all their values, unless a field has that name."""
+"""Keys of the `types` argument that apply to all values of a class, unless a field has the same name."""
 
 
 class Column(NamedTuple):
-    """A field and its shape. None: the column has texts."""
+    """A field and its shape. If the shape is None, the field becomes a string column."""
 
     field: str
     shape: Shape | None
 
 
 class Columns:
-    """Some fields of a table as Arrow columns. Immutable.
+    """Maps fields of a table to Arrow columns. Immutable.
 
-    `fields` None: all, with the extra fields of a pydantic model. `types` has other Arrow types for some fields,
-    or for all values of a class in `_BY_CLASS`.
+    If `fields` is None, all fields are included, and so are the extra fields of a pydantic model. `types` overrides
+    Arrow types, by field name or by a class name in `_BY_CLASS`.
 
     Attributes:
         schema: The Arrow schema.
-        read_fields: The `fields` of the query whose rows `batch` takes. None: whole records.
+        read_fields: The fields that the query must select for `batch`, or None if `batch` needs whole records.
     """
 
     def __init__(
@@ -67,7 +68,7 @@ class Columns:
         arrow_fields = list(map(self._arrow_field, self.columns))
         self.schema = pa.schema(arrow_fields, _pandas_metadata(arrow_fields))
         self._has_texts = any(column.shape is None for column in self.columns)
-        # The key names a row in an error.
+        # The key fields are read too, because error messages identify a row by its key.
         self.read_fields = None if fields is None or self._has_texts else tuple(dict.fromkeys((*names, *key)))
 
     def _given_type(self, name: str) -> Any:
@@ -99,7 +100,7 @@ class Columns:
         if self._records.kind == "protobuf":
             return message_shape(cls.DESCRIPTOR.fields_by_name[name])
         model = self._records.model
-        # The validator of a field with its own serializer takes only the serialized form.
+        # A field with a custom serializer is written in serialized form, because its validator accepts only that.
         if model and name in model.encoded:
             return None
         notes = cls.model_fields[name].metadata if model else ()
@@ -112,7 +113,7 @@ class Columns:
         return pa.field(name, column.shape.type, nullable=allows_none(self._records.fields[name]))
 
     def batch(self, rows: Sequence[Any]) -> Any:
-        """Return the batch of some rows. Raises RowError for a value that does not fit its column."""
+        """Convert query results to a record batch. Raises RowError for a value that does not fit its Arrow type."""
         for row in rows if self._may_lose_members else ():
             self._converter.refuse_extras(row)
         cells = {}
@@ -152,7 +153,7 @@ class Columns:
         return given_key(tuple([self._values([row], name)[0] for name in self._key]))
 
     def _misfit(self, rows: Sequence[Any], values: Sequence[Any], column: Column, field: Any) -> RowError | None:
-        """Return the error of the first value that does not fit."""
+        """Return a RowError for the first of `values` that does not fit its Arrow type, or None if each fits alone."""
         for row, value in zip(rows, values, strict=True):
             try:
                 _array([value], column.shape, field)
@@ -171,7 +172,7 @@ class Columns:
 
 
 def _pandas_metadata(fields: Sequence[Any]) -> dict[str, str] | None:
-    """Ask pandas for its nullable integers. It would otherwise round a column with nulls to floats."""
+    """Return schema metadata that makes pandas use nullable integers. It would otherwise convert them to floats."""
     columns = [
         {"name": one.name, "pandas_type": str(one.type), "numpy_type": str(one.type).title().replace("Ui", "UI")}
         | {"field_name": one.name, "metadata": None}

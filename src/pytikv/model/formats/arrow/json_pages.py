@@ -1,8 +1,8 @@
-"""Decode a page of stored JSON values with pyarrow's reader, without creating a record. No I/O.
+"""Decode a page of stored JSON values directly with pyarrow's JSON reader, without creating records. No I/O.
 
-The reader is more lenient than the codec, and knows no defaults, old versions or validators. So a page is decoded here
-only if the class runs no code when it is read, every value has the current version, and every member has the form that
-the codec writes. Any other page is left to the codec, which also raises the errors.
+That reader is more lenient than the codec, and knows nothing of defaults, old row versions or validators. So a page is
+decoded here only if the class runs no code when it is read, every value has the current version, and every JSON member
+is in the form that the codec writes. Any other page is left to the codec, which also raises the errors.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ from pytikv.model.rows.by_key import Rows
 pc: Any = _compute
 
 _BLOCK_BYTES: Final = 256 << 10
-"""The blocks of a page are parsed at the same time, by pyarrow's own threads."""
+"""pyarrow splits a page into blocks of this size, and parses them in parallel."""
 _NATIVE: Final = (bool, int, float, str)
 _JSON_HEADS: Final = (bytes((CODECS["json"],)), b"")
-"""The values of a table with text keys have no head."""
+"""The possible first bytes of a stored JSON value: the codec's tag, or nothing in a table with text keys."""
 _YEAR_ONE: Final = (datetime.date.min - datetime.date(1970, 1, 1)).days
 _MOMENT: Final = r"[1-8]\d{3}-\d\d-\d\dT[0-2]\d:[0-5]\d:[0-5]\d(\.\d{1,6})?"
 
 
 class _NeedsCodec(Exception):
-    """The page must be decoded by the codec."""
+    """Raised when a page has a value that pyarrow might read differently than the codec."""
 
 
 class _Member(NamedTuple):
-    """A member of the stored objects: its name, the type to parse, and a function that checks and converts it."""
+    """How to read one member of the stored JSON objects: pyarrow parses it, and `finish` checks and converts it."""
 
     name: str
     parsed_as: Any
@@ -55,7 +55,7 @@ class _Member(NamedTuple):
 
 
 class JsonPages:
-    """Decodes the pages of one table and choice of columns. Immutable."""
+    """Decodes pages of stored JSON values to batches with a fixed schema. Immutable."""
 
     def __init__(self, head: bytes, schema: Any, members: list[_Member], expires: _Member | None) -> None:
         self._head = head
@@ -68,13 +68,13 @@ class JsonPages:
         )
 
     def batch(self, values: Sequence[bytes], now: datetime.datetime | None) -> Any:
-        """Return the batch of those rows that are not expired at `now`, or None if the codec must decode them."""
+        """Return a batch of the rows that have not expired at `now`, or None if the codec must decode the page."""
         try:
             lines = self._lines(values)
             text = lines.buffers()[2][: lines.total_values_length]
             # The reader refuses a line that spans more than two blocks.
             block_bytes = max(_BLOCK_BYTES, pc.max(pc.binary_length(lines)).as_py())
-            # Any other thread may belong to pyarrow's pool, and would then wait for itself.
+            # Any thread but the main one may belong to pyarrow's pool, and would deadlock waiting for that pool.
             is_main = threading.get_ident() == threading.main_thread().ident
             options = arrow_json.ReadOptions(use_threads=is_main and len(text) > block_bytes, block_size=block_bytes)
             parsed = arrow_json.read_json(pa.BufferReader(text), options, self._options).combine_chunks()
@@ -92,7 +92,7 @@ class JsonPages:
             return None
 
     def _lines(self, values: Sequence[bytes]) -> Any:
-        """Return the bodies, each with a line break before it."""
+        """Turn stored values into JSON lines, by replacing the header bytes of each with a line break."""
         framed = pa.array(values, pa.large_binary())
         _where_all(framed, pc.starts_with(framed, self._head + b"{"))
         return pc.binary_replace_slice(framed, 0, len(self._head), b"\n")
@@ -108,15 +108,15 @@ def _array(member: _Member, parsed: Any, text: Any) -> Any:
 
 
 def _are_stored(member: _Member, array: Any, text: bytes) -> bool:
-    """Tell whether all nulls are stored as such. The reader also returns null for a member that is missing."""
+    """Return True if each null in `array` is explicit in `text`. pyarrow also gives null for missing members."""
     null = json.dumps(member.name, ensure_ascii=False).encode() + b":null"
-    # Within a text the quotes would be escaped, so only a nested object can add to the count.
+    # Count the explicit nulls. Strings cannot match, since their quotes are escaped, but nested objects could.
     is_flat = text.count(b"{") == len(array)
     return bool(is_flat and text.count(b"," + null) + text.count(b"{" + null) == array.null_count)
 
 
 def json_pages(rows: Rows[Any], columns: Columns) -> JsonPages | None:
-    """Return the decoder of some columns, or None if the codec must decode all pages."""
+    """Return the fast decoder for these columns of a table, or None if the codec must decode all pages."""
     records, schema = rows.records, rows.schema
     is_whole = columns.read_fields is None
     if rows.codec.head[:1] not in _JSON_HEADS or rows.codec.renamed or rows.codec.is_translated:
@@ -134,12 +134,15 @@ def json_pages(rows: Rows[Any], columns: Columns) -> JsonPages | None:
 
 
 def _may_refuse(records: Records[Any], is_whole: bool) -> bool:
-    """Tell whether reading a record, or only some of its fields, does more than pyarrow's reader."""
+    """Return True if the codec checks something that pyarrow would not, such as a constraint or a struct's tag.
+
+    `is_whole` says that whole records are read, and not only some fields.
+    """
     cls: Any = records.cls
     if records.kind != "pydantic":
         has_tag = records.kind == "struct" and cls.__struct_config__.tag is not None
         return is_whole and (has_tag or len(member_hints(cls)) > len(records.fields))
-    # The metadata of a field are its constraints.
+    # pydantic keeps the constraints of a field in its metadata.
     return any(info.metadata for info in cls.model_fields.values())
 
 
@@ -153,7 +156,7 @@ def _member(rows: Rows[Any], column: Column) -> _Member | None:
     if reading is None:
         return None
     name = records.wire_names.get(field.name, field.name)
-    # With groups, a member that is missing may have been stored when its field belonged to a group.
+    # With field groups, a missing member may be stored in the group to which its field once belonged.
     defaults_to_none = not rows.schema.groups and field.constant == (None,)
     return _Member(name, *reading, allows_none(field), defaults_to_none)
 
@@ -165,7 +168,10 @@ def _is_annotated(hint: Any) -> bool:
 
 
 def _reading(arm: Any, kind: Any) -> tuple[Any, Callable[[Any], Any]] | None:
-    """Return the type in which to parse the values of a class, and the function that checks and converts them."""
+    """Return the Arrow type in which to parse values of the Python type `arm`, and a function that casts to `kind`.
+
+    That function also validates the values. Return None if only the codec can read the type.
+    """
     if arm in _NATIVE and not pa.types.is_decimal(kind):
         return kind, _valid
     if choices := stored_choices(arm):
@@ -184,7 +190,7 @@ def _reading(arm: Any, kind: Any) -> tuple[Any, Callable[[Any], Any]] | None:
 
 
 def _pattern(arm: Any, kind: Any) -> str | None:
-    """Return the texts that the codec and Arrow read alike, for a class that is stored as text."""
+    """For a type that is stored as a string, return a regex of the strings that Arrow and the codec parse alike."""
     if arm is datetime.datetime:
         return _MOMENT + (r"(Z|[+-][01]\d:[0-5]\d)" if kind.tz else "")
     if arm is decimal.Decimal and kind.precision > kind.scale >= 0:
@@ -208,7 +214,7 @@ def _valid(array: Any) -> Any:
 
 
 def _dates(array: Any) -> Any:
-    # Arrow takes only YYYY-MM-DD, but also with the year 0.
+    # Arrow accepts only YYYY-MM-DD, but allows the year 0, which Python does not.
     dates = array.cast(pa.date32())
     return _where_all(dates, pc.greater_equal(dates.view(pa.int32()), _YEAR_ONE))
 

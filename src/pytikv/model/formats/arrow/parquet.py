@@ -26,7 +26,7 @@ _GROUP_BYTES: Final = 16 << 20
 
 
 class ParquetFileWriter:
-    """The Parquet files of one table. Implements `transfer.export.export_steps.Files`."""
+    """Writes the rows of one table as Parquet. Implements `transfer.export.export_steps.FileWriter`."""
 
     suffix = "parquet"
 
@@ -38,7 +38,7 @@ class ParquetFileWriter:
         self.identity = f"parquet {hashlib.sha256(repr(list(self._schema)).encode()).hexdigest()[:16]}"
 
     async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
-        """Write some rows as a file of their own."""
+        """Write the rows of `plan` as a complete Parquet file, until they end or `goes_on` returns False."""
         pages = BatchPages(txn, self._format, plan, Query(), self._check)
         with self._writing(out) as add:
             while (batch := await pages.next_batch()) is not None:
@@ -53,7 +53,7 @@ class ParquetFileWriter:
         self._read_back.check(records, cells, self._read)
 
     def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
-        """Write one file with the rows of some parts."""
+        """Merge the Parquet files `parts` into one file."""
         if len(parts) == 1:
             with parts[0].open("rb") as only:
                 shutil.copyfileobj(only, out, 1 << 20)

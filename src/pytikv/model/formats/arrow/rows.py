@@ -48,7 +48,7 @@ class _Source:
         return f"<{type(self).__name__} {', '.join(f'{field.name}: {field.type}' for field in self._schema)}>"
 
     def _reading(self) -> Callable[[], Coroutine[Any, Any, Any]]:
-        """Begin a reading, and return the function that gives its next batch."""
+        """Start a new pass over the query. Return an async function that gives the next batch, or None at the end."""
         return functools.partial(LongRead().during, self._start().next_batch, is_last=False)
 
     def _table(self, batches: list[Any]) -> Any:
@@ -56,15 +56,18 @@ class _Source:
 
 
 class ArrowRows(_Source):
-    """The rows of a query as an Arrow stream. Made by `Select.arrow` and `arrow_part`.
+    """The rows of a query as an Arrow stream. Returned by `Select.arrow` and `arrow_part`.
 
-    Pass it to `pyarrow.table`, `polars.DataFrame` or `pandas.DataFrame.from_arrow`, or name it in DuckDB's SQL. Each
-    reading starts anew at the same timestamp, in any thread, and may be dropped at any point. These libraries raise
-    errors of their own with the message of ours. `batches` and `read_all` raise the original error.
+    Pass it to `pyarrow.table`, `polars.DataFrame` or `pandas.DataFrame.from_arrow`, or name it in DuckDB's SQL. The
+    stream can be read many times and from any thread. Each pass starts from the beginning, reads at the same timestamp,
+    and may be abandoned at any point.
+
+    If reading fails, these libraries raise their own exception types with pytikv's message. `batches` and `read_all`
+    raise the original error.
     """
 
     def __init__(self, schema: Any, start: Callable[[], BatchPages], snapshot: Snapshot) -> None:
-        """Use `Select.arrow` instead: this is for the library itself."""
+        """For internal use. Call `Select.arrow` instead."""
         super().__init__(schema, start)
         self._snapshot = snapshot
 
@@ -81,7 +84,7 @@ class ArrowRows(_Source):
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         batches = ExportedBatches(self.batches())
         reader = require_pyarrow("Arrow streams").RecordBatchReader.from_batches(self._schema, batches)
-        # The protocol lets a source keep its types, and a cast to the requested ones could round.
+        # The protocol lets us ignore the requested types, and a cast to them could round. Only the names must match.
         if requested_schema is not None and (names := _names_in(requested_schema)) != self._schema.names:
             raise InvalidArgument(f"the stream has the columns {self._schema.names}, not {names}: pass fields=...")
         return reader.__arrow_c_stream__()
@@ -140,19 +143,19 @@ def arrow_rows(
 
 
 # --- exported ---------------------------------------------------------------------------------------------------------
-# The batches of a stream that another library reads, perhaps ahead of its caller and in a thread of its own.
+# Streams that another library reads, possibly ahead of its caller and in a background thread.
 #
 # If such a thread calls Python while the interpreter shuts down, the process aborts or hangs. So unfinished streams are
 # stopped at exit.
 
 _STOP_S: Final = 5.0
-"""How long the exit waits for the batches that are being read."""
+"""How long the exit handler waits for batches that are being read."""
 _LEAVE_S: Final = 0.05
-"""A reader calls Python once more to release an error or a stream. Nothing tells when it has done so."""
+"""A pause at exit. A library calls Python once more to release a stopped stream, and we cannot observe when."""
 
 
 class ExportedBatches(Iterator[Any]):
-    """An iterator that repeats its error, so that a failed stream never looks complete."""
+    """Wraps the batches for another library. After an error, every call fails, so the stream never looks complete."""
 
     def __init__(self, batches: Iterator[Any]) -> None:
         self._batches = batches

@@ -1,7 +1,7 @@
-"""The Arrow type of each field, and the conversion of its values. No I/O.
+"""Choose the Arrow type of each field, and convert its values for pyarrow. No I/O.
 
-The type follows from the class alone. A conversion never rounds: it raises ValueError for a value that does not fit. A
-field without a shape, such as a union, becomes a column of texts (see `columns`).
+The Arrow type depends only on the declared type, never on the data. A conversion never rounds: it raises ValueError for
+a value that does not fit. A field without a shape, such as a union, becomes a string column (see `columns`).
 """
 
 from __future__ import annotations
@@ -42,9 +42,13 @@ _SEQUENCES: Final = (list, tuple, set, frozenset, collections.deque, collections
 
 
 class Shape(NamedTuple):
-    """An Arrow type, and a function that converts a value other than None for `pyarrow.array`.
+    """An Arrow type, and how to convert Python values for it.
 
-    `cls`: the class of the values, if they are scalars. `is_plain`: values of exactly this class need no conversion.
+    Attributes:
+        type: The Arrow type.
+        convert: Checks a value other than None, and converts it for `pyarrow.array`.
+        cls: The Python class of the values, if they are scalars.
+        is_plain: Whether values of exactly that class can skip `convert`.
     """
 
     type: Any
@@ -59,7 +63,7 @@ class Shape(NamedTuple):
 
 
 def arrow_type(given: Any) -> Any:
-    """Return an Arrow type that is given as such or by its name, as `decimal(38, 2)`. Raises ValueError."""
+    """Return the Arrow type for a `pyarrow.DataType` or a name such as `decimal(38, 2)`. Raises ValueError."""
     if isinstance(given, pa.DataType):
         return given
     if match := _DECIMAL.fullmatch(str(given)):
@@ -75,7 +79,7 @@ _TYPES: Final = {scalar.cls: arrow_type(scalar.arrow) for scalar in SCALARS}
 
 
 def scalar_shape(cls: Any, kind: Any) -> Shape | None:
-    """Return the shape that stores the values of a class in an Arrow type, or None if that type would change them."""
+    """Return the shape that stores values of `cls` in the Arrow type `kind`, or None if that type would alter them."""
     if cls is datetime.datetime and pa.types.is_timestamp(kind) and kind.unit in ("us", "ns"):
         return Shape(kind, _instant if kind.tz else _without_zone(cls, "it has a time zone"), cls)
     if (cls is int and pa.types.is_integer(kind)) or (cls in (int, decimal.Decimal) and pa.types.is_decimal(kind)):
@@ -150,10 +154,12 @@ def _choice_shape(choices: Sequence[Any]) -> Shape | None:
 
 
 def hint_shape(hint: Any, notes: Sequence[Any], within: tuple[Any, ...], usual: Mapping[type, Any]) -> Shape | None:
-    """Return the shape of a type, or None if it has none.
+    """Return the shape for a type hint, or None if Arrow cannot represent the type.
 
-    `notes`: the constraints of a pydantic field. `within`: the enclosing types, since Arrow has no recursive ones.
-    `usual`: other Arrow types for the values of some classes, unless their constraints choose one.
+    Args:
+        notes: The constraints of a pydantic field.
+        within: The enclosing types, to detect recursive types, which Arrow lacks.
+        usual: Overrides the Arrow type for some classes. A type that follows from constraints takes precedence.
     """
     found = arms_but_none(hint)
     if found in ([int, float], [float, int]):
@@ -182,7 +188,7 @@ def hint_shape(hint: Any, notes: Sequence[Any], within: tuple[Any, ...], usual: 
 
 
 def _declared_type(cls: Any, notes: Sequence[Any]) -> Any:
-    """Return the type that the constraints of a value choose, or None."""
+    """Return the Arrow type that follows from constraints, such as `decimal_places` or `tz`, or None."""
     for note in (one for outer in notes for one in (outer, *getattr(outer, "metadata", ()))):
         has_zone = _HAS_ZONE.get(getattr(note, "__name__", ""), getattr(note, "tz", None))
         if cls is datetime.datetime and isinstance(has_zone, bool):
@@ -229,7 +235,7 @@ def _struct_shape(members: dict[str, Shape | None], values_of: Callable[[Any], I
 
 
 def _record_shape(arm: Any, within: tuple[Any, ...], usual: Mapping[type, Any]) -> Shape | None:
-    """Return a struct whose members have their stored names, as in JSON."""
+    """Return the struct shape for a nested record class, or None. The struct's members have their stored JSON names."""
     cls, hints = typing.get_origin(arm) or arm, member_hints(arm)
     notes: dict[str, Any] = {}
     if is_model(cls):
@@ -264,7 +270,7 @@ def _scalar_of(field: Any) -> Shape | None:
 def _nested_message(message: Any, within: tuple[Any, ...]) -> Shape | None:
     if message.full_name == "google.protobuf.Timestamp":
         return Shape(INSTANT, _microseconds)
-    # The other well-known types have JSON forms of their own.
+    # Recursive messages and the other well-known types become string columns, in their JSON form.
     if message in within or message.full_name.startswith("google.protobuf."):
         return None
     members = {one.name: message_shape(one, (*within, message)) for one in message.fields}

@@ -1,4 +1,8 @@
-"""Convert the cells of CSV rows to records: many rows at once, column by column, or a single row. No I/O."""
+"""Convert rows of cells to records. No I/O.
+
+A chunk is converted column by column, which is fast. If a cell is unusual or invalid, the rows of the chunk are
+converted one by one instead, so that the error can name its row.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +26,18 @@ R = TypeVar("R")
 Numbered = tuple[int, Any]
 """A line number and its record."""
 Chunks = Iterable[tuple[Sequence[int], Sequence[Sequence[Any]]] | BadRow]
-"""Rows by the hundreds: their lines and their cells."""
+"""Chunks of rows, each as the line numbers and the cells of its rows, with bad rows between them."""
 
 DEFAULT: Final = object()
-"""Stands for the default of a field that cannot be None."""
+"""Returned for a null cell of a field that cannot be None. The field then gets its default."""
 EXTRAS: Final = "model_extra"
-"""Stands for the extra fields of a pydantic model in CSV. pydantic reserves the name."""
+"""The name of the CSV column for the extra fields of a pydantic model. pydantic reserves it, so no field has it."""
 _UNUSUAL: Final = (ValueError, TypeError, LookupError, ArithmeticError)
-"""Raised by the readers of columns for a cell that must be read on its own."""
+"""A parser of whole columns raises one of these if a cell needs the slower parser for single cells."""
 
 
 class Keyless(NamedTuple):
-    """A `Numbered` record whose key the source has left empty. It is bad unless the load gives all rows their ids."""
+    """A line number and a record whose key the source has left empty. It is a bad row unless the load assigns ids."""
 
     line: int
     record: Any
@@ -44,11 +48,14 @@ class AmbiguousColumn(InvalidArgument):
 
 
 class CellParser:
-    """Converts the cells of one field.
+    """Parses the string cells of one field, and decides which of them mean null.
 
-    `read` converts a text. `read_many` converts many texts in their most common form, and raises one of `_UNUSUAL` for
-    others. `nulls` are the unquoted texts that mean null. `note` is told of each that is not empty and could have
-    been the text of the field. `has_own_null`: the file is known to write null so, and it is never a value.
+    Args:
+        read: Parses one cell.
+        read_many: Parses many cells quickly if all are in the most common form. Otherwise it raises one of `_UNUSUAL`.
+        nulls: The null markers.
+        has_own_null: Whether the null marker was specified and not assumed, so that it is never a value.
+        note: Receives a warning if a marker such as `NULL` is read as None in a string field.
     """
 
     def __init__(
@@ -70,11 +77,11 @@ class CellParser:
         self._is_needed = self._null is DEFAULT and field.is_required
         self._note = note if str in classes and nulls is FILE_NULLS else None
         if self._is_needed and tuple(classes) == (bytes,) and nulls is FILE_NULLS and not has_own_null:
-            # An empty cell is the empty value. The word NULL is valid base64 too, but means null.
+            # For required bytes, an empty cell means b"". The word NULL is valid base64 too, but still means null.
             self._nulls = nulls - {""}
         elif self._null is DEFAULT and (str in classes or self._is_needed) and not (has_own_null and classes):
             self._nulls = frozenset()
-        # Some programs quote every cell, so quotes make a text only of what the field can hold.
+        # Some tools quote every cell, so a quoted null marker still means null if the field cannot hold it as a value.
         takes_texts = str in classes or has_texts(field)
         self._quoted_nulls = {text for text in nulls if not takes_texts and not self._is_value(text)}
 
@@ -98,7 +105,7 @@ class CellParser:
         return self._read(text)
 
     def many(self, texts: Sequence[str]) -> Iterable[Any]:
-        """Return the values of several cells, with the field's defaults. Raises one of `_UNUSUAL`."""
+        """Parse many cells. Null cells become None or the field's default. Raises one of `_UNUSUAL`."""
         if self._nulls.isdisjoint(texts):
             return self._all(texts)
         marks = [self._is_null(text) for text in texts]
@@ -114,14 +121,14 @@ class CellParser:
 
 
 class _CellReader(Protocol):
-    """Converts the cells of one field, as `Cells` does for texts."""
+    """The interface of `CellParser`, which the parsers of typed cells share."""
 
     def one(self, cell: Any, /) -> Any: ...
     def many(self, cells: Sequence[Any], /) -> Iterable[Any]: ...
 
 
 class Column(NamedTuple):
-    """A column of a file that is a field of the class."""
+    """A column that maps to a field: its index in the row, the name of the field, and the parser of its cells."""
 
     at: int
     name: str
@@ -129,14 +136,17 @@ class Column(NamedTuple):
 
 
 class ProvidedFieldTracker:
-    """Tells a load which fields each row gives: not those after its end, or whose cells stand for their defaults."""
+    """Records which fields each row provides, so that the load can avoid resetting stored values.
+
+    A row does not provide a field if it ends before that column, or if its cell is null and stands for the default.
+    """
 
     def __init__(self, field_mapping: FieldMapping, columns: Sequence[Column], nulls: frozenset[str]) -> None:
         self._field_mapping = field_mapping
         self._nulls = nulls
         self._all: dict[str, Any] = dict.fromkeys(column.name for column in columns)
         records = field_mapping.records
-        # A default of None is what an empty cell means anyway. Protobuf has no other way to write its defaults.
+        # An empty cell explicitly provides a default of None. In protobuf, it provides any default.
         optional = [one for one in records.fields.values() if not one.is_required and records.kind != "protobuf"]
         self._doubtful = {one.name for one in optional if not one.constant or one.constant[0] is not None}
         self._looked_at = {*self._doubtful, *field_mapping.nested, EXTRAS}
@@ -144,7 +154,7 @@ class ProvidedFieldTracker:
     def followed(
         self, columns: Sequence[Column], rows: Sequence[Sequence[Any]], found: Iterable[Numbered | BadRow]
     ) -> Iterator[Numbered | BadRow]:
-        """Yield what was `found` in some rows, and set `Release.given` before each record."""
+        """Pass on `found`, the converted `rows`, and set `FieldMapping.given` before yielding each record."""
         some = [column for column in columns if column.name in self._looked_at]
         for cells, row in zip(rows, found, strict=True):
             if not isinstance(row, BadRow):
@@ -180,7 +190,13 @@ class ProvidedFieldTracker:
 
 
 class EmptyKeyFinder(NamedTuple):
-    """Finds the rows without a key. `nulls`: the cells that may mean a default. `has_blanks`: "" is no text."""
+    """Finds the rows whose key cells are all empty.
+
+    Attributes:
+        names: The key fields.
+        nulls: The null markers. They count as empty if they stand for the field's default.
+        has_blanks: Whether an empty string counts as empty. In Arrow it is a real value.
+    """
 
     names: Collection[str]
     nulls: frozenset[str]
@@ -189,12 +205,12 @@ class EmptyKeyFinder(NamedTuple):
     def marked(
         self, columns: Sequence[Column], rows: Sequence[Sequence[Any]], found: Iterator[Numbered | BadRow]
     ) -> Iterator[Numbered | BadRow]:
-        """Return what was `found` in some rows, with `Keyless` for each record whose key has only empty cells."""
+        """Pass on `found`, the converted `rows`, but wrap each record whose key cells are all empty in `Keyless`."""
         key = [column for column in columns if column.name in self.names]
         if not key:
             return found
         at = key[0].at
-        # A typed cell may be a list, which has no hash.
+        # This is a quick test for the usual case. A typed cell may be an unhashable list, and then each row is checked.
         with contextlib.suppress(TypeError):
             if {None, "", *self.nulls}.isdisjoint([cells[at] for cells in rows]):
                 return found
@@ -213,7 +229,7 @@ class EmptyKeyFinder(NamedTuple):
 
 
 class RowReader(Generic[R]):
-    """Converts rows with known columns. `make` returns the record of some values."""
+    """Converts rows with a fixed list of columns to records. `make` builds a record from a dict of field values."""
 
     def __init__(
         self,
@@ -232,7 +248,7 @@ class RowReader(Generic[R]):
         self._given = given
 
     def with_cells(self, cells: Callable[[Column], _CellReader], *, has_blanks: bool) -> RowReader[R]:
-        """Return a reader of the same columns that converts their cells in another way."""
+        """Return a copy of this reader in which each column has the parser `cells(column)`."""
         columns = [one._replace(cells=cells(one)) for one in self.columns]
         return RowReader(
             self._records, columns, self._make, self._nested, self._given, self._key._replace(has_blanks=has_blanks)
@@ -261,7 +277,7 @@ class RowReader(Generic[R]):
                     self._nested.in_cell(name, cells[at])
 
     def numbered(self, lines: Sequence[int], rows: Sequence[Sequence[Any]]) -> Iterator[Numbered | BadRow]:
-        """Return the records of rows with their lines. They are converted at once unless they have an unusual cell."""
+        """Convert a chunk, and return a line number with a record, or a `BadRow`, for each of its rows."""
         found = self._key.marked(self.columns, rows, self._converted(lines, rows))
         return found if self._given is None else self._given.followed(self.columns, rows, found)
 
@@ -285,7 +301,7 @@ class RowReader(Generic[R]):
 
     @cached_property
     def _create_many(self) -> Callable[[Sequence[Iterable[Any]]], Sequence[R]] | None:
-        """A function that creates records from their columns, or None if only `make` can create them."""
+        """A function that builds many records from lists of column values, or None if each record needs `make`."""
         cls: Any = self._records.cls
         if self._records.kind not in ("dataclass", "struct"):
             return None
@@ -304,7 +320,7 @@ class RowReader(Generic[R]):
 
 
 def read_chunks(chunks: Chunks, reader: RowReader[Any]) -> Iterator[Numbered | BadRow]:
-    """Yield the records of all pieces."""
+    """Convert all chunks with `reader`, and yield a line number with a record, or a `BadRow`, for each row."""
     for chunk in chunks:
         if isinstance(chunk, BadRow):
             yield chunk
@@ -315,7 +331,10 @@ def read_chunks(chunks: Chunks, reader: RowReader[Any]) -> Iterator[Numbered | B
 def read_each(
     rows: Iterable[Any], convert: Callable[[Any], Any], lacks_key: Callable[[Any, Any], bool] | None = None
 ) -> Iterator[Numbered | BadRow]:
-    """Convert rows, which are pairs of a line and its content, one by one. `lacks_key` gets content and record."""
+    """Convert pairs of a line number and a row one by one. A row that `convert` rejects becomes a `BadRow`.
+
+    If `lacks_key(row, record)` is true, the result is a `Keyless`.
+    """
     for row in rows:
         if isinstance(row, BadRow):
             yield row

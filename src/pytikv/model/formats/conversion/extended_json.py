@@ -30,7 +30,7 @@ from pytikv.model.records.pydantic_schemas import code_gets_field, code_gets_rec
 from pytikv.model.records.scalars import BY_CLASS, PYDANTIC_TYPES
 
 WRAPPER_START: Final = '"$'
-"""A JSON text without this has no wrapper."""
+"""A JSON document that does not contain this string has no wrapper."""
 
 _CONTAINERS: Final = (Mapping, Sequence, Set)
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
@@ -39,7 +39,7 @@ _MIDNIGHT: Final = re.compile(r"T00:00:00(?:\.0+)?Z\Z")
 
 
 def _options(hints: Iterable[Any]) -> list[Any]:
-    """Return the alternatives of some types. A root model stands for the type of its root."""
+    """Return the union arms of all `hints`, except None. A pydantic root model is replaced by the type of its root."""
     found = []
     for arm in (arm for hint in hints for arm in arms_but_none(hint) if arm is not ...):
         cls = class_of(arm)
@@ -49,7 +49,7 @@ def _options(hints: Iterable[Any]) -> list[Any]:
 
 
 def _classes(arm: Any) -> set[type | None]:
-    """Return the classes of the values of one alternative. None stands for any class."""
+    """Return the classes that the values of a union arm can have. None in the result means any class."""
     if choices := choices_of(arm):
         return {type(stored_value(one)) for one in choices}
     cls = class_of(arm)
@@ -61,7 +61,10 @@ def _classes(arm: Any) -> set[type | None]:
 
 
 class _Declared:
-    """The types that a value may have. Those of its parts are found on demand, since a type may contain itself."""
+    """The declared type of a JSON value, which decides what is a wrapper.
+
+    The types of items and members are resolved lazily, because a type may be recursive.
+    """
 
     def __init__(self, hints: Sequence[Any]) -> None:
         self._options = _options(hints)
@@ -70,7 +73,7 @@ class _Declared:
         self._maps = [arm for arm in self._options if is_a(arm, Mapping) and not member_hints(arm)]
 
     def unwrapped(self, value: Any, *, is_extended: bool) -> Any:
-        """Return a result of `read_json` without its wrappers."""
+        """Return a parsed JSON value with its wrappers replaced. Untyped values change only if `is_extended` is set."""
         if self._is_untyped and not is_extended:
             return value
         if type(value) is list:
@@ -96,7 +99,7 @@ class _Declared:
         if not wrapper.startswith("$number") or not _NUMBER.fullmatch(text):
             return text
         if self._is_untyped:
-            # A float would lose digits of a decimal.
+            # Keep a decimal as a string, because a JSON number would become a float and lose digits.
             return text if wrapper == "$numberDecimal" else JsonNumber(text)
         if classes == {str}:
             return text
@@ -105,7 +108,7 @@ class _Declared:
 
     @cached_property
     def _positions(self) -> list[_Declared]:
-        """The type of each item, if the only alternative is a tuple of a fixed length."""
+        """The type of each item if the declared type is a tuple of fixed length, or else an empty list."""
         if len(self._options) != 1 or not is_a(self._options[0], tuple):
             return []
         arm = self._options[0]
@@ -132,17 +135,20 @@ class _Declared:
 
 
 class ExtendedJson:
-    """Unwraps the documents of one class. `takes_any_member`: the class keeps or reads members that are no fields."""
+    """Removes MongoDB's wrappers from the JSON objects for one class.
+
+    `takes_any_member` says that the class keeps or reads members that are not fields.
+    """
 
     def __init__(self, records: Records[Any], *, takes_any_member: bool) -> None:
         self._records = records
         self.is_protobuf = records.kind == "protobuf"
-        # A member that the load drops, as `_id` often is, still shows that the document is extended.
+        # A wrapper in a dropped member, as `_id` often is, still shows that the document is extended JSON.
         self._other = _Declared([Any if takes_any_member else str])
 
     @cached_property
     def has_raw_validators(self) -> bool:
-        """Whether the class has a validator of raw input, which may expect a wrapper as it is written."""
+        """Whether the class has a validator that sees raw input, and so may expect the wrappers to be intact."""
         if self.is_protobuf:
             return False
         for arm in reachable(self._records.cls):
@@ -156,8 +162,11 @@ class ExtendedJson:
         return {name: _Declared([] if self.is_protobuf else [one.hint]) for name, one in self._records.fields.items()}
 
     def unwrapped(self, members: Mapping[str, Any], fields: Sequence[str]) -> dict[str, bytes]:
-        """Return the new JSON of the members that have wrappers. `members` has raw JSON, and `fields` their fields."""
-        # The decoder of the class reports what cannot be parsed.
+        """Return the unwrapped JSON of those `members` that contain wrappers, by name.
+
+        `members` maps names to raw JSON, and `fields` has the field of each member, in the same order.
+        """
+        # Invalid JSON is left alone here, because the decoder of the class reports it.
         with contextlib.suppress(ValueError, RecursionError):
             candidates = [
                 (name, self._fields.get(field, self._other), read_json(text))

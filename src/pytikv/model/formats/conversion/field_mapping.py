@@ -1,4 +1,9 @@
-"""Read the rows of another release from an export that was made without `--tables`. No I/O."""
+"""Track how the columns of a load's source map to the fields of the table's class. No I/O.
+
+The source may have columns that match no field, or lack some fields. It may also be an export of another release of the
+application, with old field names and row versions. The readers record all this in a `FieldMapping`, and the load uses
+it to prevent data loss.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +19,10 @@ from pytikv.model.records.framing import BODY, VERSION
 from pytikv.model.records.hints import aliases_of, input_names, is_model, is_pydantic_dataclass, member_hints, reachable
 
 _MAX_LEFT_OUT: Final = 1000
-"""Each object of JSON may have other names, so a load remembers only this many."""
+"""The most unknown names that a load remembers. Each JSON object could bring new ones."""
 
 Allowed = bool | Collection[str]
-"""All names, none, or some."""
+"""The value of `drop_columns` or `reset_fields`: True for all names, False for none, or a collection of names."""
 
 
 def _allows(allowed: Allowed, name: str) -> bool:
@@ -25,7 +30,7 @@ def _allows(allowed: Allowed, name: str) -> bool:
 
 
 def _as_set(allowed: Allowed) -> Allowed:
-    """Return names that can be looked up in constant time. They keep their order."""
+    """Convert a collection of names to a dict, for fast lookup in the original order. A bool stays as it is."""
     return allowed if isinstance(allowed, bool) else dict.fromkeys(allowed)
 
 
@@ -37,16 +42,23 @@ def _cannot_drop(name: str) -> InvalidArgument:
 
 
 def other_names(cls: type) -> Mapping[str, str]:
-    """Return the fields of a class by their aliases."""
+    """Map each alias that a class accepts on input to the name of its field."""
     return input_names(cls) if is_model(cls) or is_pydantic_dataclass(cls) else aliases_of(cls)
 
 
 @dataclasses.dataclass
 class FieldMapping:
-    """The release that loads rows.
+    """What the table's class expects of a load's rows, and what the readers have found in them.
 
-    `oldest` is the lowest version that needs no upgrade. `key` has the fields of the key, and `own` those
-    that the table sets itself. `id_field` is filled by a sequence. `note` may get the same remark many times.
+    Attributes:
+        note: Receives warnings. It may get the same one many times.
+        renamed: Maps the old name of each renamed field to its current name.
+        oldest: The oldest row version that needs no upgrade function.
+        key: The fields of the primary key.
+        own: The fields that the table sets itself, such as a revision.
+        drop_columns: The columns without a field that the user allows the load to ignore.
+        reset_fields: The fields that the user allows the load to reset if the source lacks them.
+        id_field: The field that a sequence fills, if any.
     """
 
     records: Records[Any]
@@ -61,36 +73,40 @@ class FieldMapping:
 
     def __post_init__(self) -> None:
         self.identifying = self.key if self.id_field is None else (self.id_field,)
-        """The fields of which a row must give at least one."""
+        """A row counts as having a key if it provides at least one of these fields."""
         defaults = {name: self.records.fields[name].constant for name in self.identifying}
-        # Protobuf leaves out the fields that have their defaults.
+        # Protobuf omits fields that have their default, so a missing key cannot be told from a default key.
         self.has_default_key = all(defaults.values()) and self.records.kind != "protobuf"
         self._key_defaults = {name: constant[0] for name, constant in defaults.items() if constant}
         self.drop_columns = _as_set(self.drop_columns)
         self.reset_fields = _as_set(self.reset_fields)
         self._other_names = {**other_names(self.records.cls), **self.renamed}
         self.given: Mapping[str, Any] | None = None
-        """The members that the source has for the row that was read last. None: it is a whole record.
+        """The fields that the source provides for the last row that was read, or None if that row is a whole record.
 
-        Those of the `nested` fields have their values or the text of their JSON, and the others None.
+        The `nested` fields map to their value or its JSON, and all others to None.
         """
         fields = self.records.fields.values()
         self.nested = {one.name for one in fields if any(map(member_hints, reachable(one.hint)))}
-        """The fields that may have fields within them."""
+        """The fields that may contain nested records."""
         self._needed = {one.name for one in fields if not one.is_required and not self.may_reset(one.name)}
         self._needed.difference_update(self.key, self.own)
         may_lose = bool(self._needed or self.nested or self.records.has_extras)
         self.follows_rows = may_lose and self.reset_fields is not True
-        """Whether the readers must set `given` for each row."""
+        """Whether the readers must set `given` for each row, because a row might reset a stored value."""
         self.dropped: dict[str, None] = {}
         """The names in the source that match no field and are not in `drop_columns`. They stop the load."""
         self.left_out: set[str] = set()
-        """The names in the source that match no field, also those that the load may drop."""
+        """The names in the source that match no field, including those that `drop_columns` allows."""
         self.names = frozenset((VERSION, BODY, *self.renamed))
-        """The members that `members` acts on."""
+        """The names that make a row need the method `members`: the special members of exports, and old field names."""
 
     def members(self, row: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the members of a row by their present names. Raises RowError if the row would change."""
+        """Return a row with old field names replaced, and without its version member.
+
+        Raises RowError if the row needs an upgrade, is a raw protobuf body, or has different values under an old and a
+        new name.
+        """
         members = dict(row)
         if BODY in members:
             raise self.records.error("cannot load the bytes of a message: export the table with --tables")
@@ -102,7 +118,7 @@ class FieldMapping:
         return members
 
     def _check_version(self, version: Any) -> None:
-        # A file has lost the stored types and the removed fields that an upgrade function expects.
+        # An upgrade function cannot run here, because a file lacks the stored types and removed fields that it needs.
         text = bytes(version).decode() if type(version).__name__ == "Raw" else str(version)
         if not text.isdecimal() or int(text) < self.oldest:
             raise self.records.error(
@@ -112,28 +128,28 @@ class FieldMapping:
 
     @property
     def text_keys(self) -> list[str]:
-        """The fields of a key with several fields that take an empty cell for a text."""
+        """The string fields of a composite key, in which an empty cell is a valid value."""
         if len(self.key) == 1:
             return []
         return [name for name in self.key if str in (self.records.fields[name].classes or ())]
 
     def has_key_defaults(self, record: object) -> bool:
-        """Return True if a record would get the same key without any of the `identifying` fields."""
+        """Return True if all `identifying` fields of a record have their defaults, so its row may have had no key."""
         if not self.has_default_key:
             return False
         return all(getattr(record, name, None) == value for name, value in self._key_defaults.items())
 
     def note_missing(self, given: Collection[str]) -> None:
-        """Report the fields that a source does not give, unless they are in `reset_fields`."""
+        """Warn about the optional fields that are not in `given`, unless `reset_fields` allows them."""
         if missing := list(map(repr, self._reset_by(given))):
             self.note(f"the source lacks {', '.join(missing)}: new rows get defaults")
 
     def may_reset(self, path: str) -> bool:
-        """Tell whether the load was told that it may reset a field such as "address.zip", or one that contains it."""
+        """Return True if `reset_fields` covers a field path such as "address.zip", or one of its parents."""
         return any(_allows(self.reset_fields, name) for name in itertools.accumulate(path.split("."), "{}.{}".format))
 
     def partial(self) -> Mapping[str, Any] | None:
-        """Return `given`, or None if the last row surely resets nothing that it may not."""
+        """Return the fields that the last row provides, or None if that row cannot reset a protected field."""
         given = self.given
         if given is None or self.reset_fields is True:
             return None
@@ -147,7 +163,7 @@ class FieldMapping:
         return [name for name in optional if name not in known and not _allows(self.reset_fields, name)]
 
     def leave_out(self, name: str) -> bool:
-        """Remember a name of the source that matches no field, and tell whether the load may drop it."""
+        """Add an unknown name to `left_out`, and return True if `drop_columns` allows the load to ignore it."""
         if name not in self.left_out and len(self.left_out) < _MAX_LEFT_OUT and not self.would_load(name):
             self.left_out.add(name)
         return self.may_drop(name)
@@ -157,11 +173,14 @@ class FieldMapping:
         return _allows(self.drop_columns, name)
 
     def lists_to_drop(self, name: str) -> bool:
-        """Tell whether `drop_columns` has this very name."""
+        """Return True if `drop_columns` lists `name` explicitly. `drop_columns=True` does not count."""
         return not isinstance(self.drop_columns, bool) and name in self.drop_columns
 
     def refuse_dropped_fields(self) -> None:
-        """Raise InvalidArgument if `drop_columns` names a field. A load writes whole rows."""
+        """Raise InvalidArgument if `drop_columns` lists a field.
+
+        A load writes whole rows, so it cannot skip a field.
+        """
         for name in () if isinstance(self.drop_columns, bool) else filter(self._is_field, self.drop_columns):
             raise _cannot_drop(name)
 
@@ -181,11 +200,11 @@ class FieldMapping:
         return bool(hints)
 
     def would_load(self, name: str) -> bool:
-        """Tell whether the class has a place for a name of the source, in any case."""
+        """Return True if the class would store a column with this name, in a field or as an extra field."""
         return self._is_field(name) or self._is_field(name.lower()) or (self.records.has_extras and "." not in name)
 
     def would_respell(self, name: str) -> bool:
-        """Return True if the load would take a column of a file for another spelling of a field; see `spellings`."""
+        """Return True if `name` is a loose spelling of exactly one field; see `name_matching`."""
         if self.lists_to_drop(name):
             return False
         names = {**self._other_names, **{field: field for field in self.records.fields}}

@@ -1,7 +1,7 @@
-"""Detect the formats of the numbers and dates in the columns of a source, or of several files. No I/O.
+"""Detect the decimal mark and the order of day and month in each column, for one file or for several. No I/O.
 
-A file is looked at before its values are read. A stream cannot be, so each of its values is read by itself, and the
-load stops as soon as a column shows that this was wrong.
+A file is scanned before its values are converted. A stream cannot be scanned in advance, so each of its values is
+parsed on its own, and the load stops as soon as a later value shows that an earlier one was misread.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _TWO_POINTS: Final = re.compile(r"\.[^.\n]*\.")
 
 
 class ColumnDetector:
-    """Detects the format of a column: call `look` for all values, then `form`."""
+    """Detects the value format of one column. Call `look` with all its values, and then `form` for the result."""
 
     def __init__(self, name: str, *, has_dates: bool) -> None:
         self.name = name
@@ -40,15 +40,15 @@ class ColumnDetector:
         self._examples: dict[str, str] = {}  # an example of each format
         self.has_dates = has_dates
         self.pointed = ""
-        """A value such as `1.250`. Its point is a decimal mark, unless something suggests a decimal comma."""
+        """An example such as `1.250`, or "". Its point counts as a decimal mark unless other values suggest a comma."""
 
     def look(self, texts: Sequence[str]) -> None:
-        """Take some values into account."""
+        """Record which formats are consistent with some more values of the column."""
         joined = "\n" + "\n".join(texts) + "\n"
         if self.has_dates:
             if _DAY_OR_MONTH_FIRST.search(joined):
                 self._observe_each(texts, orders_of)
-        # Once a number has shown the decimal point, only those that allow a decimal comma are worth the time.
+        # Once the point is known to be the decimal mark, only values that might contradict that need a closer look.
         elif "." not in self._examples or "," in joined or _THREE_DIGITS.search(joined) or _TWO_POINTS.search(joined):
             self._observe_each([text for text in texts if "," in text or "." in text], marks_of)
 
@@ -64,31 +64,31 @@ class ColumnDetector:
 
     @property
     def shown(self) -> Mapping[str, str]:
-        """An example of each format that the values have shown."""
+        """Maps each decimal mark or date order that some value proves to an example of such a value."""
         return self._examples
 
     @property
     def is_ambiguous(self) -> bool:
-        """Whether some value cannot be read, because no other one shows its format."""
+        """Whether the column has an ambiguous value, and no other value that settles its format."""
         return bool(self._ambiguous) and not self._examples
 
     @property
     def example(self) -> str:
-        """A value that shows or needs a format, or an empty text."""
+        """A value for messages: one that proves the format, or else an ambiguous one, or else an empty string."""
         return next(iter(self._examples.values()), self._ambiguous or self.pointed)
 
     def follow(self, other: ColumnDetector) -> None:
-        """Take the format that the column has in another file."""
+        """Adopt the format that `other` has detected, such as for the same column in another file."""
         self._examples = dict(other.shown)
 
     def check_stream(self) -> None:
-        """Raise UnclearColumn if a value that is read by itself has another meaning in this column."""
+        """Raise AmbiguousColumn if a stream has both a value such as `1.250` and a value with a decimal comma."""
         if self.pointed and "," in self._examples:
             comma = self._examples[","]
             raise AmbiguousColumn(f"column {self.name!r} contains {self.pointed!r} and {comma!r}: {WHICH_MARK}")
 
     def form(self) -> ValueFormat:
-        """Return the format that fits all values. Raises UnclearColumn if there is none, or more than one."""
+        """Return the one format that fits all values. Raises AmbiguousColumn if none or several do."""
         which = WHICH_ORDER if self.has_dates else WHICH_MARK
         if len(self._examples) > 1:
             examples = " and ".join(map(repr, self._examples.values()))
@@ -102,7 +102,7 @@ class ColumnDetector:
 
 
 def ambiguous_point_note(column: ColumnDetector) -> str:
-    """Return the remark for a column in which nothing shows what `1.250` means."""
+    """Return the warning for a column with a value such as `1.250`, whose point might separate thousands."""
     text = (
         f"column {column.name!r} contains {column.pointed!r}, whose point is read as a decimal mark: "
         "it may separate thousands, so pass decimal='point' or decimal='comma'"
@@ -111,7 +111,10 @@ def ambiguous_point_note(column: ColumnDetector) -> str:
 
 
 class FormatDetector:
-    """Detects date orders and decimal marks that are not `given`. Raises UnclearColumn for an ambiguous column."""
+    """Detects the value formats of all number and date columns in one source.
+
+    Whatever the user has specified in `given` is not detected. Raises AmbiguousColumn for an ambiguous column.
+    """
 
     def __init__(
         self, records: Records[Any], columns: Sequence[str], given: ValueFormat, *, has_semicolons: bool = False
@@ -126,7 +129,7 @@ class FormatDetector:
                 self._detectors.append((at, ColumnDetector(name, has_dates=has_dates(field))))
 
     def of_file(self, chunks: Chunks, note: Note) -> dict[str, ValueFormat]:
-        """Return the format of each column. The rows are read only if a format must be detected."""
+        """Scan a whole file, and return the format of each column. The rows are read only if detection is needed."""
         self.look(chunks)
         forms = self.decided()
         for column in self.undecided():
@@ -135,11 +138,11 @@ class FormatDetector:
 
     @property
     def columns(self) -> list[ColumnDetector]:
-        """The columns whose formats must be detected."""
+        """The detectors of the columns whose formats must be detected."""
         return [look for _, look in self._detectors]
 
     def look(self, chunks: Chunks) -> None:
-        """Take the rows of a file into account."""
+        """Pass the cells of all rows to the detectors of their columns."""
         for chunk in chunks if self._detectors else ():
             if isinstance(chunk, BadRow):
                 continue
@@ -147,26 +150,26 @@ class FormatDetector:
                 look.look([cells[at] for cells in chunk[1] if isinstance(cells[at], str)])
 
     def undecided(self) -> list[ColumnDetector]:
-        """Return the columns with a value whose meaning the file has not shown."""
+        """Return the columns that have an ambiguous value, and whose format the file does not settle."""
         marks = {mark for one in self.columns if not one.has_dates for mark in one.shown}
         return [one for one in self.columns if one.is_ambiguous or (one.pointed and not one.shown and marks != {"."})]
 
     def decided(self) -> dict[str, ValueFormat]:
-        """Return the format of each column, after `look`."""
+        """Return the format of each column. Call `look` first. Raises AmbiguousColumn."""
         self.refuse_ambiguous_points()
         self._refuse_points_with_semicolons()
         return self.given | {one.name: one.form()._replace(zone=self._zone) for one in self.columns}
 
     def pointed(self) -> list[ColumnDetector]:
-        """Return the columns with a value such as `1.250`, and none that shows their decimal mark."""
+        """Return the columns that have a value such as `1.250`, and no value that proves their decimal mark."""
         return [one for _, one in self._detectors if one.pointed and not one.shown and not one.is_ambiguous]
 
     def showing(self, mark: str) -> ColumnDetector | None:
-        """Return a column with a value that shows this decimal mark."""
+        """Return a column with a value that proves the decimal mark `mark`, or None."""
         return next((one for _, one in self._detectors if mark in one.shown), None)
 
     def refuse_ambiguous_points(self) -> None:
-        """Raise UnclearColumn if the point of `1.250` may separate thousands, because another column has `2,5`."""
+        """Raise AmbiguousColumn if one column has only values such as `1.250`, and another has a decimal comma."""
         column = next(iter(self.pointed()), None)
         other = self.showing(",") if column else None
         if column and other:
@@ -176,7 +179,7 @@ class FormatDetector:
             )
 
     def _refuse_points_with_semicolons(self) -> None:
-        # Spreadsheets write semicolons where the comma is the decimal mark.
+        # Spreadsheets separate cells with semicolons in locales that have a decimal comma, so `1.250` may mean 1250.
         column = next(iter(self.pointed()), None) if self._has_semicolons else None
         if column and not self.showing("."):
             raise AmbiguousColumn(
@@ -184,11 +187,11 @@ class FormatDetector:
             )
 
     def to_json(self, forms: Mapping[str, ValueFormat]) -> dict[str, list[str | None]]:
-        """Return what `of_file` has detected, as values of JSON."""
+        """Return the detected `forms` as JSON values, so that a later run can skip the detection."""
         return {look.name: [forms[look.name].decimal, forms[look.name].order] for _, look in self._detectors}
 
     def from_json(self, held: Mapping[str, Any]) -> dict[str, ValueFormat] | None:
-        """Undo `to_json`. Return None if the format of another column must be detected."""
+        """Restore the result of `to_json`. Return None if it lacks a column that needs detection."""
         if not all(look.name in held for _, look in self._detectors):
             return None
         return self.given | {
@@ -196,7 +199,10 @@ class FormatDetector:
         }
 
     def check(self, cells: Sequence[str]) -> None:
-        """Raise UnclearColumn if the rows of a stream so far leave the meaning of a point in doubt."""
+        """Examine the next row of a stream.
+
+        Raises AmbiguousColumn if a point in it or earlier may separate thousands.
+        """
         for at, look in self._detectors:
             if not look.has_dates and ("." in cells[at] or "," in cells[at]):
                 look.look([cells[at]])
@@ -205,24 +211,24 @@ class FormatDetector:
         self._refuse_points_with_semicolons()
 
     def checked(self, chunks: Chunks) -> Iterator[Any]:
-        """Yield the pieces of a stream, each after its `check`."""
+        """Pass on the chunks of a stream, and call `check` for each of their rows first."""
         for chunk in chunks:
             for cells in () if isinstance(chunk, BadRow) else chunk[1]:
                 self.check(cells)
             yield chunk
 
 
-# --- folder forms -----------------------------------------------------------------------------------------------------
-# Decide on the formats of numbers and dates in several files with the same format and separator.
+# --- formats in a folder ----------------------------------------------------------------------------------------------
+# Decide on the value formats of several files that have the same file format and separator.
 #
-# A file that shows its format keeps it. Any other file follows those that do, if they agree and if that
-# changes no value which the file has alone.
+# A file whose own values prove its format keeps that format. Any other file adopts the format of those files, provided
+# that they agree, and that none of its values then differs from what a load of that file alone would give.
 
 _ByFile = dict[str, ColumnDetector]
 
 
 def detect_folder_formats(files: Mapping[str, FormatDetector], note: Note) -> dict[str, Any]:
-    """Return the formats of each file, as `ColumnForms.to_json` does. Raises UnclearColumn."""
+    """Return the value formats by file name, each in the form of `FormatDetector.to_json`. Raises AmbiguousColumn."""
     clear = collections.defaultdict[tuple[str, str], _ByFile](dict)
     undecided = collections.defaultdict[tuple[str, str], _ByFile](dict)
     for name, file in files.items():
@@ -240,7 +246,7 @@ def detect_folder_formats(files: Mapping[str, FormatDetector], note: Note) -> di
 
 
 def _decide_by_other_columns(files: Mapping[str, FormatDetector]) -> None:
-    """Judge a `1.250` that its column has not explained in any file by the other columns of all files."""
+    """Settle values such as `1.250` by the decimal marks of other columns, if their own column proves none anywhere."""
     comma = next((name for name, file in files.items() if file.showing(",")), None)
     point = next(filter(None, (file.showing(".") for file in files.values())), None)
     for name, file in files.items():
@@ -253,7 +259,7 @@ def _decide_by_other_columns(files: Mapping[str, FormatDetector]) -> None:
 
 
 def differs_in_folder_error(column: str, files: Sequence[str], cause: str, advice: str) -> AmbiguousColumn:
-    """Return the error for a column that has other values if it follows other files."""
+    """Return the error for a column of `files` that would get other values in a folder load than when loaded alone."""
     more = f" (files with such values: {len(files):,})" if len(files) > 1 else ""
     return AmbiguousColumn(
         f"column {column!r} of {files[0]}{more} would be read differently in this folder than alone: {cause}. "
@@ -262,7 +268,10 @@ def differs_in_folder_error(column: str, files: Sequence[str], cause: str, advic
 
 
 def _kind(column: ColumnDetector) -> tuple[str, str]:
-    """Return what must be equal for columns to share a format. `03/25/2026` says nothing about `03.04.2026`."""
+    """Return the key by which columns of different files share a format: the name, and the separator within dates.
+
+    The separator counts because `03/25/2026` says nothing about the order in `03.04.2026`.
+    """
     return column.name, re.sub(r"\d", "", column.example)[:1] if column.has_dates else ""
 
 
@@ -280,7 +289,7 @@ def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note) -> None:
     if not undecided:
         return
 
-    # An ambiguous file has no values by itself, because its load is refused.
+    # A file that is ambiguous alone cannot be loaded alone, so the folder changes none of its values.
     if "," in witnesses and (changed := [name for name, column in undecided.items() if not column.is_ambiguous]):
         cause = f"its points may separate thousands, because {witnesses[',']} has a decimal comma"
         raise differs_in_folder_error(undecided[changed[0]].name, changed, cause, "pass decimal='comma'")
@@ -289,7 +298,7 @@ def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note) -> None:
         if not ambiguous:
             note(ambiguous_point_note(undecided[name]))
         return
-    # A point is a decimal mark also without a witness.
+    # A point is the decimal mark by default, so only ambiguous files need a warning about the adopted format.
     if ambiguous:
         more = f" (files with such values: {len(undecided):,})" if len(undecided) > 1 else ""
         text = (

@@ -40,7 +40,10 @@ _AFTER_POINT: Final = re.compile(r'\.\d{3}(?<!:\d\d\.\d{3})[-) ]*"')
 
 
 def _has_marked_number(line: str) -> bool:
-    """Tell whether a text has a decimal comma, or a mark that may separate thousands. Milliseconds do not count."""
+    """Return True if a JSON line has a string with a decimal comma, or with a point that may separate thousands.
+
+    The milliseconds of a time do not count.
+    """
     # Two patterns that each begin with a fixed character are much quicker than one for both.
     return bool(_AFTER_COMMA.search(line) or _AFTER_POINT.search(line))
 
@@ -52,7 +55,7 @@ def _ignored_note(names: Sequence[str], table: str) -> str:
 
 
 def _spellings_of(converter: RecordConverter[Any]) -> NameMatcher | None:
-    """Return None if a validator or the path of an alias may fill a field from members with other names."""
+    """Return the loose matcher of member names, or None if a validator or an alias path may read unknown members."""
     cls = converter.records.cls
     if converter.records.model is not None and (converter.may_reshape or code_gets_record(cls)):
         return None
@@ -64,11 +67,14 @@ def _spellings_of(converter: RecordConverter[Any]) -> NameMatcher | None:
 
 
 class ObjectReader(Generic[R]):
-    """Reads the objects of one file.
+    """Converts the JSON objects of one file to records.
 
-    Outside a load, `note` is told once of the members that match no field. `forms` returns the formats of the texts in
-    an object, by field. It is called only if a date or a number needs it, since it reads the whole file.
-    `constants` has the values of the fields that an object need not have, by name.
+    Args:
+        note: Receives one warning for each member that matches no field. A load reports these through its
+            `FieldMapping` instead.
+        forms: Takes the JSON of an object, and returns the value format of each field. It may scan the whole file, so
+            it is called only when a date or a number needs it.
+        constants: Values for fields that an object lacks, such as those from the names of partition folders.
     """
 
     def __init__(
@@ -101,10 +107,10 @@ class ObjectReader(Generic[R]):
         self._has_decimals = is_model and any(map(has_decimals, records.fields.values()))
         adds_zones = converter.form.zone is not None and datetime.datetime in classes
         self._needs_members = loses_digits or adds_zones
-        # pydantic reads the text 20260325 as seconds since 1970.
+        # pydantic reads the string "20260325" as seconds since 1970.
         dated = {*self._dates, *(alias for alias, name in self._aliases.items() if name in self._dates)}
         self._misread_dates = dated if is_model else set()
-        # The decoder of other classes refuses a text for an int or a float, so these are read by members anyway.
+        # Dataclasses and structs reject a string for an int or a float, so it reaches `_by_members` anyway.
         has_strict_decoder = records.kind in ("dataclass", "struct")
         self._may_have_comma = not has_strict_decoder or any(map(has_decimals, records.fields.values()))
         self._given: set[str] = set()
@@ -114,11 +120,14 @@ class ObjectReader(Generic[R]):
         self._last_fields: dict[str, Any] = {}
         self._last_nested: list[tuple[str, str]] = []
         self._plain: dict[tuple[str, ...], tuple[str, ...] | None] = {}
-        """Combinations of names that match the class, each with the names that its decoder needs instead."""
+        """Caches the tuples of member names that can be decoded directly.
+
+        The value has a struct's stored names, if they differ.
+        """
         self._dataclass_aliases = dataclass_aliases(records.cls)
         self._spellings = _spellings_of(converter)
         self._is_matched: dict[str, bool] = {}
-        """Whether another spelling stands for its field. That is the same in all objects of a file."""
+        """Whether each loosely spelled name was matched to a field. The decision holds for all objects of the file."""
         self._respelled = functools.lru_cache(_MAX_CACHED)(self._respell)
 
     def __call__(self, text: str) -> R:
@@ -146,7 +155,7 @@ class ObjectReader(Generic[R]):
         return self._decoded(text, names, members)
 
     def lacks_key(self, text: str, record: R) -> bool:
-        """Return True if the latest object has no key, so that its `record` has got the default."""
+        """Return True if the last converted object had no key, so that `record` has only the key's default."""
         if (
             self._field_mapping is None
             or self._converter.may_reshape
@@ -162,18 +171,23 @@ class ObjectReader(Generic[R]):
     def _decoded_extended(
         self, text: str, names: tuple[str, ...], written: Mapping[str, Any], plain: Mapping[str, Any]
     ) -> R:
-        """Like `_decoded`, for an object with wrappers. `plain` has its members without them."""
+        """Like `_decoded`, for an object with MongoDB's wrappers.
+
+        `written` has the members as they are in the file, and `plain` has them unwrapped.
+        """
         if self._extended.is_protobuf:
-            # A `Struct` field holds any JSON, so in the export of a table these objects are data.
+            # A protobuf `Struct` holds any JSON, so in our own exports these objects are data. Try that first.
             with contextlib.suppress(RowError):
                 return self._decoded(text, names, written)
         try:
             return self._decoded(self._join(plain).decode(), names, plain)
         except Exception as error:
-            # That a validator accepts a wrapper does not show that it understands one, so this form comes second.
+            # A raw validator may expect the wrappers, so try again with them. They come second, because a validator may
+            # accept a wrapper without understanding it.
             if not self._extended.has_raw_validators:
                 raise
-            # A validator may raise any error for the form that it does not expect. A RowError describes the row.
+            # A validator may raise anything for the form that it does not expect. If the first error is a RowError, it
+            # describes the row better than the second would.
             if not isinstance(error, RowError):
                 return self._decoded(text, names, written)
             with contextlib.suppress(Exception):
@@ -181,7 +195,10 @@ class ObjectReader(Generic[R]):
             raise
 
     def _decoded(self, text: str, names: tuple[str, ...], members: Mapping[str, Any]) -> R:
-        """Return the record of an object whose `names` are those that the class reads. Raises RowError."""
+        """Decode an object whose member names are already matched to the class. Raises RowError.
+
+        The class's own decoder is the fast path. Objects that it would reject or misread go to `_by_members`.
+        """
         if self._follows_rows:
             self._note_given(names, members)
         if names not in self._plain and not self._look(names):
@@ -202,7 +219,10 @@ class ObjectReader(Generic[R]):
         return record
 
     def _respell(self, names: tuple[str, ...]) -> tuple[str, ...]:
-        """Replace the names that only `spellings` can match. Raises InvalidArgument if a field then has two members."""
+        """Replace loosely spelled member names by field names.
+
+        Raises InvalidArgument if two members map to one field.
+        """
         plain = without_aliases(names, self._dataclass_aliases)
         if self._spellings is None:
             return plain
@@ -212,14 +232,17 @@ class ObjectReader(Generic[R]):
             self._keep_apart(self._spellings.beside_their_fields(fields))
             return plain
         refuse_duplicate_columns(names, columns)
-        # The suffix `:json` means nothing in the name of a member.
+        # The suffix `:json` is special only in CSV headers, so a member that has it is not matched.
         matched = {old: new for old, new in zip(fields, columns, strict=True) if new != old and AS_JSON not in old}
         matched = {old: new for old, new in matched.items() if self._is_matched.setdefault(old, True)}
         self._converter.note_respelled(list(matched), list(matched.values()))
         return tuple(matched.get(field, name) for name, field in zip(plain, fields, strict=True))
 
     def _keep_apart(self, fields: Mapping[str, str]) -> None:
-        """Note that some names are not their `fields`. Raises InvalidArgument if an earlier object had one for it."""
+        """Record that the names in `fields` are not spellings of the similar fields, which have their own members.
+
+        Raises InvalidArgument if an earlier object used one of these names for its field.
+        """
         for name, field in fields.items():
             if self._is_matched.setdefault(name, False):
                 refuse_duplicate_columns((name, field), (field, field))
@@ -236,12 +259,15 @@ class ObjectReader(Generic[R]):
         self._field_mapping.given = self._last_fields | nested if nested else self._last_fields
 
     def note_missing(self) -> None:
-        """Report the fields that no object had. Protobuf leaves defaults out, and a validator may fill any field."""
+        """Warn about the fields that no object provided.
+
+        Protobuf is exempt because its JSON omits defaults, and so are classes whose validators may fill any field.
+        """
         if self._given and self._records.kind != "protobuf" and not self._converter.may_reshape:
             self._converter.note_missing(self._given)
 
     def _needs_names(self, members: Mapping[str, Any]) -> bool:
-        """Tell whether a nested struct has the names of its fields, where the decoder needs the stored ones."""
+        """Return True if a nested struct is written with its field names, but msgspec expects its renamed ones."""
         for name, rename in self._converter.renamers.items():
             raw = members.get(name) or members.get(self._records.wire_names.get(name, name), b"")
             if rename(text := bytes(raw).decode()) != text:
@@ -249,13 +275,16 @@ class ObjectReader(Generic[R]):
         return False
 
     def _needs_comma(self, text: str) -> bool:
-        """Tell whether the decoder would take a point that separates thousands for a decimal mark."""
+        """Return True if an object has formatted numbers, and the file has decimal commas.
+
+        The decoder would misread such numbers.
+        """
         if not self._may_have_comma or not _has_marked_number(text):
             return False
         return any(form.decimal == "," for form in self._forms(text).values())
 
     def _refuse_nan(self, text: str) -> None:
-        """Raise RowError if an object is not JSON because of NaN or Infinity, which some programs write."""
+        """Raise RowError if an object contains NaN or Infinity, which some tools write although JSON forbids them."""
         try:
             row = json.loads(text)
         except (ValueError, RecursionError):
@@ -268,7 +297,10 @@ class ObjectReader(Generic[R]):
                 raise self._records.error(f"has {word}, which is not valid JSON: write null", name) from None
 
     def _look(self, names: tuple[str, ...]) -> bool:
-        """Tell whether the names match the class exactly, except for unknown ones."""
+        """Check a new combination of member names, and return True if the class's decoder can read it directly.
+
+        Unknown names are reported. Raises InvalidArgument if no name matches a field.
+        """
         records = self._records
         columns = match_names(names, tuple(records.fields))
         if self._field_mapping:
@@ -302,7 +334,7 @@ class ObjectReader(Generic[R]):
         return match_names([self._aliases.get(name, name) for name in names], tuple(fields))
 
     def texts_in(self, text: str) -> list[str]:
-        """Return the text of each field in an object. It is empty for other values, and in an invalid object."""
+        """Return the string value of each field in a JSON object, for format detection. Other values give ""."""
         try:
             row = read_json(text)
             names = self._respelled(tuple(row)) if type(row) is dict else ()
@@ -312,7 +344,10 @@ class ObjectReader(Generic[R]):
         return [one if type(one) is str else "" for one in map(members.get, self._records.fields)]
 
     def _by_members(self, text: str, first: RowError | None = None) -> R:
-        """Convert the members one by one. If that finds no other error, raise `first`."""
+        """Convert an object member by member, like the cells of CSV. This is the lenient, slow path.
+
+        `first` is the error of the fast path, if any. It is preferred for invalid JSON and for a forbidden null.
+        """
         try:
             row = read_json(text)
         except ValueError as error:
@@ -324,7 +359,7 @@ class ObjectReader(Generic[R]):
             cells[EXTRAS + AS_JSON] = json_text(extras)
         has_order = any(orders_of(cells[name]) for name in self._dates if name in cells)
         forms = self._forms(text) if has_order or _has_marked_number(text) else {}
-        # The numbers of JSON have a decimal point, whatever the texts have.
+        # JSON numbers always have a decimal point, so the detected formats apply only to strings.
         forms = {name: form for name, form in forms.items() if type(members.get(name)) is str}
         return self._converter.columns(tuple(cells), forms).one(list(cells.values()))
 

@@ -1,8 +1,7 @@
-"""Match columns such as `Date added`, `orderID` or `_id` to their fields. No I/O.
+"""Match loosely spelled columns, such as `Date added`, `orderID` or `_id`, to their fields. No I/O.
 
-This is the second step, after names and aliases have been matched. It only acts on a source that lacks a required
-field, or of which the load would otherwise leave out a column. A match is a guess, so it does not override a name in
-`drop_columns`.
+This runs after exact names and aliases have been matched, and only if a required field is still missing or a column
+would be dropped. A loose match is a guess, so it never overrides a name in `drop_columns`.
 """
 
 from __future__ import annotations
@@ -15,16 +14,18 @@ from pytikv.introspection.libraries import is_pydantic_dataclass, pydantic_field
 from pytikv.model.records.hints import input_names
 
 AS_JSON: Final = ":json"
-"""Ends the name of a column whose cells are JSON."""
+"""The suffix of a column name that says that its cells are JSON."""
 GIVE_ALIAS: Final = "give its field an alias in pydantic"
-"""The advice for a column that matches no field. In msgspec, an alias would also change the name in stored rows."""
+"""The advice for a column that matches no field. It names pydantic, because msgspec's aliases change stored rows."""
 
 
 class NameMatcher:
-    """The other spellings of the fields of one load.
+    """Matches column names to fields by their letters and digits alone.
 
-    `keeps_any` says that the class takes columns that match no field. `may_drop` tells whether the load may leave out a
-    column, and `is_listed` whether the caller has named it as one to drop.
+    Args:
+        keeps_any: Whether columns that match no field are acceptable, so that only missing fields need matching.
+        may_drop: Returns True if the load may ignore a column.
+        is_listed: Returns True if the user has listed a column explicitly in `drop_columns`.
     """
 
     def __init__(
@@ -47,7 +48,7 @@ class NameMatcher:
                 self._fields.setdefault(letters, set()).add(field)
 
     def columns(self, columns: Sequence[str]) -> tuple[str, ...]:
-        """Return the columns with the names of their fields. Two columns of one field get the same name."""
+        """Replace loosely spelled `columns` by field names. Two columns for one field get the same name."""
         if not self._needs_matching(columns):
             return tuple(columns)
         taken = {name.removesuffix(AS_JSON): name for name in columns if name in self._known}
@@ -55,7 +56,7 @@ class NameMatcher:
         found = []
         for name in columns:
             field = self._field_of(name)
-            # A column that may be dropped does not compete with the field's own column.
+            # If the field also has an exact column, drop this one where that is allowed, and avoid a duplicate.
             if field is None or (field in exact and self._may_drop(name)):
                 found.append(name)
             else:
@@ -64,7 +65,7 @@ class NameMatcher:
         return tuple(found)
 
     def beside_their_fields(self, columns: Sequence[str]) -> dict[str, str]:
-        """Return the columns that spell a field which has its own column too, each with that field."""
+        """Map each loosely spelled column to its field, but only if that field also has an exactly named column."""
         given = set(columns)
         return {name: field for name in columns if (field := self._field_of(name)) and field in given}
 
@@ -84,14 +85,14 @@ class NameMatcher:
 
 
 def dataclass_aliases(cls: Any) -> dict[str, str]:
-    """Return the fields of a pydantic dataclass by their aliases. Its decoder knows only the names of the fields."""
+    """Map the aliases of a pydantic dataclass to its field names, which are all that its decoder knows."""
     if not is_pydantic_dataclass(cls):
         return {}
     return {alias: name for alias, name in input_names(cls).items() if name and alias not in pydantic_fields(cls)}
 
 
 def without_aliases(names: Sequence[str], aliases: Mapping[str, str]) -> tuple[str, ...]:
-    """Replace the first alias of each field that does not appear under its own name."""
+    """Replace aliases in `names` by their field names. An alias stays if its field is already present."""
     found, taken = list(names), set(names)
     for at, name in enumerate(names):
         if name in aliases and aliases[name] not in taken:

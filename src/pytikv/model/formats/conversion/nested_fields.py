@@ -1,6 +1,7 @@
-"""The members of a JSON value that the decoder of its type would drop: find them, or rename them. No I/O.
+"""Find or rename the nested JSON members that the decoder of a type would silently drop. No I/O.
 
-An export without the module has the names of the fields. msgspec would drop these if a nested struct renames them.
+A load must not lose data, so it looks for members that no nested class has. Renaming is needed for exports that were
+made without `--tables`. They contain field names, but msgspec reads a nested struct only by its renamed (stored) names.
 """
 
 from __future__ import annotations
@@ -34,22 +35,25 @@ from pytikv.model.records.pydantic_schemas import code_gets_field, code_gets_rec
 
 
 def unknown_members(hints: Sequence[Any], value: Any) -> Iterator[str]:
-    """Yield the names, at any depth, that none of the types has."""
+    """Yield the member names in a JSON value, at any depth, that none of the types in `hints` has."""
     return TypeNames(hints).unknown(value)
 
 
 def renamer(hint: Any) -> Callable[[str], str] | None:
-    """Return a function that renames the members in the JSON of a type, or None if no struct needs it."""
+    """Return a function that replaces field names by stored names in the JSON for `hint`.
+
+    Return None if the type contains no struct with renamed fields.
+    """
     names = {name for arm in reachable(hint) for name in wire_names_of(class_of(arm))}
     if not names:
         return None
-    # Most files have the stored names, and a search is much quicker than a walk.
+    # Most files already have the stored names, and a regex search is much faster than parsing.
     pattern = re.compile(f'"(?:{"|".join(names)})"')
     return lambda text: _renamed([hint], text.strip().encode()).decode() if pattern.search(text) else text
 
 
 def _renamed(hints: Sequence[Any], whole: bytes) -> bytes:
-    """Return JSON in which all other values keep their text, so that no number is rounded."""
+    """Replace field names by stored names in the JSON `whole`. Values are copied verbatim, so no number is rounded."""
     import msgspec
 
     def rename(inner: Sequence[Any], raw: Any) -> Any:
@@ -73,7 +77,7 @@ def _renamed(hints: Sequence[Any], whole: bytes) -> bytes:
 
 
 def _place(arm: Any, name: str, members: Mapping[str, Any]) -> tuple[str, Any] | None:
-    """Return the stored name and the type of a member, if one alternative has it."""
+    """Return the stored name and the type of the member `name` in a union arm, or None if the arm does not have it."""
     cls, hints, stored = class_of(arm), member_hints(arm), wire_names_of(class_of(arm))
     config = getattr(cls, "__struct_config__", None)
     if config is not None and config.tag_field in members and not _has_tag(members[config.tag_field], config.tag):
@@ -93,7 +97,7 @@ def _has_tag(raw: Any, tag: object) -> bool:
 
 
 # --- known names ------------------------------------------------------------------------------------------------------
-# The names that the decoder of a type reads within a value. It drops all others.
+# Find the member names that the decoder of a type does not read, and would drop.
 
 _ARRAYS: Final = (list, tuple, deque)
 _SCALARS: Final = frozenset((str, int, float, bool, type(None)))
@@ -101,7 +105,7 @@ _MAX_CACHED: Final = 1000
 
 
 class KnownNames(Protocol):
-    """The names of one type."""
+    """Knows which member names the decoder of one type reads."""
 
     def unknown(self, value: Any) -> Iterator[str]:
         """Yield the names in a value, at any depth, that the decoder would drop."""
@@ -109,9 +113,10 @@ class KnownNames(Protocol):
 
 
 class TypeNames:
-    """The names that any of some types has. Those of its parts are found on demand, since a type may contain itself.
+    """Implements `KnownNames` for Python types. A name is known if any of `hints` has it.
 
-    `dataclass_aliases`: whether the decoder reads the aliases of pydantic's dataclasses, as only that of a model does.
+    Nested types are resolved lazily, because a type may be recursive. `dataclass_aliases` says whether the aliases of
+    pydantic dataclasses are known, which is true only within a pydantic model.
     """
 
     def __init__(self, hints: Sequence[Any], *, dataclass_aliases: bool = True) -> None:
@@ -123,7 +128,7 @@ class TypeNames:
         self._is_map = not any(map(member_hints, self._objects))
         self._members: dict[str, TypeNames | None] = {}
         self._flat: set[str] = set()
-        """The fields met so far that cannot contain records."""
+        """The member names seen so far that are fields and cannot contain nested records."""
 
     def unknown(self, value: Any) -> Iterator[str]:
         # Most objects are flat and have only names that were seen before.
@@ -145,7 +150,7 @@ class TypeNames:
         return self._names_of(item_hints(self._options))
 
     def _member(self, name: str) -> TypeNames | None:
-        # All values of a map have one type.
+        # All values of a map have the same type, so one cache entry serves all its keys.
         if self._is_map:
             name = ""
         if name not in self._members:
@@ -158,7 +163,7 @@ class TypeNames:
         return self._members[name]
 
     def _misses(self, arm: Any, name: str) -> bool:
-        """Tell whether a name is an alias that the decoder does not read."""
+        """Return True if `name` is an alias in a pydantic dataclass, and the decoder does not read such aliases."""
         cls = class_of(arm)
         if self._dataclass_aliases or not is_pydantic_dataclass(cls):
             return False
@@ -166,7 +171,7 @@ class TypeNames:
 
 
 class MessageNames:
-    """The names in the JSON of a protobuf message, by its descriptor."""
+    """Implements `KnownNames` for a protobuf message, given its descriptor."""
 
     def __init__(self, message: Any) -> None:
         self._message = message
@@ -197,12 +202,12 @@ class MessageNames:
 
 
 def item_hints(options: Sequence[Any]) -> list[Any]:
-    """Return the types that the items of an array may have."""
+    """Return the types that the items of a JSON array may have, given the union arms of its declared type."""
     return [hint for arm in options for hint in (*typing.get_args(arm), *member_hints(arm).values())]
 
 
 def _may_take_any(arm: Any) -> bool:
-    """Tell whether a type keeps other members than its fields, or has code that may read them."""
+    """Return True if a type keeps unknown members, or has a validator that may read them."""
     cls: Any = class_of(arm)
     if cls is None or (settings_of(typing.get_origin(arm) or arm) or {}).get("extra") == "allow":
         return True
@@ -210,7 +215,7 @@ def _may_take_any(arm: Any) -> bool:
 
 
 def _hints_of(arm: Any, name: str) -> Sequence[Any]:
-    """Return the type that one alternative has for a member, if it has one."""
+    """Return the type of the member `name` in a union arm, as a list of one. It is empty if the member is unknown."""
     cls, members = class_of(arm), member_hints(arm)
     if not members:
         return typing.get_args(arm)[-1:] or [Any]
@@ -228,7 +233,7 @@ def _hints_of(arm: Any, name: str) -> Sequence[Any]:
 def _pydantic_hints(cls: Any, members: Mapping[str, Any], name: str) -> Sequence[Any]:
     field = input_names(cls).get(name)
     if field is None:
-        # A dump has the computed fields too.
+        # `model_dump` writes computed fields too, and dropping them loses nothing.
         return [Any] if name in pydantic_decorators(cls).computed_fields else []
     if field not in members or code_gets_field(cls, field):
         return [Any]
@@ -236,11 +241,14 @@ def _pydantic_hints(cls: Any, members: Mapping[str, Any], name: str) -> Sequence
 
 
 # --- nested names -----------------------------------------------------------------------------------------------------
-# Report the names that a load drops within its fields. The readers of all sources show their values here.
+# Report the nested members that a load would drop. The readers of all sources pass their values through here.
 
 
 class NestedNames:
-    """Looks into the fields of one load that may hold records. `TextRows` has `renamers` and `json_of`."""
+    """Reports unknown members within nested records to the load's `FieldMapping`.
+
+    `renamers` and `json_of` are the attributes of `RecordConverter` with these names.
+    """
 
     def __init__(
         self, field_mapping: FieldMapping, renamers: Mapping[str, Callable[[str], str]], json_of: Callable[[Any], str]
@@ -252,7 +260,7 @@ class NestedNames:
         self._json_of = json_of
         self._decode = msgspec.json.decode
         self.known = _known_names(field_mapping.records)
-        """The fields to look into."""
+        """The known names of each field that may contain nested records."""
         names = {
             **field_mapping.renamed,
             **aliases_of(field_mapping.records.cls),
@@ -263,22 +271,22 @@ class NestedNames:
         self._fields = {name: field for name, field in names.items() if field in self.known}
 
     def in_mapping(self, row: Mapping[str, Any]) -> None:
-        """Look into the values of a row."""
+        """Report the unknown nested members in a row of Python values."""
         for name, field in self._fields.items():
             self._in_value(field, row.get(name))
 
     def in_object(self, members: Mapping[str, Any]) -> None:
-        """Look into a row whose members are the bytes of their JSON."""
+        """Report the unknown nested members in a row whose values are raw JSON."""
         for name, field in self._fields.items():
             if name in members:
                 self._in_json(field, bytes(members[name]).decode())
 
     def in_cell(self, field: str, cell: object) -> None:
-        """Look into a text or a typed cell of one of the `known` fields."""
+        """Report the unknown nested members in one cell of `field`, which must be in `known`."""
         if isinstance(cell, str):
             self._in_json(field, cell)
         elif field in self._renamers:
-            # A typed cell is read like its JSON.
+            # A typed cell is converted through JSON, so check it in that form, after renaming.
             with contextlib.suppress(ValueError, TypeError):
                 self._in_json(field, self._json_of(cell))
         else:
@@ -291,7 +299,7 @@ class NestedNames:
         try:
             value = self._decode(rename(str(text)))
         except (ValueError, RecursionError):
-            # The field also takes texts that are not JSON.
+            # The cell is not JSON. The field's parser decides whether it is valid.
             return
         self._in_value(field, value)
 

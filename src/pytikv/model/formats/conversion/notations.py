@@ -1,7 +1,7 @@
-"""Parse numbers, dates and booleans as people and other programs write them.
+"""Parse numbers, dates and booleans in the notations that people and other tools use. No I/O.
 
-`1.234` and `03/04/2026` are ambiguous. `column_forms` looks at all values of a column and finds the one format that
-fits them all, or reports that it is ambiguous. No I/O. Invalid text raises ValueError that names the accepted formats.
+`1.234` and `03/04/2026` are ambiguous, so the parsers take a `ValueFormat`. `format_detection` finds it from all values
+of a column. An invalid string raises ValueError, whose message names the accepted notations.
 """
 
 from __future__ import annotations
@@ -19,9 +19,12 @@ DateOrder = Literal["dmy", "mdy"]
 
 
 class ValueFormat(NamedTuple):
-    """The number and date format of a column. None: accept only unambiguous values.
+    """How the numbers and dates of a column are written.
 
-    `zone`: the time zone of times that name none. None: they have no time zone.
+    Attributes:
+        decimal: The decimal mark. If None, only unambiguous numbers are accepted.
+        order: The order of day and month. If None, only unambiguous dates are accepted.
+        zone: The time zone for datetimes that have none. If None, they stay naive.
     """
 
     decimal: DecimalMark | None = None
@@ -33,7 +36,7 @@ UNKNOWN_FORMAT: Final = ValueFormat()
 
 
 def _plain(text: str) -> str:
-    """Strip a text, and replace full-width letters, digits and signs by ASCII. `10³` does not become `103`."""
+    """Strip a string, and replace full-width characters by ASCII. Superscripts stay, so `10³` does not become `103`."""
     if text.isascii() or "No" in map(unicodedata.category, text):
         return text.strip()
     return unicodedata.normalize("NFKC", text).strip()
@@ -46,7 +49,7 @@ _BOOLEANS: Final = {
     **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
 }
 TRUTH: Final = {form(text): value for text, value in _BOOLEANS.items() for form in (str.lower, str.title, str.upper)}
-"""The booleans in their usual spellings."""
+"""Maps the common spellings of booleans to their values, for fast lookup without normalizing."""
 
 
 def read_bool(text: str) -> bool:
@@ -67,7 +70,10 @@ _NEGATIVE: Final = re.compile(r"\((\d[^()+-]*)\)|(\d[^()+-]*)-")
 _CUT: Final = re.compile(r"[+-]?\d([.,]\d+)?[eE]\+?\d+")
 
 STRICT_CONTEXT: Final = decimal.Context(traps=[decimal.InvalidOperation])
-"""In the program's own context, a text that is no number may become NaN. The constructor ignores its precision."""
+"""A context in which invalid strings raise. The application's own context might turn them into NaN.
+
+Its precision does not matter, because the Decimal constructor ignores it.
+"""
 
 WHICH_MARK: Final = "the separator may mean thousands or a fraction: pass decimal='point' or decimal='comma'"
 _NUMBER_FORMS: Final = {
@@ -78,7 +84,7 @@ _NUMBER_FORMS: Final = {
 
 
 def _with_sign(text: str) -> str:
-    """Return the text of a number with a minus sign in front, also for accountants' `(5.00)` and `5.00-`."""
+    """Rewrite the negative notations `(5.00)`, `5.00-` and Unicode's minus sign with a leading `-`."""
     text = _plain(text).replace("\u2212", "-")
     match = _NEGATIVE.fullmatch(text) if text.endswith((")", "-")) else None
     return f"-{match[1] or match[2]}" if match else text
@@ -136,7 +142,7 @@ def read_int(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> int:
 
 
 def _with_all_digits(text: str) -> int:
-    """Parse a whole number with an exponent, if the text has each of its digits."""
+    """Parse an integer in scientific notation. Raises ValueError if trailing digits were cut off, as in `1.2E+15`."""
     mantissa, _, exponent = text.lower().partition("e")
     first, _, rest = mantissa.replace(",", ".").partition(".")
     places = int(exponent)
@@ -148,7 +154,7 @@ def _with_all_digits(text: str) -> int:
 
 
 def read_float(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> float:
-    """Parse a number with a fraction."""
+    """Parse a float, which may have thousands separators or a decimal comma."""
     if form.decimal != "," and text.isascii() and text.replace(".", "", 1).isdigit():
         return float(text)
     number = read_number(text, form)
@@ -159,7 +165,7 @@ def read_float(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> float:
 
 
 def read_decimal(text: str, form: ValueFormat) -> decimal.Decimal:
-    """Parse a number with all its digits."""
+    """Parse a Decimal without rounding. It may have thousands separators or a decimal comma."""
     try:
         return decimal.Decimal(read_number(text, form), STRICT_CONTEXT)
     except decimal.InvalidOperation:
@@ -186,7 +192,10 @@ WHICH_ORDER: Final = "day and month may be in either order: pass date_format='DD
 
 
 def for_one_value(message: str) -> str:
-    """Return an error's message for a value that is not in a file, so that no option can settle its format."""
+    """Adapt an error message about an ambiguous number or date for a single value, such as a command-line argument.
+
+    The advice to pass an option of the load is replaced by advice on how to write the value.
+    """
     advice = {WHICH_ORDER: "write the date as 2026-03-25", WHICH_MARK: "write the number as 1234 or 1234.5"}
     if message in advice:
         return f"{message.partition(':')[0]}: {advice[message]}"
@@ -208,7 +217,7 @@ def orders_of(text: str) -> set[DateOrder]:
 
 
 def read_date(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> datetime.date:
-    """Parse a date. It may be followed by midnight."""
+    """Parse a date. A time after it is accepted only if it is midnight."""
     moment = _read_moment(text, form)
     if moment.time() != datetime.time():
         raise ValueError("it has a time, but the field contains dates")
@@ -221,7 +230,7 @@ def read_datetime(text: str, form: ValueFormat = UNKNOWN_FORMAT) -> datetime.dat
 
 
 def in_zone(moment: datetime.datetime, zone: datetime.tzinfo | None) -> datetime.datetime:
-    """Add a time zone, unless there is one. Raises ValueError if the clocks were turned at that time."""
+    """Give a naive datetime the time zone `zone`. Raises ValueError if a clock change skips or repeats that time."""
     if zone is None or moment.tzinfo is not None:
         return _with_storable_offset(moment)
     before, after = (moment.replace(tzinfo=zone, fold=fold) for fold in (0, 1))
@@ -237,12 +246,12 @@ def in_zone(moment: datetime.datetime, zone: datetime.tzinfo | None) -> datetime
 def _with_storable_offset(moment: datetime.datetime) -> datetime.datetime:
     """Return the same instant with an offset of whole minutes, which is all that JSON can store.
 
-    Before a place had standard time, its zone has seconds, as in PostgreSQL's `1900-01-01 00:00:00+00:19:32`.
+    Historical offsets can have seconds, as in PostgreSQL's `1900-01-01 00:00:00+00:19:32`.
     """
     offset = moment.utcoffset()
     if offset is None or not offset.seconds % 60:
         return moment
-    # Rounding up keeps the first day of the year 1 within the range.
+    # Round up, because rounding down could move the first day of year 1 out of datetime's range.
     rest = -offset % _MINUTE
     return (moment + rest).replace(tzinfo=datetime.timezone(offset + rest))
 

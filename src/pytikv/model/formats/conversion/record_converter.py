@@ -1,16 +1,17 @@
 """Convert records to JSON objects and CSV cells, and back. No I/O.
 
-JSON: an object by field name, with values as the codec JSON stores them (times ISO 8601, UUIDs and Decimals text, bytes
-base64). NaN and infinite numbers are texts. Protobuf messages use protobuf's JSON format with the original field names.
+In JSON, a record is an object with its field names. Values are written as the JSON codec stores them: times in ISO
+8601, UUIDs and Decimals as strings, and bytes in base64. NaN and infinite numbers are strings. Protobuf messages use
+protobuf's JSON format with the original field names.
 
-CSV: one cell per field, see `text_values`. An empty cell, `NULL` or `\\N` means None, or only the text `null` if it is
-given. Quoted, all of these are text. If a field cannot be None, they mean its default, but a `str` keeps them unless
-they are `null`. In a column named `field:json`, every cell is JSON. It is written for fields whose plain text would be
-ambiguous, and read for any field. The members of `model_extra:json` fill the fields that have no column.
+In CSV, each field has one cell; see `text_values`. An unquoted null marker means None. If the field cannot be None, the
+marker means the field's default, except that a `str` field takes a default marker as its value. In a column named
+`field:json`, every cell is JSON. Such a column is written for a field whose plain text would be ambiguous, and is
+accepted for any field. The members of `model_extra:json` fill the fields that have no column.
 
-Values are converted to the declared types. Names may be aliases, or differ from the fields in case; `spellings` may
-match further ones. Unknown names are ignored and reported to `note`. Missing fields get their defaults. A value that
-does not fit raises RowError with the name of its field.
+On input, values are converted to the declared types. Names may be aliases or differ in case, and `name_matching` may
+match further spellings. Unknown names are reported to the load's `FieldMapping`. Missing fields get their defaults. An
+invalid value raises RowError with the name of its field.
 """
 
 from __future__ import annotations
@@ -71,10 +72,12 @@ _EXTRAS_FIELD: Final = Field(EXTRAS, Any, None, dict)
 
 
 class RecordConverter(Generic[R]):
-    """Converts the records of one class. Thread-safe, except for the readers of a file.
+    r"""Converts the records of one class to and from JSON and CSV. Thread-safe, unlike the readers that it returns.
 
-    `null` is the text for None. By default an empty cell, `NULL` and `\\N` are read as None, and None is written empty.
-    `form` is the format of numbers and dates that the caller has `given`, if any. A load passes its `release`.
+    Args:
+        null: The null marker. By default, None is written as an empty cell, and `NULL` and `\\N` are read as None too.
+        form: The value format that the user has specified. It is kept in the attribute `given`.
+        field_mapping: The state of a load, which is told of unknown and missing columns.
     """
 
     def __init__(
@@ -96,11 +99,11 @@ class RecordConverter(Generic[R]):
         self.fields = tuple(records.fields)
         self._derived = {name for name, one in records.fields.items() if not one.is_argument and one.default is None}
         self.given = form
-        # Numbers in JSON have a decimal point, whatever the caller has said about texts.
+        # The user's decimal mark applies only to strings. JSON numbers always have a decimal point.
         self.form = form._replace(decimal=None)
         self.field_mapping = field_mapping
         self.note: Note = field_mapping.note if field_mapping else lambda text: None
-        """Receives remarks about how a source is read."""
+        """Receives warnings about how the source is read."""
         self._plain = Plain("json", records.cls)
         self.raw_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
         self._unset, self._encode_error = msgspec.UNSET, msgspec.EncodeError
@@ -117,7 +120,10 @@ class RecordConverter(Generic[R]):
         self.header = (*names, EXTRAS + AS_JSON) if records.has_extras else tuple(names)
         self.renamers = {name: found for name, field in records.fields.items() if (found := renamer(field.hint))}
         self.nested: NestedNames | None = None
-        """Reports the names within fields that a load drops. None if there can be none."""
+        """Reports the nested members that a load would drop.
+
+        None outside of loads, or if no field has nested records.
+        """
         if field_mapping and (nested := NestedNames(field_mapping, self.renamers, self.json_of)).known:
             self.nested = nested
         self._aware = {name for name, one in records.fields.items() if form.zone and has_aware_times(one.hint)}
@@ -135,7 +141,7 @@ class RecordConverter(Generic[R]):
 
     @cached_property
     def wanted(self) -> ExpectedColumns:
-        """The possible and the required columns of a file."""
+        """The columns that a file may have and must have for this class."""
         fields = self.records.fields
         required = [name for name, field in fields.items() if field.is_required and name not in self.ambiguous]
         aliases = [pair for pair in aliases_of(self.records.cls).items() if pair[0] not in fields]
@@ -147,7 +153,10 @@ class RecordConverter(Generic[R]):
         return wanted._replace(respell=self.spellings(wanted).columns)
 
     def spellings(self, wanted: ExpectedColumns, *, keeps_any: bool = False) -> NameMatcher:
-        """Return the other spellings of the `wanted` columns. `keeps_any`: the class takes names that are no fields."""
+        """Return the matcher for loose spellings of the `wanted` columns.
+
+        `keeps_any` says that unknown names are kept.
+        """
         field_mapping = self.field_mapping
         required = [name for name, field in self.records.fields.items() if field.is_required]
         return NameMatcher(
@@ -170,7 +179,7 @@ class RecordConverter(Generic[R]):
         return lambda line: validate(decode(line))
 
     def from_json(self, line: str | bytes) -> R:
-        """Return the record of a JSON object. A struct needs its stored names. Raises RowError."""
+        """Decode a JSON object to a record. A struct must be written with its stored names. Raises RowError."""
         try:
             return self._from_json(line)
         except (ValueError, TypeError, LookupError, RecursionError) as error:
@@ -180,7 +189,7 @@ class RecordConverter(Generic[R]):
         """Return the record of a mapping by field name. Values may be in their JSON form. Raises RowError."""
         if self.field_mapping and not self.field_mapping.names.isdisjoint(row):
             row = self.field_mapping.members(row)
-        # msgspec would ask for a field with `init=False`, which the class sets itself.
+        # msgspec would require a value for a field with `init=False`, although the class computes it.
         if self._derived and not self._derived.issubset(row):
             return self._make({name: self._converted(name, row[name]) for name in self.fields if name in row})
         try:
@@ -207,11 +216,11 @@ class RecordConverter(Generic[R]):
     def columns(
         self, names: Sequence[str], forms: Mapping[str, ValueFormat] | None = None, *, key: Sequence[str] | None = None
     ) -> RowReader[R]:
-        """Return a reader for rows with these columns.
+        """Return a reader that converts rows with the columns `names` to records.
 
-        `forms`: the number and date formats of columns. `key`: a row in which these are all empty is `Keyless`; by
-        default they are the whole key. Raises InvalidArgument if a required column is missing or no column matches a
-        field.
+        `forms` has the value formats of the columns. A row whose `key` fields are all empty becomes `Keyless`; by
+        default these are the fields that identify a row. Raises InvalidArgument if a required column is missing, or if
+        no column matches a field.
         """
         taken = []
         for at, name in enumerate(names):
@@ -225,7 +234,7 @@ class RecordConverter(Generic[R]):
         if missing or not taken:
             need = f"the column {missing[0]!r}" if missing else f"one of the columns {join_names(self.fields)}"
             advice = f"rename the column, or {GIVE_ALIAS}"
-            # A line with the name of a field is a header, and `columns` would load it as a row.
+            # Suggest `columns` only if no name matches. Otherwise the line is a header, and would be loaded as a row.
             if not taken:
                 advice += ". Only if the file has no header, pass columns=... with their names"
             shown_names = join_names(list(filter(None, names)))
@@ -242,9 +251,9 @@ class RecordConverter(Generic[R]):
         return ProvidedFieldTracker(self.field_mapping, columns, self.nulls)
 
     def note_respelled(self, names: Sequence[str], columns: Sequence[str]) -> None:
-        """Tell `note` of each name that only `spellings` has matched to its column, because that is a guess.
+        """Warn about each of `names` that was matched to its entry of `columns` only loosely, because that is a guess.
 
-        Raises InvalidArgument if a name in `drop_columns` fills a field.
+        Raises InvalidArgument if a name in `drop_columns` was matched to a field.
         """
         if self.field_mapping:
             self.field_mapping.refuse_loading_dropped(names, columns)
@@ -253,12 +262,12 @@ class RecordConverter(Generic[R]):
                 self.note(f"{name!r} is read as the field {column.removesuffix(AS_JSON)!r}")
 
     def note_ignored(self, columns: Sequence[str]) -> None:
-        """Tell the load of the columns that are no fields."""
+        """Report to the `FieldMapping` those of `columns` that match no field."""
         known = set(self.wanted.known)
         self.note_dropped(name for name in columns if name not in known)
 
     def noting_ignored(self, columns: Sequence[str], chunks: Iterator[Chunk | BadRow]) -> Iterator[Chunk | BadRow]:
-        """Like `note_ignored`, for a file or sheet. A column without a name is only dropped if it has a value."""
+        """Like `note_ignored`, and pass on the chunks. A column without a name is reported only if it has a value."""
         unnamed = [at for at, name in enumerate(columns) if not name]
         self.note_ignored(list(filter(None, columns)))
         return self._noting_values(unnamed, chunks) if unnamed else chunks
@@ -271,17 +280,17 @@ class RecordConverter(Generic[R]):
             yield chunk
 
     def note_dropped(self, names: Iterable[str]) -> None:
-        """Tell the load of columns or members that are no fields."""
+        """Report to the `FieldMapping`, if there is one, that `names` match no field."""
         if self.field_mapping:
             self.field_mapping.note_dropped(names)
 
     def note_missing(self, columns: Collection[str]) -> None:
-        """Tell the load of the fields that have no column, unless the column `model_extra:json` may fill them."""
+        """Warn about the fields that are not among `columns`, unless the column `model_extra:json` may fill them."""
         if self.field_mapping and EXTRAS + AS_JSON not in columns:
             self.field_mapping.note_missing([name.removesuffix(AS_JSON) for name in columns])
 
     def value(self, name: str, text: str) -> Any:
-        """Convert the text of a field, as in CSV. Raises RowError."""
+        """Parse `text` as a value of the field `name`, as if it were a CSV cell. Raises RowError."""
         if self.records.part(name) is None:
             raise self.records.no_field(name)
         cells = self._any_form.get(name) or self.cells(name, self.form)
@@ -294,12 +303,16 @@ class RecordConverter(Generic[R]):
         return None if value is DEFAULT else value
 
     def compared(self, name: str, text: str) -> Any:
-        """Like `value`, for a condition, which no validation of a record follows. Raises RowError."""
+        """Parse `text` as a value to compare the field `name` with in a query. Raises RowError.
+
+        `value` leaves some conversions to pydantic's validation of the record. A query has no record, so they are done
+        here.
+        """
         value, field = self.value(name, text), self.records.part(name)
         assert field is not None
         if self._model is None or str in (field.classes or (str,)) or plain_reader(field, self.form):
             return value
-        # The condition itself refuses a value of another type.
+        # If the conversion fails, return the raw value. The query condition then reports the wrong type.
         with contextlib.suppress(ValueError, TypeError):
             if name in self.records.fields:
                 return self._model.read_field(name, value, is_json=True)
@@ -307,7 +320,7 @@ class RecordConverter(Generic[R]):
         return value
 
     def element(self, name: str, text: str) -> Any:
-        """Convert the text of one element of a field that holds a collection. Raises RowError."""
+        """Parse `text` as one item of the collection field `name`. Raises RowError."""
         inner = [typing.get_args(arm) for arm in arms(self.records.fields[name].hint)]
         hint = next((one[0] for one in inner if one), str)
         try:
@@ -326,7 +339,10 @@ class RecordConverter(Generic[R]):
             raise self._refused(error) from None
 
     def _extra_values(self, members: dict[str, Any]) -> dict[str, Any]:
-        """Convert the members of the column `model_extra:json`. Those of a newer release have their stored names."""
+        """Convert the members of the column `model_extra:json` to field values.
+
+        An export puts the fields that its class did not know there, under their stored names.
+        """
         records = self.records
         values: dict[str, Any] = {}
         by_stored_name: dict[str, str] = {stored: name for name, stored in records.wire_names.items()}
@@ -364,7 +380,7 @@ class RecordConverter(Generic[R]):
     # --- single fields ------------------------------------------------------------------------------------------------
 
     def cells(self, name: str, form: ValueFormat) -> CellParser:
-        """Return the reader of a field's texts."""
+        """Return the parser for the string cells of the field `name`, in the value format `form`."""
         field = self.records.part(name)
         assert field is not None
         if form.zone is not None and is_naive(field.hint):
@@ -423,7 +439,10 @@ class RecordConverter(Generic[R]):
             raise ValueError(f"{error}; write a duration as PT1H30M or P21D, or as a number of seconds") from None
 
     def json_reader(self, field: Field) -> Reader:
-        """Return a function that reads the JSON of a field. pydantic converts the value later."""
+        """Return a function that parses the JSON of a field.
+
+        For a pydantic model, validation converts the value later.
+        """
         if self._model is not None:
             return _json_parser(field)
         if self.records.kind == "protobuf":
@@ -443,7 +462,7 @@ class RecordConverter(Generic[R]):
             (field, self._in_zone(field, self._json_readers[name])) for name, field in self.records.fields.items()
         ]
         readers.append((_EXTRAS_FIELD, lambda text: self.raw_members(str(text))))
-        # JSON has its own null, so a cell without a value stands for the default.
+        # JSON has its own null for None, so a null marker in such a column stands for the field's default.
         return {
             field.name: CellParser(field._replace(classes=()), read, None, self.nulls, has_own_null=False)
             for field, read in readers
@@ -473,11 +492,11 @@ class RecordConverter(Generic[R]):
             raise self.records.error(f"cannot be written as JSON: {error}", name) from None
 
     def _first_default(self, message: R) -> dict[str, Any]:
-        """Return one field of a message that has only defaults, since a row without any value would not be loaded."""
+        """Return one default-valued field of an empty protobuf message, because a load rejects an empty object."""
         return dict(itertools.islice(self._scalars(message, self.fields).items(), 1))
 
     def _scalars(self, message: R, names: Iterable[str]) -> dict[str, Any]:
-        """Return some fields of a message, in a form that is JSON for those that have their defaults."""
+        """Return the scalar fields among `names` of a protobuf message. The result is valid JSON for default values."""
         values = {name: self.records.get(message, name) for name in names if self.records.fields[name].classes}
         return {name: "" if value == b"" else value for name, value in values.items() if value is not None}
 
@@ -500,10 +519,10 @@ class RecordConverter(Generic[R]):
         return found
 
     def refuse_extras(self, record: R) -> None:
-        """Raise RowError if a reflected row has a member for which the `header` has no place."""
+        """Raise RowError if a reflected row has a stored field that has no column in `header`."""
         if self.records.has_extras:
             return
-        # Reflection adds the version to a row of another release. It is no stored field.
+        # Reflection adds a version member to a row of another version. That is not a stored field.
         if names := [name for name in self.records.extras(record) if name != VERSION]:
             raise self.records.error(
                 f"has a stored field {names[0]!r} that its description lacks, so it has no column: export with the "
@@ -511,9 +530,10 @@ class RecordConverter(Generic[R]):
             )
 
     def to_cells(self, record: R, *, is_whole: bool = True, key: Sequence[str] = ()) -> list[str | None]:
-        """Return the CSV cells of a record, in the order of `header`. `is_whole`: none of its members may be lost.
+        """Return the CSV cells of a record, in the order of `header`.
 
-        The fields of the `key` get a value even where protobuf leaves out a default, because a load needs it.
+        With `is_whole`, raise RowError if a stored field has no column. The `key` fields get a cell even where
+        protobuf's JSON omits a default, because a load needs them.
         """
         if is_whole:
             self.refuse_extras(record)
@@ -546,12 +566,12 @@ def _json(value: Any) -> str:
 
 
 def has_decimals(field: Field) -> bool:
-    """Tell whether a field has Decimals at any depth."""
+    """Return True if the type of a field contains Decimal at any depth."""
     return any(arm is decimal.Decimal for arm in reachable(field.hint))
 
 
 def _json_parser(field: Field) -> Reader:
-    """Return a JSON parser for a field of a pydantic model, which would take a Decimal's digits from a float."""
+    """Return a JSON parser for a pydantic field. For Decimal fields, it keeps the digits that a float would lose."""
     if has_decimals(field):
         return json.JSONDecoder(parse_float=_exact_number).decode
     return json.loads
@@ -563,7 +583,7 @@ def _exact_number(text: str) -> float | decimal.Decimal:
 
 
 def _json_or_text(parse: Reader, text: str) -> Any:
-    """Read a value whose type the description does not state, such as a URL."""
+    """Parse a cell as JSON, or else keep it as a string. It serves reflected fields of unknown type, such as URLs."""
     try:
         return parse(text)
     except ValueError:
@@ -571,7 +591,7 @@ def _json_or_text(parse: Reader, text: str) -> Any:
 
 
 def _loosely(parse: Reader, text: str) -> Any:
-    """Return a value that pydantic converts itself: the text, or its parsed JSON."""
+    """Parse a cell that looks like a JSON array or object, and leave any other string for pydantic to convert."""
     return parse(text) if text[:1] in ("[", "{") else str(text)
 
 

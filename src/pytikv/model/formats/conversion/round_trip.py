@@ -1,4 +1,4 @@
-"""Check that the rows of an export would be loaded as they are. No I/O."""
+"""Check that exported rows would load back as the same records. No I/O."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pytikv.model.records.framing import VERSION
 
 
 class RoundTripCheck:
-    """Checks the records of one table. `key` has the fields that name a row in an error."""
+    """Checks the export of one table in one format. `key` has the fields that identify a row in error messages."""
 
     def __init__(self, records: Records[Any], key: Sequence[str], format: str) -> None:
         self._records = records
@@ -21,14 +21,17 @@ class RoundTripCheck:
         self._is_deep = records.is_deep
 
     def sample(self, records: list[Any]) -> list[Any]:
-        """Return the records at the start of a page that must be checked. Raises RowError."""
+        """Return the leading `records` of a page that need the check: all, one or none.
+
+        Raises RowError for a reflected row that lacks a field which the format cannot leave out.
+        """
         if self._records.kind == "reflected" and self._format != "jsonl":
-            # A row of another version is exported as it is stored, and the load judges it.
+            # A row of another version is exported as it is stored. The load decides whether to accept it.
             self._refuse_missing([row for row in records if VERSION not in row])
-        # Messages check themselves, and reflected rows have no class to be loaded into.
+        # Protobuf messages validate their own values, and reflected rows have no class to be loaded into.
         if self._records.kind in ("protobuf", "reflected"):
             return []
-        # Plain values always fit. One row of each page shows whether the class's constructor changes them.
+        # Flat records of scalars always round-trip, unless the constructor changes them, which one row reveals.
         return records if self._is_deep else records[:1]
 
     def _refuse_missing(self, rows: list[Any]) -> None:
@@ -41,7 +44,7 @@ class RoundTripCheck:
                 raise self._refused(lacking[0], name, why)
 
     def check(self, sample: list[Any], written: Iterable[Any], read: Callable[[Any], Any]) -> None:
-        """Raise RowError unless `read` returns each record from what was written for it."""
+        """Raise RowError unless each record in `sample` equals `read` of the corresponding item in `written`."""
         for record, form in zip(sample, written, strict=False):
             try:
                 back = read(form)

@@ -1,4 +1,4 @@
-"""Convert the text of a field to its value, for all kinds of classes.
+"""Choose the parser that converts a string cell to the value of a field, for every kind of record class.
 
 | type of the field | accepted text |
 |---|---|
@@ -57,7 +57,7 @@ def _in_any_form(read: Reader) -> Callable[[str, ValueFormat], Any]:
     return lambda text, form: read(text)
 
 
-# Numbers and times depend on the form of their column. A type without a reader is read as JSON.
+# The parsers of numbers and times take the value format of their column. A type without a parser is read as JSON.
 _READERS: Final[dict[type, Callable[[str, ValueFormat], Any]]] = {
     bool: _in_any_form(read_bool),
     int: read_int,
@@ -78,7 +78,7 @@ def _value_class(field: Field) -> type | None:
     classes = set(field.classes or ()) - {type(None)}
     if classes == {float, int}:
         return float
-    # The two classes of `IPvAnyAddress` and its kin have texts that cannot be confused.
+    # pydantic's `IPvAnyAddress` and similar types allow two classes, but IPv4 and IPv6 strings cannot be confused.
     declared = arms_but_none(field.hint)
     if len(declared) == 1 and classes and all(cls.__module__ == "ipaddress" for cls in classes):
         return class_of(declared[0])
@@ -86,17 +86,17 @@ def _value_class(field: Field) -> type | None:
 
 
 def has_numbers(field: Field) -> bool:
-    """Tell whether a field contains numbers, whose format depends on the country."""
+    """Return True if a field holds numbers, so that the decimal mark matters."""
     return _value_class(field) in _NUMBERS
 
 
 def has_dates(field: Field) -> bool:
-    """Tell whether a field contains dates."""
+    """Return True if a field holds dates or datetimes, so that the order of day and month matters."""
     return _value_class(field) in _DATES
 
 
 def is_nested(field: Field) -> bool:
-    """Tell whether all values of a field are arrays or objects in JSON."""
+    """Return True if all values of a field are arrays or objects in JSON."""
     return all(_is_nested(cls) for cls in field.classes or (object,) if cls is not type(None))
 
 
@@ -109,7 +109,7 @@ def _is_nested(cls: Any) -> bool:
 
 
 def has_texts(field: Field) -> bool:
-    """Tell whether an empty cell or the word NULL may be the text of one of a field's values."""
+    """Return True if a null marker, such as an empty cell or `NULL`, could also be a real value of the field."""
     cls = _value_class(field)
     if cls is not None and issubclass(cls, enum.Enum):
         return any(member.value in FILE_NULLS for member in cls if isinstance(member.value, str))
@@ -117,7 +117,7 @@ def has_texts(field: Field) -> bool:
 
 
 def is_ambiguous(field: Field) -> bool:
-    """Tell whether the text of a cell does not show which value a field has, as `5` for the type `int | str`."""
+    """Return True if a plain cell cannot identify the field's value, as with `5` for the type `int | str`."""
     declared = arms_but_none(field.hint)
     if field.classes is None:
         return not all(class_of(arm) is dict for arm in declared)
@@ -130,7 +130,10 @@ def is_ambiguous(field: Field) -> bool:
 
 
 def plain_reader(field: Field, form: ValueFormat) -> Reader | None:
-    """Return a function that converts a text to the field's value. None: it is a str, or has no single plain class."""
+    """Return the parser for a field that has a single scalar or enum type.
+
+    Return None for `str` and all other types.
+    """
     cls = _value_class(field)
     if cls is None:
         return None
@@ -143,15 +146,15 @@ def plain_reader(field: Field, form: ValueFormat) -> Reader | None:
 
 
 def scalar_from_text(cls: type, text: str) -> Any:
-    """Convert one text without a column, so only unambiguous forms count. Raises ValueError, ArithmeticError."""
+    """Parse a single string as a value of `cls`, in an unambiguous notation. Raises ValueError, ArithmeticError."""
     read = _READERS.get(cls)
     return text if read is None else read(text, ValueFormat())
 
 
 def column_reader(field: Field, form: ValueFormat) -> ColumnReader | None:
-    """Return a function that converts many texts at once, if they all have the most common form of the field's class.
+    """Return a fast parser for a whole column of a field, or None if the type has none.
 
-    For other texts it raises ValueError, LookupError or ArithmeticError.
+    That parser accepts only the most common notation, and raises ValueError, LookupError or ArithmeticError for others.
     """
     cls = _value_class(field)
     if cls in (float, decimal.Decimal) and form.decimal == ",":
@@ -182,7 +185,7 @@ _COLUMN_READERS: Final[dict[type | None, ColumnReader]] = {
 
 def _enum_reader(cls: type[enum.Enum]) -> Reader:
     exact = {str(member.value): member for member in cls}
-    # In any case, a value comes before a name, and the first name before a later one.
+    # In a case-insensitive match, values win over names, and an earlier name wins over a later one.
     loose = {member.name.casefold(): member for member in reversed(cls)}
     loose |= {text.casefold(): member for text, member in exact.items()}
 
@@ -198,7 +201,10 @@ def _enum_reader(cls: type[enum.Enum]) -> Reader:
 
 
 def chosen(text: str, choices: Sequence[object]) -> object:
-    """Return the value of a `Literal` that a text names, in any case, as for an enum."""
+    """Return the `Literal` choice that `text` names, ignoring case unless there is an exact match.
+
+    Raises ValueError.
+    """
     exact = [one for one in choices if str(one) == text]
     found = exact or [one for one in choices if str(one).casefold() == text.strip().casefold()]
     if not exact and len(found) != 1:
@@ -212,7 +218,7 @@ def chosen(text: str, choices: Sequence[object]) -> object:
 def message_reader(cls: Any, field: Field, form: ValueFormat) -> Reader:
     """Return a function that converts a text to the value of a protobuf field."""
     described = cls.DESCRIPTOR.fields_by_name[field.name]
-    # Repeated fields and messages have no classes.
+    # `classes` is None for repeated fields and nested messages, which are read as JSON.
     if field.classes is None:
         return lambda text: message_part(cls, field.name, _as_json(described.message_type, text, form))
     if described.enum_type is not None:
@@ -231,13 +237,13 @@ def _message_enum(numbers: dict[str, int], text: str) -> int:
 
 
 def is_wrapper(cls: Any, name: str) -> bool:
-    """Tell whether a field is a message that JSON writes as a bare value, such as `BoolValue` or `Value`."""
+    """Return True if a protobuf field is a wrapper message that JSON writes as a bare value, such as `BoolValue`."""
     message = cls.DESCRIPTOR.fields_by_name[name].message_type
     return message is not None and message.full_name.startswith("google.protobuf.") and message.name.endswith("Value")
 
 
 def _as_json(message: Any, text: str, form: ValueFormat) -> str:
-    """Return the text of a cell as JSON. `message` is the descriptor of the field's values, or None."""
+    """Convert a cell to JSON for protobuf's parser. `message` is the descriptor of the field's type, or None."""
     if text.lstrip()[:1] in ("[", "{", '"'):
         return text
     if message is not None and message.full_name == "google.protobuf.Timestamp":
@@ -286,10 +292,10 @@ def message_part(cls: Any, name: str, whole: str) -> Any:
 
 
 # --- postgres values --------------------------------------------------------------------------------------------------
-# Translate PostgreSQL's texts for `bytea`, `interval` and arrays into those that `text_values` reads.
+# Translate PostgreSQL's output for `bytea`, `interval` and arrays into the notations that the parsers above accept.
 #
-# The declared type of a field chooses the translation, and any other text stays as it is. These are the forms that
-# `COPY` writes with the default `bytea_output` and `IntervalStyle`.
+# The declared type of a field chooses the translation, and any other string stays as it is. These are the notations
+# that `COPY` writes with the default `bytea_output` and `IntervalStyle`.
 
 Translate = Callable[[str], str]
 _Element = str | None | list["_Element"]
@@ -299,18 +305,21 @@ _MONTHS: Final = re.compile(r"[+-]?\d+ (?:year|mon)")
 _TOKEN: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"|[^{},"\\]+|.', re.DOTALL)
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
 _PYTHON_SET: Final = re.compile(r"\{b?'[^']*'\}")
-"""pandas writes a set of one text like this. Read as an array, the text would keep its quotes."""
+"""Matches a Python set with one string, as pandas writes it. Parsed as an array, the item would keep its quotes."""
 _MAX_DIMENSIONS: Final = 6
 
 
 def translator(field: Field, json_of: Callable[[Any], str]) -> Translate | None:
-    """Return the translation for the texts of a field, or None if its type needs none. It raises ValueError."""
+    """Return a function that translates a cell from PostgreSQL's notation, or None if the field needs none.
+
+    That function raises ValueError for a cell that it recognizes but cannot translate.
+    """
     classes = set(field.classes or ()) - {type(None)}
     if classes in ({bytes}, {bytearray}):
         return _base64_of_bytea
     if classes == {datetime.timedelta}:
         return _iso_of_interval
-    # A load looks into the JSON of records for names that it would drop, and cannot do that within an array.
+    # Arrays of records are not translated, because the load could not check them for members that it would drop.
     if _item_hints(field.hint) is None or has_records(field.hint):
         return None
     return functools.partial(_json_of_array, _writer(field.hint, json_of, 0))
@@ -329,7 +338,7 @@ def _iso_of_interval(text: str) -> str:
     if _MONTHS.match(text):
         raise ValueError("months and years have no fixed length: export extract(epoch from ...), which gives seconds")
     match = _INTERVAL.fullmatch(text)
-    # After negative days, PostgreSQL gives the time its own sign. Other programs mean other things without it.
+    # After negative days, PostgreSQL always signs the time. An unsigned time is from another tool, and is ambiguous.
     if not text or match is None or (text.startswith("-") and match[2] == ""):
         return text
     days, sign, hours, minutes, seconds, fraction = match.groups("0")
@@ -371,7 +380,7 @@ def _elements(tokens: Iterator[str], depth: int) -> list[_Element]:
 def _element(token: str, tokens: Iterator[str], depth: int) -> _Element:
     if token == "{" and depth < _MAX_DIMENSIONS:
         return _elements(tokens, depth + 1)
-    # PostgreSQL quotes an element with spaces, so `{'a', 'b'}` is from another program.
+    # PostgreSQL quotes an element with spaces, so `{'a', 'b'}` is from another tool.
     if token in ("{", "}", ",", '"', "\\") or token != token.strip(" "):
         raise ValueError("this is no element")
     if token.startswith('"'):
@@ -380,7 +389,10 @@ def _element(token: str, tokens: Iterator[str], depth: int) -> _Element:
 
 
 def _item_hints(hint: Any) -> list[Any] | None:
-    """Return the types of the items of a list, set or tuple. The last one repeats. None for other types."""
+    """Return the item types of a list, set or tuple type, or None for other types.
+
+    The last type applies to the rest.
+    """
     declared = arms_but_none(hint)
     if len(declared) != 1 or is_a(declared[0], (str, bytes, bytearray)):
         return None
@@ -390,7 +402,10 @@ def _item_hints(hint: Any) -> list[Any] | None:
 
 
 def _writer(hint: Any, json_of: Callable[[Any], str], depth: int) -> Callable[[_Element], str]:
-    """Return a function that writes an element as the JSON of a type. The field's reader refuses a wrong shape."""
+    """Return a function that writes a parsed array element as JSON for the type `hint`.
+
+    It does not check the nesting, because the field's parser rejects wrong nesting later.
+    """
     hints = _item_hints(hint) if depth < _MAX_DIMENSIONS else None
     items = [_writer(item, json_of, depth + 1) for item in hints or ()]
     of_text = json.dumps if items else _scalar_writer(Field("", hint, classes_of(hint)), json_of)

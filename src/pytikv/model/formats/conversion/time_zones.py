@@ -1,4 +1,4 @@
-"""Give the times within records the time zone of a load, at any depth. No I/O."""
+"""Apply the `time_zone` option of a load to the naive datetimes in its records, at any depth. No I/O."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from pytikv.model.records.hints import aliases_of, arms, is_record, member_hints
 def zoned_rows(
     rows: Iterator[Numbered | BadRow], records: Records[Any], zone: datetime.tzinfo | None, *, are_cells: bool = True
 ) -> Iterator[Numbered | BadRow]:
-    """Return rows whose times have a zone. `are_cells`: the readers of cells have done that for plain fields."""
+    """Pass on converted rows, and give the naive datetimes in their records the time zone `zone`.
+
+    `are_cells` says that the cell parsers have already done so for top-level datetime fields.
+    """
     if zone is None or records.kind == "protobuf":
         return rows
     fields = [field for field in records.fields.values() if not (are_cells and has_dates(field))]
@@ -31,7 +34,7 @@ def zoned_rows(
 def _zoned_row(
     row: Numbered | BadRow, records: Records[Any], names: Iterable[str], zone: datetime.tzinfo
 ) -> Numbered | BadRow:
-    # A record of another class is refused when it is encoded.
+    # A record of the wrong class is rejected later, when it is encoded.
     if isinstance(row, BadRow) or not isinstance(row[1], records.cls):
         return row
     line, record = row
@@ -47,7 +50,7 @@ def _zoned_row(
 
 
 def _zoned(value: Any, hints: Sequence[Any], zone: datetime.tzinfo) -> Any:
-    """Return a copy of a value with one of the types `hints`. Times that are declared to have no zone get none."""
+    """Return a copy of `value` whose naive datetimes have `zone`, except where `hints` declare them to be naive."""
     if isinstance(value, datetime.datetime):
         return value if any(map(is_naive, hints)) else in_zone(value, zone)
     if is_record(type(value)):
@@ -77,7 +80,7 @@ def _zoned_record(record: Any, zone: datetime.tzinfo) -> Any:
 
 
 def is_naive(hint: Any) -> bool:
-    """Return True if a type is a time that must not have a zone."""
+    """Return True if a type hint declares a datetime that must be naive."""
     return _declares(hint, "NaiveDatetime", tz=False)
 
 
@@ -92,17 +95,18 @@ def _declares(hint: Any, pydantic_name: str, *, tz: bool) -> bool:
 
 
 # --- before validation ------------------------------------------------------------------------------------------------
-# A class refuses a time without a zone where it declares one, so these times cannot wait for `zoned_rows`.
+# Validation rejects a naive datetime where the class declares an aware one. Such values need their time zone before the
+# record is built, so `zoned_rows` would come too late.
 
 
 def has_aware_times(hint: Any) -> bool:
-    """Return True if a type has times within it that must have a zone."""
+    """Return True if a type hint has nested datetimes that must have a time zone."""
     inner = (one for arm in reachable(hint) for one in (*typing.get_args(arm), *member_hints(arm).values()))
     return any(map(_is_aware, inner))
 
 
 def read_in_zone(read: Callable[[str], Any], hint: Any, zone: datetime.tzinfo, text: str) -> Any:
-    """Pass the JSON of a field to `read`, after `with_needed_zones`. Raises ValueError."""
+    """Apply `with_needed_zones` to the JSON `text`, and parse the result with `read`. Raises ValueError."""
     try:
         value = read_json(text)
     except ValueError:
@@ -112,7 +116,10 @@ def read_in_zone(read: Callable[[str], Any], hint: Any, zone: datetime.tzinfo, t
 
 
 def with_needed_zones(value: Any, hint: Any, zone: datetime.tzinfo) -> Any:
-    """Return a copy of unvalidated input in which the times that must have a zone have one. Raises ValueError."""
+    """Return a copy of unvalidated input, with `zone` added wherever `hint` requires an aware datetime.
+
+    Raises ValueError if a clock change skips or repeats such a time.
+    """
     if isinstance(value, (str, datetime.datetime)):
         is_day = datetime.date in arms(hint) and isinstance(value, str) and ":" not in value
         return _aware(value, zone) if _is_aware(hint) and str not in arms(hint) and not is_day else value
@@ -141,7 +148,7 @@ def _item_hint(arm: Any, at: int) -> Any:
 def _aware(value: str | datetime.datetime, zone: datetime.tzinfo) -> str | datetime.datetime:
     if not isinstance(value, str):
         return in_zone(value, zone)
-    # Digits alone are a Unix time for pydantic. The class judges any text that is not ISO 8601.
+    # pydantic reads plain digits as a Unix time. Leave these, and any string that is not ISO 8601, to the class.
     if value[4:5] != "-":
         return value
     try:

@@ -1,8 +1,10 @@
-"""Convert cells that have a type, those of workbooks and Arrow, to the values of fields. No I/O.
+"""Convert typed cells, which come from workbooks and Arrow, to the values of fields. No I/O.
 
-A value of the field's own class is taken as it is. A text is read as in CSV, and a list or a map like its JSON. Any
-other value is read from its exact text, so 5.0 fits an int and 0.1 a Decimal, but nothing is rounded to fit an int.
-A number of a workbook counts with the 15 digits that a spreadsheet shows, except in a float.
+A value that already has the field's class is taken as it is. A string is parsed as in CSV, and a list or a map is
+converted through JSON. Any other value is parsed from its exact text, so 5.0 fits an int and 0.1 a Decimal, but nothing
+is rounded to fit an int.
+
+A workbook number is first rounded to the 15 digits that a spreadsheet displays, unless the field is a float.
 """
 
 from __future__ import annotations
@@ -29,20 +31,20 @@ from pytikv.model.records.values import fits
 R = TypeVar("R")
 
 _PLAIN: Final = BY_CLASS.keys() - {str, datetime.datetime}
-"""The classes whose values no option of a load changes."""
+"""The classes whose values need no conversion, because no option of a load, such as `null`, affects them."""
 _NESTED: Final = (list, tuple, set, frozenset, dict)
 _DAY: Final = datetime.timedelta(days=1)
 
 
 def allows_none(field: Field) -> bool:
-    """Tell whether a field may be None."""
+    """Return True if the type of a field allows None."""
     if field.classes is not None:
         return type(None) in field.classes
     return any(class_of(arm) in (None, type(None)) for arm in arms(field.hint))
 
 
 def null_is_none(records: Records[Any], name: str) -> bool:
-    """Tell whether null in a column `field:json` means None. Otherwise it means that the field is not set."""
+    """Return True if an Arrow null in the column `name:json` means None, and False if it means "not set"."""
     field = records.fields.get(name)
     if field is None or records.kind == "protobuf":
         return False
@@ -52,9 +54,9 @@ def null_is_none(records: Records[Any], name: str) -> bool:
 def typed_reader(
     converter: RecordConverter[R], names: Sequence[str], forms: Mapping[str, ValueFormat], *, has_null_texts: bool
 ) -> RowReader[R]:
-    """Return a reader for rows of typed cells. Takes and raises what `TextRows.columns` does.
+    """Like `RecordConverter.columns`, but return a reader for rows of typed cells.
 
-    `has_null_texts`: texts such as the empty one mean None, as in CSV.
+    `has_null_texts` says that null markers, such as the empty string, mean None as they do in CSV.
     """
 
     def typed(column: Column) -> _JsonCells | _TypedCells:
@@ -66,12 +68,12 @@ def typed_reader(
 
 
 def _are_pairs(items: list[Any]) -> bool:
-    """Tell whether a list is a map, as pandas gets it from Arrow."""
+    """Return True if a list consists of key-value tuples with distinct keys, which is how pandas holds an Arrow map."""
     return all(type(item) is tuple for item in items) and len(dict(items)) == len(items)
 
 
 class _JsonCells:
-    """The cells of a column named `field:json`."""
+    """Parses the typed cells of a column named `field:json`."""
 
     def __init__(self, column: Column, null: str) -> None:
         self._cells = column.cells
@@ -88,7 +90,7 @@ class _JsonCells:
 
 
 class _TypedCells:
-    """The cells of any other column. The methods are those of `Cells`."""
+    """Converts the typed cells of one field. It has the same methods as `CellParser`."""
 
     def __init__(self, converter: RecordConverter[Any], column: Column, has_null_texts: bool) -> None:
         self._field = field = converter.records.fields[column.name]
@@ -118,7 +120,7 @@ class _TypedCells:
     def many(self, values: Sequence[Any], /) -> Sequence[Any]:
         if self._as_they_are.issuperset(map(type, values)):
             return values
-        # Columns are read only for arguments of the constructor, and `one` refuses a null if that has no default.
+        # `DEFAULT` implies that the field has a default, because `one` rejects a null for a required field.
         default: Any = self._field.default
         return [default() if value is DEFAULT else value for value in map(self.one, values)]
 
@@ -144,7 +146,7 @@ class _TypedCells:
         if type(value) is list and dict in self._classes and list not in self._classes and _are_pairs(value):
             value = dict(value)
         if isinstance(value, _NESTED):
-            # JSON would turn a date into text where the type allows any value.
+            # Skip the detour through JSON if the type has untyped parts, where a date would come back as a string.
             is_whole = self._has_open_parts and type(value) in self._classes
             if is_whole:
                 return value
@@ -182,7 +184,7 @@ class _TypedCells:
             if uuid.UUID in classes and len(value) == 16:
                 return uuid.UUID(bytes=value)
             return self._exact_cells.one(QuotedText(value.decode()))
-        # A spreadsheet tells a time of day from a duration only by the format of the cell.
+        # A spreadsheet distinguishes a time of day from a duration only by the cell format, so accept either.
         if isinstance(value, datetime.time) and datetime.timedelta in classes and value.tzinfo is None:
             return datetime.datetime.combine(datetime.date.min, value) - datetime.datetime.min
         if isinstance(value, datetime.timedelta) and datetime.time in classes and not value // _DAY:

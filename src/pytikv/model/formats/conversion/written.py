@@ -1,4 +1,4 @@
-"""The result that the writers of all formats give to an export."""
+"""The result type of the file writers of an export. It is separate so that text and Parquet writers can share it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 
 class Written(NamedTuple):
-    """How the writing of some rows has ended."""
+    """Where a writer has stopped, and how many of its cells looked like spreadsheet formulas."""
 
     last_key: bytes | None
     """The stored key up to which all rows are written, or None if no row is left."""

@@ -1,4 +1,4 @@
-"""Read Arrow streams, data frames and Parquet files as columns of Python values, a piece at a time.
+"""Read Arrow streams, data frames and Parquet files as columns of Python values, one chunk at a time.
 
 A value that Python cannot hold, such as a time with nanoseconds, becomes `Unreadable`. It is never rounded.
 """
@@ -36,17 +36,23 @@ _UNITS: Final = {
 _BUFFER_BYTES: Final = 1 << 20
 _NANOSECONDS: Final = "Python's times have no nanoseconds: round the column to microseconds"
 _PERIOD: Final = "pandas.period"
-"""An extension type. Until pandas has registered it, it is only a remark in the field of a column of numbers."""
+"""The name of pandas' extension type for periods. Until pandas registers it, it appears only in field metadata."""
 _BEYOND_ARROW: Final = ("UHUGEINT", "BIGNUM", "VARINT", "BIT", "TIME WITH TIME ZONE", "Int128", "UInt128")
-"""Types of DuckDB and Polars. In their streams, these lose a sign or an offset, or cannot be read."""
+"""Types of DuckDB and Polars that lose a sign or an offset in an Arrow stream, or cannot be read from one."""
 _EXACT: Final = decimal.Context(prec=DECIMAL_DIGITS[0])
 
 Columns = dict[int, list[Any]]
-"""The values of some rows, by the number of their column."""
+"""One chunk of a frame: the values of each column, by the index of the column."""
 
 
 class Frame(NamedTuple):
-    """An open source of columns. `read` yields the values of some columns. `rows` is None if unknown."""
+    """An open data frame, Arrow stream or Parquet file.
+
+    Attributes:
+        names: The column names.
+        read: Takes the indexes of the wanted columns, and yields their values in chunks.
+        rows: The number of rows, or None if it is unknown.
+    """
 
     names: Sequence[str]
     read: Callable[[Sequence[int]], Iterator[Columns]]
@@ -69,7 +75,7 @@ def _is_a(found: Any, module: str, name: str) -> bool:
 
 
 def is_frame(rows: Any) -> bool:
-    """Tell whether an object is a data frame or offers an Arrow stream."""
+    """Return True if an object is a data frame or offers an Arrow stream."""
     kinds = (("pandas", "DataFrame"), ("polars", "LazyFrame"), ("dask.dataframe", "DataFrame"))
     return hasattr(rows, "__arrow_c_stream__") or any(_is_a(rows, *kind) for kind in kinds)
 
@@ -90,7 +96,10 @@ def open_frame(rows: Any) -> Iterator[Frame]:
 
 
 def _exact_stream(rows: Any) -> Any:
-    """Return a source in which the columns of types that Arrow lacks are texts."""
+    """Cast the columns of Polars or DuckDB that Arrow cannot represent exactly to strings.
+
+    Return other input as it is.
+    """
     if _is_a(rows, "polars", "LazyFrame") or _is_a(rows, "polars", "DataFrame"):
         names = [name for name, kind in rows.collect_schema().items() if str(kind) in _BEYOND_ARROW]
         return rows.lazy().cast(dict.fromkeys(names, sys.modules["polars"].String)).collect()
@@ -114,8 +123,8 @@ def open_parquet(name: str, start: int = 0, stop: int | None = None) -> Iterator
     options: Any = {"buffer_size": _BUFFER_BYTES, "pre_buffer": False, "page_checksum_verification": True}
     with Path(name).open("rb") as raw:
         with _refusing(what):
-            # The old INT96 times of Spark and Hive are read twice. In microseconds they lose their last digits, and in
-            # nanoseconds they overflow after the year 2262.
+            # Open the file twice, because the INT96 timestamps of Spark and Hive must be read in both units. In
+            # microseconds they lose their last digits, and in nanoseconds they overflow after the year 2262.
             file, fine = (
                 parquet.ParquetFile(raw, coerce_int96_timestamp_unit=unit, **options) for unit in ("us", "ns")
             )
@@ -162,9 +171,13 @@ def _refusing(what: str) -> Iterator[None]:
 def _of_batches(
     schema: Any, batches: Callable[[list[str]], Iterable[Any]], what: str, rows: int | None, first: int = 0
 ) -> Frame:
-    """`batches` yields each batch of some columns, and the same batch with INT96 times in nanoseconds, or None.
+    """Wrap a sequence of Arrow batches as a `Frame`.
 
-    `first` is the number of rows before the first batch.
+    Args:
+        batches: Takes column names, and yields pairs: a batch, and the same batch with its INT96 timestamps in
+            nanoseconds, or None if there are none.
+        what: Names the source in error messages.
+        first: The number of rows in the source before the first batch.
     """
     names, index = schema.names, _range_index(schema, rows)
 
@@ -185,13 +198,17 @@ def _of_batches(
 
 
 def _column(chunk: Any, field: Any, fine: Any) -> list[Any]:
-    """Return the values of a column. `fine` begins with the same rows, and has their INT96 times in nanoseconds."""
+    """Return the Python values of one column of `chunk`.
+
+    `fine`, if given, begins with the same rows, but has INT96 timestamps in nanoseconds. A timestamp that differs
+    between the two has sub-microsecond digits, and becomes `Unreadable`.
+    """
     array = chunk.column(field.name)
     if (field.metadata or {}).get(b"ARROW:extension:name") == _PERIOD.encode():
         return _periods(array)
     values = arrow_values(array)
     if fine and (nanos := fine.column(field.name)[: len(array)]).type != array.type:
-        # This cast overflows as the reader does, so only nanoseconds make a difference.
+        # This cast overflows in the same way as the Parquet reader, so any difference is due to nanoseconds.
         widened = array.cast(nanos.type, safe=False)
         for at in range(0 if widened.equals(nanos) else len(values)):
             if not widened[at].equals(nanos[at]):
@@ -205,17 +222,17 @@ def _periods(array: Any) -> list[Any]:
 
 
 def _range_index(schema: Any, rows: int | None) -> tuple[str, range] | None:
-    """Return the name and the values of an index of evenly spaced numbers, which pandas saves only as metadata."""
+    """Return the name and the values of a named pandas RangeIndex, which is saved only as metadata, or None."""
     for one in (schema.pandas_metadata or {}).get("index_columns", ()):
         if isinstance(one, dict) and one.get("kind") == "range" and one["name"] not in (None, *schema.names):
             numbers = range(one["start"], one["stop"], one["step"])
-            # A slice of the frame keeps the metadata of the whole.
+            # A slice of a table keeps the metadata of the whole table, so ignore an index of the wrong length.
             return (str(one["name"]), numbers) if len(numbers) == rows else None
     return None
 
 
 def arrow_values(array: Any) -> list[Any]:
-    """Return the values of an Arrow array. Maps become dicts."""
+    """Convert an Arrow array to Python values. Maps become dicts, and values that Python cannot hold `Unreadable`."""
     import pyarrow as pa
 
     if pa.types.is_dictionary(array.type):
@@ -224,7 +241,8 @@ def arrow_values(array: Any) -> list[Any]:
         return _periods(array)
     try:
         if any(name in str(array.type) for name in ("time32[", "time64[", "date64[")):
-            # pyarrow would turn 24:00 into 00:00, and cut the time off a date. The copy has only the items of a slice.
+            # pyarrow would silently turn 24:00 into 00:00, and cut the time off a date. Validate a copy, because a
+            # slice shares its child arrays with other rows.
             pa.concat_arrays([array]).validate(full=True)
         wanted = _in_microseconds(array.type)
         values = _python_values(array if wanted == array.type else array.cast(wanted))
@@ -254,7 +272,7 @@ def _python_values(array: Any) -> list[Any]:
 
 
 def _with_dicts(value: Any, kind: Any) -> Any:
-    """Turn the maps in a value from pairs into dicts. The option of pyarrow 20 for this misses maps within maps."""
+    """Convert the maps within a value from lists of pairs to dicts. pyarrow 20's option for this misses nested maps."""
     if value is None:
         return None
     if hasattr(kind, "item_field"):
@@ -271,7 +289,7 @@ def _with_dicts(value: Any, kind: Any) -> Any:
 def _decoded(array: Any) -> list[Any]:
     import pyarrow as pa
 
-    # pyarrow cannot take from string views, which Polars uses for categories.
+    # pyarrow's `take` does not support string views, which Polars uses for categories.
     is_view = pa.types.is_string_view(array.dictionary.type)
     return arrow_values((array.dictionary.cast(pa.large_string()) if is_view else array.dictionary).take(array.indices))
 
@@ -305,7 +323,7 @@ def _without_padding(value: decimal.Decimal) -> decimal.Decimal:
 
 
 def _duration(value: Any) -> Any:
-    """Convert an interval of DuckDB."""
+    """Convert an Arrow interval, as DuckDB produces it, to a timedelta, or to `Unreadable` if that is inexact."""
     if value is None:
         return None
     if value.months or value.nanoseconds % 1000:
@@ -317,7 +335,10 @@ def _duration(value: Any) -> Any:
 
 
 def _of_pandas(whole: Any, parts: Iterable[Any]) -> Frame:
-    """Read the columns of a frame, and the levels of its index that have a name."""
+    """Wrap a pandas or Dask frame as a `Frame`. Named index levels become columns.
+
+    `whole` gives the column names, and `parts` yields the pandas frames with the rows.
+    """
     levels = getattr(whole.index, "names", None) or [whole.index.name]
     named = [name for name in levels if name is not None and name not in whole.columns]
     width = len(whole.columns)
@@ -340,7 +361,7 @@ def _series_values(series: Any) -> list[Any]:
     """Return the values of a series. NaN, NaT and NA become None."""
     import pyarrow as pa
 
-    # For Python objects, Arrow would choose one type and convert the others: 1 to 1.0, or a missing member to null.
+    # Object columns bypass Arrow, which would coerce them to one type: 1 to 1.0, or a missing dict key to null.
     if series.dtype != object:
         with contextlib.suppress(pa.ArrowException):
             array = pa.array(series, from_pandas=True)
@@ -370,7 +391,10 @@ def _of_object(value: Any) -> Any:
 def frame_reader(
     converter: RecordConverter[Any], names: Sequence[str], constants: Sequence[str] = ()
 ) -> RowReader[Any]:
-    """Return the reader of a frame's columns and then `constants`. Raises InvalidArgument if they do not fit."""
+    """Return a reader for rows with the frame's columns `names`, followed by the partition columns `constants`.
+
+    Raises InvalidArgument if a required column is missing, or if a column occurs twice.
+    """
     wanted = converter.wanted
     columns = wanted.header_of([*names, *constants])
     refuse_duplicate_columns([*names, *constants], columns)
@@ -384,22 +408,22 @@ def frame_reader(
             f"table {converter.records.table!r} needs the column {missing[0]!r}, "
             f"but the columns are {join_names(columns)}"
         )
-    # Programs write the names of folders, always with a decimal point.
+    # Partition folder names are written by tools, and always use a decimal point.
     of_folders = dict.fromkeys(columns[len(names) :], converter.given._replace(decimal="."))
     forms = dict.fromkeys(columns, converter.given) | of_folders
-    # Frames have nulls of their own, so a text means None only if the caller has named it.
+    # Frames have real nulls, so a string means None only if the user has passed it as `null`.
     return typed_reader(converter, columns, forms, has_null_texts=converter.nulls is not FILE_NULLS)
 
 
 def frame_rows(
     frame: Frame, reader: RowReader[Any], constants: Collection[Any] = (), done: int = 0, skip: int = 0
 ) -> Iterator[Numbered | BadRow]:
-    """Yield the records of a frame, numbered from `done` + 1, without the first `skip`.
+    """Yield the records of a frame, except the first `skip`. Its rows are numbered from `done + 1`.
 
-    `constants` has the one value of each further column.
+    `constants` has the values of the partition columns, which are appended to each row.
     """
     width = len(frame.names)
-    # Some column must be read, or nothing would count the rows.
+    # Read at least one column even if no field needs it, because it determines the number of rows.
     for values in frame.read([column.at for column in reader.columns if column.at < width] or [0]):
         columns = [values.get(at, itertools.repeat(None)) for at in range(width)]
         rows = list(zip(*columns, *map(itertools.repeat, constants), strict=False))
@@ -409,9 +433,10 @@ def frame_rows(
 
 
 class ParquetRows:
-    """The records of Parquet files. `above`: the columns in the path to all files. `names_files`: there are several.
+    """Reads Parquet files as records. Raises InvalidArgument, OSError.
 
-    A column of the file takes precedence over that of a folder. Raises InvalidArgument, OSError.
+    `above` has the partition columns in the path to the loaded folder. A column in a file takes precedence over a
+    partition column. With `names_files`, error messages name the file, which is useful if there are several.
     """
 
     def __init__(self, converter: RecordConverter[Any], above: Partitions, *, names_files: bool) -> None:
@@ -428,7 +453,7 @@ class ParquetRows:
         return self._wanted.columns_of([name])[0]
 
     def check(self, files: Sequence[SourceFile]) -> list[Sequence[int]]:
-        """Check the columns of all files, so that a load does not stop half-way for them. Return their row groups."""
+        """Validate the columns of all files before any row is loaded. Return the row group sizes of each file."""
         first_with: dict[frozenset[str], str] = {}
         groups = []
         for file in files:
@@ -456,7 +481,7 @@ class ParquetRows:
         return groups
 
     def _partitions(self, file: SourceFile, frame: Frame) -> tuple[Partitions, Partitions]:
-        """Return the columns that only the folders have, and by field those that the file has too."""
+        """Split a file's partition columns into those that the file lacks, and those that it also stores (by field)."""
         stored = self._wanted.columns_of(frame.names)
         innermost = {self._column(name): (name, text) for name, text in (self._above | file.partitions).items()}
         constants = dict(pair for column, pair in innermost.items() if column not in stored)
@@ -482,7 +507,10 @@ class ParquetRows:
                 yield row
 
     def _values(self, partitions: Partitions) -> dict[str, Any]:
-        """Convert the texts of fields. One that does not fit stays a text, and so differs from every row."""
+        """Parse partition values for comparison with records.
+
+        An invalid one stays a string, so it equals no field value.
+        """
         values = {name: text for name, text in partitions.items() if text is not None}
         for name, text in values.items():
             with contextlib.suppress(InvalidArgument):

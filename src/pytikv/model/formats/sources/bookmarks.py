@@ -1,7 +1,7 @@
-"""What a reader has learned about a text file, so that a later reader can begin in its middle. No I/O.
+"""Remember what was detected about a text file and where to resume, so that a later run need not start over. No I/O.
 
-Detecting the quoting and the formats of columns each takes a pass over the whole file. Finding a row of
-CSV by its number takes parsing all rows before it, but finding a line does not.
+Detecting the dialect and the value formats each takes a pass over the whole file. Skipping CSV rows by count requires
+parsing them, but skipping lines does not. A bookmark saves both costs.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ _MAX_MARKS: Final = 4096
 
 
 class Mark(NamedTuple):
-    """The first `rows` rows of a file end with `line`."""
+    """A resume point in a file: its first `rows` rows end on line number `line`."""
 
     rows: int = 0
     line: int = 0
 
 
 class Bookmark:
-    """Follows one reader of a file.
+    """Collects the detection results and the resume points of one pass over a text file.
 
-    `held` is what `at` has returned for the same file, or None. It is ignored unless that reader had the same
-    `options`. The reader takes what it needs from `facts`, and adds what it detects, as values of JSON.
+    `held` is what `at` returned for the same file in an earlier pass, or None. It is ignored unless that pass had the
+    same `options`. The reader looks up detection results in `facts`, and adds new ones as JSON values.
     """
 
     def __init__(self, held: Mapping[str, Any] | None = None, options: str = "") -> None:
@@ -40,17 +40,17 @@ class Bookmark:
             self._mark = Mark(*held["mark"])
 
     def fits(self, held: Mapping[str, Any] | None) -> bool:
-        """Tell whether a result of `at` is from a reader with the same options."""
+        """Return True if the saved bookmark `held` was made with the same options as this one."""
         return held is not None and held["options"] == self._options
 
     def before(self, rows: int) -> Mark:
-        """Return where a reader begins that skips some rows."""
+        """Return the resume point for a reader that will skip `rows` rows. It may be the start of the file."""
         return self._mark if self._mark.rows <= rows else Mark()
 
     def following(self, chunks: Iterable[Chunk | BadRow], start: Mark) -> Iterator[Chunk | BadRow]:
-        """Yield the pieces after `start`, and note where some of them end."""
+        """Pass on the chunks that follow the resume point `start`, and record new resume points along the way."""
         rows = marked = start.rows
-        # A reader that began below a header in another order would not know that order.
+        # Record no resume point below a repeated header with another column order, which a later reader would miss.
         may_mark = True
         for chunk in chunks:
             if isinstance(chunk, BadRow):
@@ -65,21 +65,24 @@ class Bookmark:
             yield chunk
 
     def at(self, rows: int) -> dict[str, Any]:
-        """Return the bookmark for a reader that will skip some rows, as values of JSON. `rows` must not decrease."""
+        """Return the bookmark as JSON values, for resuming after `rows` rows.
+
+        `rows` must not decrease between calls.
+        """
         while self._later and self._later[0].rows <= rows:
             self._mark = self._later.popleft()
         return {"options": self._options, "facts": dict(self.facts), "mark": list(self._mark)}
 
 
 def differing_options(first: Mapping[str, Any], second: Mapping[str, Any]) -> set[str]:
-    """Compare two results of `Bookmark.at`, and return the options in which they give some text another meaning."""
+    """Compare two saved bookmarks, and return the names of the options for which they detected conflicting values."""
     before, after = first["facts"], second["facts"]
     options = set()
     if "dialect" in before and "dialect" in after and before["dialect"] != after["dialect"]:
         options.add("escapes")
     for column in before.get("forms", {}).keys() & after.get("forms", {}).keys():
         marks, orders = zip(before["forms"][column], after["forms"][column], strict=True)
-        # A column without a mark is read with a point, and one without an order has no ambiguous date.
+        # An undetected decimal mark means a point. An undetected date order means that no date was ambiguous.
         if marks.count(",") == 1:
             options.add("decimal")
         if set(orders) == {"dmy", "mdy"}:

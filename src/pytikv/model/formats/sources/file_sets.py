@@ -1,10 +1,15 @@
-"""The files of a load as the parts of a job: a folder, or a single file for workers.
+"""Split the files of a load into the parts of a job, and read these parts.
 
-A text file is one part. A Parquet file is cut at its row groups. The position of a part is its count of rows, bad ones
-included. Its `notes` have the row of its file at which it begins (`first`), the rows of all earlier Parquet files
-(`before`), its share of the file's size (`bytes`), the size and time of the file (`stamp`), and the
-`bookmark` of a text file. In a folder, the first bookmark has what `folder_survey` has decided for the file. A single
-file with a progress file also has the `digest` of its rows.
+A text file is one part. A Parquet file is split at its row groups. The position of a part is the number of rows that it
+has processed, including bad rows. `JobPart.notes` has these entries:
+
+* `first`: for Parquet, the row of the file at which the part begins.
+* `before`: for Parquet, the number of rows in all earlier files.
+* `bytes`: the part's share of the file size.
+* `stamp`: the size and the modification time of the file.
+* `bookmark`: the bookmark of a text file. In a folder, it starts with the results of `folder_prescan`.
+* `digest`: the checksum of the processed rows, for a single file with a progress file.
+* `left_out`: the source columns that matched no field.
 """
 
 from __future__ import annotations
@@ -56,25 +61,25 @@ from pytikv.model.formats.sources.row_source import (
 )
 
 PART_ROWS = 50_000
-"""Small row groups are joined until a part has this many rows."""
+"""Small row groups are combined until a part has this many rows."""
 
 _LINES: Final = 10**12
-"""In a folder of text files, a row's internal line is (number of its part + 1) * `_LINES` + its line in the file."""
+"""Makes line numbers unique in a folder of text files: (part number + 1) * `_LINES` + line number in the file."""
 _LINE_IN_TEXT: Final = re.compile(r"(?<=in line )\d{13,}")
 
 
 def rows_of(part: JobPart) -> int:
-    """Return the number of rows that a part has done, which is its position."""
+    """Return the position of a part: the number of rows that it has processed, including bad rows."""
     return part.counts.get("rows", 0)
 
 
 def extent_of(part: JobPart) -> tuple[str, int, int]:
-    """Return what identifies a part in all runs of a load."""
+    """Return the file name, the first row and the size of a part, which identify it across runs of a load."""
     return part.name, part.notes.get("first", 0), part.size
 
 
 def advanced(part: JobPart, opened: OpenedRows, rows: int, *, is_done: bool, **counts: int) -> JobPart:
-    """Return a part after some more of its `opened` rows."""
+    """Return `part` with its position advanced by `rows`, and with the current digest and bookmark of `opened`."""
     part = part.moved(None, is_done=is_done, rows=rows, **counts)
     if opened.digest is not None:
         part = part._replace(notes={**part.notes, "digest": opened.digest.at(rows_of(part))})
@@ -84,20 +89,23 @@ def advanced(part: JobPart, opened: OpenedRows, rows: int, *, is_done: bool, **c
 
 
 def digest_of(part: JobPart) -> list[int] | None:
-    """Return the digest of the rows that a part has done. Workers and pytikv 0.6 move on without renewing it."""
+    """Return the digest of a part's processed rows, or None if it is missing or stale.
+
+    Workers and pytikv 0.6 advance the position without updating the digest.
+    """
     digest: list[int] | None = part.notes.get("digest")
     return digest if digest and digest[0] == rows_of(part) else None
 
 
 def with_left_out(part: JobPart, names: Collection[str]) -> JobPart:
-    """Note in a part that its rows were written without some names of the source."""
+    """Return `part` with a record that the source columns `names` matched no field, and were not loaded."""
     if not names:
         return part
     return part._replace(notes={**part.notes, "left_out": sorted({*left_out_of(part), *names})})
 
 
 def left_out_of(part: JobPart) -> list[str]:
-    """Return what `with_left_out` has noted."""
+    """Return the source columns that matched no field when the rows of a part were written."""
     return list(part.notes.get("left_out", ()))
 
 
@@ -109,7 +117,10 @@ def acknowledged_rows(parts: Sequence[JobPart]) -> int:
 
 @dataclasses.dataclass(frozen=True)
 class FileSet:
-    """Where the files are, and how they are read. It stays small, because each task of a worker carries it."""
+    """The location of a load's files, and the options for reading them. `top` is the folder, or the single file.
+
+    It does not list the files, because it is sent to the workers with each task.
+    """
 
     top: Path
     reading: FileOptions
@@ -121,24 +132,30 @@ class FileSet:
 
     @property
     def has_own_lines(self) -> bool:
-        """Whether each file counts its lines anew. The rows of Parquet files are numbered through all of them."""
+        """Whether line numbers restart in each file.
+
+        The rows of Parquet files are numbered across all files instead.
+        """
         return self.is_folder and not self.is_parquet
 
     @property
     def is_continued_by_number(self) -> bool:
-        """Whether a progress file continues after a change, if the rows that it skips are the same."""
+        """Whether a load can resume after the file has changed, provided that the rows that it skips are the same."""
         return not self.is_folder and not self.is_parquet
 
     def file(self, name: str) -> SourceFile:
-        """Return the file of a part. Raises OSError."""
+        """Return the file that belongs to the part with this name. Raises OSError."""
         return source_file(self.top, self.top / name if self.is_folder else self.top)
 
     def first_line(self, part: JobPart) -> int:
-        """Return what is added to the lines of a part's file."""
+        """Return the offset that makes the line numbers of a part unique within the load; see `_LINES`."""
         return (part.number + 1) * _LINES if self.has_own_lines else 0
 
     def locator(self, parts: Iterable[JobPart]) -> Callable[[BadRow], BadRow] | None:
-        """Return `RowStream.locate` for the rows of some parts."""
+        """Return a function that converts a bad row's internal line number to a file name and a line.
+
+        Return None if the line numbers need no conversion.
+        """
         names = {part.number + 1: part.name for part in parts}
 
         def shown(found: re.Match[str]) -> str:
@@ -153,7 +170,10 @@ class FileSet:
 
 
 def find_files(name: str, reading: FileOptions, field_mapping: FieldMapping) -> tuple[FileSet, list[SourceFile]]:
-    """Return the files of a folder, or a single file. Raises InvalidArgument, OSError."""
+    """Return the `FileSet` for the file or folder `name`, and the list of its files.
+
+    Raises InvalidArgument, OSError.
+    """
     top = Path(os.path.abspath(name))
     is_folder = top.is_dir()
     if not is_folder:
@@ -168,14 +188,14 @@ def find_files(name: str, reading: FileOptions, field_mapping: FieldMapping) -> 
     is_parquet = not is_text_folder(files, reading.format)
     if is_parquet:
         check_parquet(name, files)
-    # A text file is corrected in place, so only its name counts. Its `stamp` shows the change.
+    # Users correct text files between runs, so their sizes do not identify the load. `stamp` reveals the change.
     known = files if is_parquet else [file._replace(size_bytes=0) for file in files]
     is_many, place = len(files) > 1, f"{top} (files {fingerprint(known)})"
     return FileSet(top, reading, is_folder, is_parquet, is_many, place), files
 
 
 class PartReader:
-    """Reads the parts of a `FileSet` for one release, in one task at a time."""
+    """Plans and reads the parts of a `FileSet`. Use it in one task at a time."""
 
     def __init__(self, files: FileSet, field_mapping: FieldMapping) -> None:
         self._files = files
@@ -199,9 +219,10 @@ class PartReader:
         return parts
 
     def prescanned(self, parts: list[JobPart], earlier: Sequence[JobPart]) -> list[JobPart]:
-        """Return new parts with the decisions of a `Survey`, if they need one. Raises InvalidArgument, OSError.
+        """Return `parts` with the results of the prescan in their bookmarks, if the source is a folder of text files.
 
-        The decisions in the parts of an `earlier` run hold as long as the files and the options are the same.
+        The results in the parts of an `earlier` run are reused if the files and the options are unchanged. Raises
+        InvalidArgument, OSError.
         """
         if self._files.is_parquet or not self._files.is_many:
             return parts
@@ -210,7 +231,7 @@ class PartReader:
         return self.with_facts(parts, {part.name: part.notes["bookmark"]["facts"] for part in earlier})
 
     def must_prescan(self, parts: Sequence[JobPart], earlier: Sequence[JobPart]) -> bool:
-        """Tell whether `surveyed` reads the files."""
+        """Return True if the files need a prescan, and the results of the `earlier` run cannot be reused."""
         if self._files.is_parquet or not self._files.is_many:
             return False
         bookmark = self._files.reading.bookmark()
@@ -218,11 +239,11 @@ class PartReader:
         return decided != {part.name: part.notes["stamp"] for part in parts} or len(earlier) != len(parts)
 
     def prescan(self, parts: Sequence[JobPart], note: Note) -> FolderPrescan:
-        """Begin the survey of some parts."""
+        """Return a new `FolderPrescan` for the files of `parts`. The caller runs its scans."""
         return FolderPrescan([part.name for part in parts], self._converter, self._files.reading, note)
 
     def take(self, look: FileScan | DialectComparison) -> Any:
-        """Return the result of a look. Raises OSError."""
+        """Run one scan that a `FolderPrescan` has requested, and return its result. Raises OSError."""
         path = str(self._files.file(look.name).path)
         if isinstance(look, DialectComparison):
             return first_change(look, path, self._converter, self._files.reading)
@@ -236,7 +257,7 @@ class PartReader:
         return self.with_facts(parts, prescan.facts)
 
     def with_facts(self, parts: Sequence[JobPart], facts: Mapping[str, Mapping[str, Any]]) -> list[JobPart]:
-        """Return new parts whose bookmarks have the facts of their files."""
+        """Return `parts` with new bookmarks that contain `facts`, the detection results by file name."""
         prescanned = []
         for part in parts:
             bookmark = self._files.reading.bookmark()
@@ -245,11 +266,11 @@ class PartReader:
         return prescanned
 
     def redetected(self, earlier: JobPart, new: JobPart) -> set[str]:
-        """Return the options for which a file now gets other values than an earlier run has detected."""
+        """Return the options, such as `decimal`, whose detected value differs between two runs of a part."""
         if "bookmark" not in earlier.notes:
             return set()
         if not self._files.is_many and earlier.notes["stamp"] != new.notes["stamp"]:
-            # The load makes the remarks and raises the errors when it opens the file.
+            # Ignore warnings and errors here, because the load reports them when it opens the file.
             with contextlib.suppress(InvalidArgument):
                 (new,) = self._prescan_here([new], lambda _: None)
         return differing_options(earlier.notes["bookmark"], new.notes["bookmark"]) if "bookmark" in new.notes else set()
@@ -278,11 +299,11 @@ class PartReader:
             yield opened._replace(rows=found)
 
     def open_with_digest(self, part: JobPart, start: int) -> AbstractContextManager[OpenedRows]:
-        """Like `open`, for a file that a later run continues even if it has changed."""
+        """Like `open`, but verify the skipped rows against the part's digest, and keep the digest up to date."""
         return self.open(part, start, digest=RowDigest(digest_of(part)))
 
     def check_digest(self, part: JobPart) -> None:
-        """Raise InvalidArgument if the rows that a part has done differ from its digest."""
+        """Raise InvalidArgument if the rows before the position of a part have changed since its digest was stored."""
         with self.open_with_digest(part, rows_of(part)) as opened:
             next(opened.rows, None)
 
@@ -302,7 +323,10 @@ class PartReader:
 
 
 def _borders(sizes: Sequence[int], least: int) -> list[int]:
-    """Return the rows at which the parts of a file begin, and then its end. An empty file has no part."""
+    """Group row groups of these `sizes` into parts of at least `least` rows, and return the boundary row numbers.
+
+    The last part may be smaller. An empty file has no part.
+    """
     borders = [0]
     total = sum(sizes)
     for end in itertools.accumulate(sizes):
@@ -316,5 +340,5 @@ def _part(number: int, file: SourceFile, rows: int, size_bytes: int, **notes: An
 
 
 def _stamp(file: SourceFile) -> list[int]:
-    # Machines that share a file may see its time with another precision.
+    # Use microseconds, because machines that share a file may see its modification time with different precision.
     return [file.size_bytes, file.changed_ns // 1000]

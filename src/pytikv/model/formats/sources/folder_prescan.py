@@ -1,6 +1,6 @@
-"""Read all text files of a folder before its load, so that one file can show how others of its kind are written.
+"""Scan all text files of a folder before the load, so that one file can settle ambiguous formats in the others.
 
-A file that cannot be read is passed over here. The load reports it when its turn comes.
+A file that cannot be read is skipped here. The load reports the error when it reaches that file.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from pytikv.model.formats.sources.folders import partitions_above
 from pytikv.model.formats.sources.row_source import FileOptions, checked_format, csv_chunks, has_semicolons
 
 _NUMBER_OR_DAY: Final = re.compile(r'"[\s(+-]*(?:[\d\s\']*[.,]\d|\d\d?[/-])')
-"""Only an object of JSON with such a string can show a format."""
+"""Matches a JSON string that may be a formatted number or date. Objects without one are not worth parsing."""
 
 
 class FileScan(NamedTuple):
-    """One pass over a file: for its `Signs`, or for its `Columns` in a dialect."""
+    """A request to scan the file `name`, either for its dialect, or for its value formats when read in `dialect`."""
 
     name: str
     is_for_dialect: bool
@@ -41,7 +41,7 @@ class FileScan(NamedTuple):
 
 
 class Columns(NamedTuple):
-    """What the columns of a file have shown. `delimiter` is empty for JSON."""
+    """The result of scanning the file `name` for its value formats. `delimiter` is empty for JSON."""
 
     name: str
     delimiter: str
@@ -49,10 +49,15 @@ class Columns(NamedTuple):
 
 
 class FolderPrescan:
-    """Decides what the options leave open, in two rounds of looks. Raises InvalidArgument if the files are ambiguous.
+    """Decides on the dialect and the value formats of each text file in a folder. It does no I/O itself.
 
-    The result is `facts`, which has the `Bookmark.facts` of each file. Files are also ambiguous if others would
-    change their values. For dialects, finding that out takes a third round: the `comparisons`.
+    The caller runs three rounds of scans, possibly on workers, and passes their results back:
+
+    1. `dialect_scans` and `decide_dialects` find the dialects.
+    2. `format_scans` and `decide_forms` find the value formats.
+    3. `comparisons` and `refuse_changes` check that no file gets other values than it would when loaded alone.
+
+    `facts` then has the `Bookmark.facts` of each file. The methods raise InvalidArgument if the files are ambiguous.
     """
 
     def __init__(self, names: Sequence[str], converter: RecordConverter[Any], reading: FileOptions, note: Note) -> None:
@@ -64,11 +69,14 @@ class FolderPrescan:
         self.comparisons: list[DialectComparison] = []
 
     def dialect_scans(self) -> list[FileScan]:
-        """Return the first round."""
+        """Return the scans that collect evidence about the dialects.
+
+        There are none if the options settle the dialect.
+        """
         return [] if self._given.is_complete else [FileScan(name, True) for name in self.facts]
 
     def decide_dialects(self, found: Iterable[DumpEvidence | None]) -> None:
-        """Take the results of the first round."""
+        """Choose the dialect of each file from the results of `dialect_scans`, and plan the `comparisons`."""
         if self._given.is_complete:
             self._dialects = dict.fromkeys(self.facts, choose_dialect([], self._given, self._note))
         by_delimiter: dict[str, list[DumpEvidence]] = {}
@@ -81,7 +89,7 @@ class FolderPrescan:
             self.facts[name]["dialect"] = list(dialect or ())
 
     def _comparison(self, file: DumpEvidence) -> DialectComparison | None:
-        # A file that is refused by itself has no values that could change.
+        # If the file is too ambiguous to be loaded alone, there is nothing to compare with.
         with contextlib.suppress(InvalidArgument):
             alone, in_folder = choose_dialect([file], self._given, _ignore), self._dialects[file.name]
             if alone != in_folder:
@@ -89,11 +97,11 @@ class FolderPrescan:
         return None
 
     def format_scans(self) -> list[FileScan]:
-        """Return the second round."""
+        """Return the scans that detect the value formats. Call `decide_dialects` first."""
         return [FileScan(name, False, self._dialects.get(name)) for name in self.facts] if self._needs_forms else []
 
     def decide_forms(self, found: Iterable[Columns | None]) -> None:
-        """Take the results of the second round."""
+        """Choose the value formats of each file from the results of `format_scans`."""
         by_delimiter: dict[str, dict[str, FormatDetector]] = {}
         for columns in filter(None, found):
             by_delimiter.setdefault(columns.delimiter, {})[columns.name] = columns.forms
@@ -102,7 +110,7 @@ class FolderPrescan:
                 self.facts[name]["forms"] = forms
 
     def refuse_changes(self, found: Iterable[Change | None]) -> None:
-        """Take the results of the `comparisons`."""
+        """Raise InvalidArgument if one of the `comparisons` has found a cell that the folder's dialect changes."""
         files: dict[tuple[str, str], list[str]] = {}
         for name, column in filter(None, found):
             files.setdefault((column, advice_for(self._dialects[name])), []).append(name)
@@ -113,7 +121,10 @@ class FolderPrescan:
 def scan_file(
     look: FileScan, path: str, converter: RecordConverter[Any], reading: FileOptions
 ) -> DumpEvidence | Columns | None:
-    """Read a file. Return None if it has nothing to show. Raises OSError."""
+    """Run a `FileScan` on the file at `path`. Return None if the file is invalid, or of a format that needs no scan.
+
+    Raises OSError.
+    """
     with contextlib.suppress(InvalidArgument):
         format = checked_format(path, reading, _ignore)
         if format not in (("csv",) if look.is_for_dialect else ("csv", "dump", "jsonl")):
@@ -139,7 +150,7 @@ def _forms_in(
 
 
 def _ignore(note: str) -> None:
-    """The load makes the same remarks when it reads the file."""
+    """Discard a warning. The load gives the same warning when it reads the file."""
 
 
 def _json_chunks(converter: RecordConverter[Any], source: Source) -> Chunks:
@@ -150,11 +161,11 @@ def _json_chunks(converter: RecordConverter[Any], source: Source) -> Chunks:
 
 
 # --- changed cells ----------------------------------------------------------------------------------------------------
-# Find out whether a file has other values in the dialect of its folder than it has when it is loaded alone.
+# Find out whether the dialect of its folder gives a file other values than the dialect that it would get alone.
 
 
 class DialectComparison(NamedTuple):
-    """One pass over a file in two dialects. None is plain CSV."""
+    """A request to read the file `name` in two dialects and compare the values. None means plain CSV."""
 
     name: str
     alone: Dialect | None
@@ -162,14 +173,14 @@ class DialectComparison(NamedTuple):
 
 
 class Change(NamedTuple):
-    """The first column of a file in which a cell has two values."""
+    """The result of a `DialectComparison`: the file, and the column of its first cell that differs."""
 
     name: str
     column: str
 
 
 class _Reader:
-    """The cells of a file in one dialect."""
+    """Reads the cells of a file in one dialect, and parses them on demand."""
 
     def __init__(self, path: str, source: Source, converter: RecordConverter[Any], reading: FileOptions) -> None:
         if source.null is not None:
@@ -179,7 +190,7 @@ class _Reader:
         head, self._chunks = csv_chunks(converter, source, reading, _ignore, partitions_above(path))
         self.nulls = converter.nulls
         self.columns = head.columns
-        # Without the release, the conversions add no notes to the load's report.
+        # This converter has no `FieldMapping`, so it adds no warnings to the load's report.
         silent = RecordConverter(converter.records, null=reading.null if source.null is None else source.null)
         self._fields = {name: silent.cells(name, converter.given) for name in converter.fields}
 
@@ -189,7 +200,7 @@ class _Reader:
             yield from [()] if isinstance(chunk, BadRow) else chunk[1]
 
     def value(self, column: str, cell: str) -> object:
-        """Return what a cell stands for, or None if its column is not loaded. Raises ValueError or TypeError."""
+        """Return the parsed value of a cell, or None if its column is not loaded. Raises ValueError or TypeError."""
         if column in self._fields:
             return self._fields[column].one(cell)
         return cell if column.endswith(AS_JSON) else None
@@ -198,7 +209,10 @@ class _Reader:
 def first_change(
     comparison: DialectComparison, path: str, converter: RecordConverter[Any], reading: FileOptions
 ) -> Change | None:
-    """Read a file up to the first cell with two values. An error in either dialect is no value. Raises OSError."""
+    """Return the first cell whose value differs between the two dialects, or None. Raises OSError.
+
+    A cell that is invalid in either dialect does not count as a difference.
+    """
     with contextlib.suppress(InvalidArgument), contextlib.ExitStack() as stack:
         readers = []
         for dialect in (comparison.alone, comparison.in_folder):

@@ -1,4 +1,4 @@
-"""Find the files in the folder of a load, and the columns that the names of the folders hold.
+"""List the files in the folder of a load, and parse the partition columns in the names of its subfolders.
 
 Hive, Spark, pandas, Polars and DuckDB write the rows of each value of a column into a folder `column=value`, and most
 of them leave the column out of the files. Names and values are percent-encoded.
@@ -20,21 +20,21 @@ from pytikv.files.formats import is_parquet
 from pytikv.files.opening import guess_format
 
 Partitions = dict[str, str | None]
-"""The texts of some columns. None is null."""
+"""The value of each partition column as a string, or None for null."""
 
 _TEXTS: Final = ("csv", "dump", "jsonl")
 _NULL: Final = "__HIVE_DEFAULT_PARTITION__"
 _LOGS: Final = {"_delta_log": "Delta Lake", ".hoodie": "Hudi", "metadata/*.metadata.json": "Iceberg"}
-"""A folder with such a log also has the files of deleted and replaced rows."""
+"""Patterns that identify the transaction logs of table formats. Their folders also contain deleted rows."""
 _BOOKKEEPING: Final = re.compile(
     r"_SUCCESS|_temporary|_(common_)?metadata|_(started|committed)_\d+|\.DS_Store|\..*\.crc|.*_\$folder\$"
 )
-"""The names that other programs give to files without finished rows. All other skipped names are reported."""
+"""Matches the marker, checksum and temporary files of other tools. Any other skipped file gets a warning."""
 _SKIPPED_SHOWN: Final = 20
 
 
 class SourceFile(NamedTuple):
-    """A file of a load. `name` and `partitions` begin below the folder that is loaded."""
+    """A file of a load. `name` is relative to the loaded folder, and `partitions` come from that relative path."""
 
     path: Path
     name: str
@@ -44,7 +44,7 @@ class SourceFile(NamedTuple):
 
 
 def source_file(top: Path, path: Path) -> SourceFile:
-    """Return a file in the folder `top`, or the file `top` itself. Raises OSError."""
+    """Return the `SourceFile` for `path`, which is in the folder `top` or is `top` itself. Raises OSError."""
     below, found = Path(path.name) if path == top else path.relative_to(top), path.stat()
     return SourceFile(path, below.as_posix(), found.st_size, found.st_mtime_ns, _partitions(below.parent.parts))
 
@@ -65,7 +65,7 @@ def folder_files(top: Path, note: Note = lambda _: None) -> list[SourceFile]:
 
 
 def is_text_folder(files: Sequence[SourceFile], format: str | None) -> bool:
-    """Tell whether a folder has only CSV and JSON, by the given format or else by the names of its files."""
+    """Return True if a folder has only CSV and JSON files, judging by `format` or else by the file names."""
     if format is not None and format not in ("parquet", *_TEXTS):
         raise InvalidArgument(f"the format of a folder must be csv, dump, jsonl or parquet, not {format!r}")
     if not files or format == "parquet":
@@ -97,13 +97,13 @@ def _no_parquet(path: Path) -> InvalidArgument:
 
 
 def partitions_above(source: str) -> Partitions:
-    """Return the columns in the path of a file or a folder, the folder's own name included."""
+    """Return the partition columns in the absolute path of a file or a folder, including the folder's own name."""
     path = Path(os.path.abspath(source))
     return _partitions((path if path.is_dir() else path.parent).parts)
 
 
 def fingerprint(files: Sequence[SourceFile]) -> str:
-    """Return a short text that changes with the names and sizes of the files."""
+    """Return a short hash of the names and sizes of the files."""
     return hashlib.sha256(ascii([(file.name, file.size_bytes) for file in files]).encode()).hexdigest()[:12]
 
 
@@ -125,7 +125,7 @@ def _walk(folder: Path, seen: set[Path], skipped: list[Path]) -> Iterator[Path]:
 
 
 def _is_marker(name: str) -> bool:
-    """Tell whether a name is that of a checksum, of `_SUCCESS` or of something else that holds no finished rows."""
+    """Return True if a file name is hidden or reserved by convention, like `.x.crc` or `_SUCCESS`, and is skipped."""
     return name.startswith(".") or (name.startswith("_") and "=" not in name) or name.endswith("_$folder$")
 
 
@@ -134,7 +134,7 @@ def _partitions(folders: Iterable[str]) -> Partitions:
     for folder in folders:
         name, _, value = folder.partition("=")
         if name and name != folder:
-            # An invalid byte stays in the text, so that the row is refused only if the column is used.
+            # Keep invalid bytes as surrogates, so that they cause an error only if the column is loaded.
             name, text = (urllib.parse.unquote(one, errors="surrogateescape") for one in (name, value))
             found[name] = None if text == _NULL else text
     return found

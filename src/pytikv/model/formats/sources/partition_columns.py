@@ -1,4 +1,4 @@
-"""Add the columns in the names of folders, such as `country=NO`, to the rows of text files and sheets. No I/O."""
+"""Add partition columns, from folder names such as `country=NO`, to the rows of text files and sheets. No I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pytikv.observe.redaction import with_values
 
 
 def without_partition_columns(wanted: ExpectedColumns, partitions: Partitions) -> ExpectedColumns:
-    """Return the columns to look for in a file whose folders have some."""
+    """Return `wanted`, but without requiring the columns that the `partitions` of the file provide."""
     given = _columns(wanted, partitions)
     return wanted._replace(required=tuple(name for name in wanted.required if name not in given))
 
@@ -26,9 +26,10 @@ def _columns(wanted: ExpectedColumns, partitions: Partitions) -> list[str]:
 
 
 class PartitionColumns:
-    """The columns that the folders of one file give, unless the file has them among its own `columns`.
+    """The partition columns of one file. The file's own `columns` take precedence over them.
 
-    `in_path` has all folders, and `within` those below the folder that is loaded. The latter must match fields.
+    `in_path` has the partitions in the file's whole path, and `within` those below the loaded folder. One in `within`
+    that matches no field is reported as a dropped column, and any other is ignored.
     """
 
     def __init__(
@@ -36,7 +37,7 @@ class PartitionColumns:
     ) -> None:
         self._converter = converter
         self.values: Partitions = {}
-        """The texts by the names of their fields."""
+        """The value of each partition column, by field name."""
         own = {name.removesuffix(AS_JSON) for name in columns}
         for (name, text), column in zip(in_path.items(), _columns(converter.wanted, in_path), strict=True):
             field = converter.records.fields.get(column)
@@ -55,7 +56,7 @@ class PartitionColumns:
         return dict.fromkeys(self.values, self._converter.given._replace(decimal="."))
 
     def added_to(self, chunks: Chunks) -> Chunks:
-        """Return records that begin with the cells of the `values`."""
+        """Return the chunks with the partition `values` prepended to each row."""
         return self._added(chunks) if self.values else chunks
 
     def _added(self, chunks: Chunks) -> Iterator[Any]:

@@ -1,4 +1,4 @@
-"""The rows of a load: an iterable of records or mappings, a data frame or Arrow stream, or a file."""
+"""Open a single source of a load as an iterator of records: an iterable, a data frame, an Arrow stream or a file."""
 
 from __future__ import annotations
 
@@ -65,10 +65,11 @@ class FileOptions(NamedTuple):
     sheet: str | None = None
     escapes: str | None = None
     spreadsheet: bool | None = None
-    """False: keep the apostrophes before formulas."""
+    """If False, the apostrophes that escape spreadsheet formulas are not removed."""
 
     def __repr__(self) -> str:
-        # A digest of this text identifies a stored load, so options that earlier releases lacked count only if set.
+        # A hash of this string identifies a stored load, so it must not change between releases. It keeps the old class
+        # name, and includes newer options only if they are set.
         unset = (("escapes", None), ("spreadsheet", None))
         shown = [f"{name}={value!r}" for name, value in self._asdict().items() if (name, value) not in unset]
         return f"Reading({', '.join(shown)})"
@@ -79,30 +80,30 @@ class FileOptions(NamedTuple):
         return DialectOptions(self.format, self.delimiter, self.escapes, self.null, has_header=not self.columns)
 
     def bookmark(self, held: Mapping[str, Any] | None = None) -> Bookmark:
-        """Return the bookmark of a reader with these options."""
+        """Return a bookmark for these options. It continues the saved bookmark `held` if that has the same options."""
         return Bookmark(held, ascii(self[:-1] if self.spreadsheet is None else tuple(self)))
 
 
 class OpenedRows(NamedTuple):
-    """An open source of rows, with the position in its file."""
+    """An open source. `position` returns how many of its `size_bytes` were read, for progress reports."""
 
     rows: Iterator[Numbered | BadRow]
     size_bytes: int | None
     position: Callable[[], int]
     bookmark: Bookmark | None = None
     may_reuse: bool = False
-    """Whether the source may change a record when its next row is read."""
+    """Whether the source may reuse and modify a record object when its next row is read."""
     digest: RowDigest | None = None
 
 
 class FileStart(NamedTuple):
-    """Where the reader of a text file or a workbook begins.
+    """Where and how to start reading a text file or a workbook.
 
     Attributes:
-        skip: The number of rows to pass without converting them.
-        held: A bookmark of the unchanged file.
-        digest: Follows the rows, if a later run may skip them.
-        partitions: The columns in the folders below the one that is loaded.
+        skip: The number of rows to skip without converting them.
+        held: A saved bookmark of the file, which must be unchanged.
+        digest: Computes the checksum of the rows, if a later run may need to verify them.
+        partitions: The partition columns from the subfolders of the loaded folder.
     """
 
     skip: int = 0
@@ -112,27 +113,27 @@ class FileStart(NamedTuple):
 
 
 class RowStream(NamedTuple):
-    """A source of rows. A file can be opened more than once."""
+    """A source of rows that is not open yet. A file can be opened more than once."""
 
     name: str
     open: Callable[..., AbstractContextManager[OpenedRows]]
-    """If the source is from `row_source`, this also takes a number of rows to skip, and a `RowDigest` for text."""
+    """Opens the source. One from `row_source` accepts a number of rows to skip, and with `is_text` a `RowDigest`."""
     locate: Callable[[BadRow], BadRow] | None = None
-    """Turns the line of a bad row into the one that users see, if the source has several files."""
+    """Converts a bad row's internal line number to a file name and a line, if the source has several files."""
     is_text: bool = False
 
 
 def file_converter(field_mapping: FieldMapping, reading: FileOptions) -> RecordConverter[Any]:
-    """Return the converter of the cells of files and frames."""
+    """Return a converter that applies the user's options, such as `null` and `decimal`, to cells."""
     return RecordConverter(
         field_mapping.records, null=reading.null, form=_given_form(reading), field_mapping=field_mapping
     )
 
 
 def row_source(field_mapping: FieldMapping, rows: Any, reading: FileOptions) -> RowStream:
-    """Return the source of a table's rows. `release.note` receives remarks about how it is read.
+    """Return the source for `rows`, which is a file name, a data frame, an Arrow stream or an iterable.
 
-    `file_sets` reads folders.
+    Warnings go to `field_mapping.note`. For folders, see `file_sets`.
     """
     if isinstance(rows, (str, Path)):
         return _file_source(file_converter(field_mapping, reading), str(rows), reading)
@@ -140,7 +141,7 @@ def row_source(field_mapping: FieldMapping, rows: Any, reading: FileOptions) -> 
         return RowStream("a data frame", functools.partial(_opened_frame, file_converter(field_mapping, reading), rows))
     if not isinstance(rows, Iterable):
         raise WrongType(f"rows must be an iterable, a data frame or the name of a file, not {type(rows).__name__}")
-    # A load commits by itself, and reports the rows that it could not write.
+    # A load commits by itself, so a retry of a surrounding transaction need not read this iterator again.
     note_committed(rows)
     return RowStream("an iterable", functools.partial(_opened_iterable, rows, field_mapping, _given_form(reading)))
 
@@ -198,7 +199,7 @@ def _opened_file(
 
 
 def _without_first(chunks: Chunks, skip: int) -> Chunks:
-    """Yield pieces without their first rows. A bad row counts as one."""
+    """Yield the chunks without their first `skip` rows. A bad row counts as one row."""
     rest = iter(chunks)
     while skip and (chunk := next(rest, None)) is not None:
         if isinstance(chunk, BadRow):
@@ -250,19 +251,25 @@ def csv_chunks(
     in_path: Partitions,
     after_line: int = 0,
 ) -> tuple[CsvLayout, Iterator[Chunk | BadRow]]:
-    """Return the header and the records of plain CSV. Raises InvalidArgument."""
+    """Return the layout and the chunks of a plain CSV file. Raises InvalidArgument.
+
+    `in_path` has the partition columns, which the file need not have. The first `after_line` lines are skipped.
+    """
     optional = [name for name, field in converter.records.fields.items() if allows_none(field)]
     wanted = without_partition_columns(converter.wanted, in_path)
     return read_csv(source, wanted, note, reading.delimiter, reading.columns, converter.nulls, optional, after_line)
 
 
 def has_semicolons(source: Source, head: CsvLayout) -> bool:
-    """Return True if the separator suggests decimal commas. The dump of a database has points whatever it is."""
+    """Return True if the separator is a semicolon, which suggests decimal commas. Database dumps always use points."""
     return head.delimiter == ";" and source.delimiter is None
 
 
 def is_like_export(converter: RecordConverter[Any], head: CsvLayout) -> bool:
-    """Return True if a file begins exactly as an export of the table does. Spreadsheets write other line ends."""
+    """Return True if the header line is exactly the one that our export of this table writes.
+
+    A file that a spreadsheet has saved again does not match, because it has other line endings.
+    """
     return head.is_bare and head.names == converter.header
 
 
@@ -291,7 +298,7 @@ def _csv_rows(
         converter = RecordConverter(
             converter.records, null=source.null, form=converter.given, field_mapping=converter.field_mapping
         )
-    # The rows before a mark are not parsed, so their digest must be known.
+    # Rows before the resume point are not parsed, so it must not lie beyond the rows that the stored digest covers.
     mark = bookmark.before(start.skip if start.digest is None else min(start.skip, start.digest.expected_rows))
     head, chunks = csv_chunks(converter, source, reading, converter.note, in_path, mark.line)
     bookmark.facts.update(escapes=source.may_escape_quotes)
@@ -323,7 +330,10 @@ def _csv_rows(
 def _watched(
     converter: RecordConverter[Any], head: CsvLayout, chunks: Iterator[Chunk | BadRow], folders: PartitionColumns
 ) -> Chunks:
-    """Return the records of a file or sheet, and report what the load should know. Raises InvalidArgument."""
+    """Report loosely matched, unknown and missing columns, and return the chunks with a check for empty key cells.
+
+    Raises InvalidArgument if a name in `drop_columns` matches a field.
+    """
     converter.note_respelled(head.names, head.columns)
     chunks = converter.noting_ignored(head.columns, chunks)
     converter.note_missing([*folders.values, *head.columns])
@@ -333,13 +343,13 @@ def _watched(
 
 
 def _needed_key(converter: RecordConverter[Any], head: CsvLayout) -> Sequence[str] | None:
-    """Return the fields of which a row of CSV must give one, or None for those of the whole key."""
+    """Return the key fields of which a CSV row must provide at least one, or None to use all identifying fields."""
     if converter.field_mapping is None:
         return None
-    # pytikv 0.6 has exported an empty cell for the key of a message that is 0 or empty.
+    # pytikv 0.6 exported an empty cell for a protobuf key that is 0 or "", so accept empty keys in such files.
     if converter.records.kind == "protobuf" and is_like_export(converter, head):
         return ()
-    # The value of a folder does not count, because a line of totals has it too.
+    # Partition columns do not count, because a line of totals would get their values too, and pass as a row.
     key = converter.field_mapping.identifying
     return [name for name in key if name in head.columns or name + AS_JSON in head.columns] or None
 
@@ -349,11 +359,14 @@ def _rows_above(converter: RecordConverter[Any], head: CsvLayout) -> list[BadRow
 
 
 def _is_row(converter: RecordConverter[Any], columns: Sequence[str], cells: Sequence[str], *, is_filled: bool) -> bool:
-    """Return True if a record above the header fits the fields, and has more or other values than a title."""
+    """Return True if a record above the header is probably data and not a title.
+
+    All its cells must be valid for their fields. It must also have a value for a non-string field, or be `is_filled`.
+    """
     fields = converter.records.fields
     given = {name: cell.strip() for name, cell in zip(columns, cells, strict=True) if name in fields}
     has_typed_value = any(cell and str not in (fields[name].classes or (str,)) for name, cell in given.items())
-    # Without the release, the conversions add no notes to the load's report.
+    # This converter has no `FieldMapping`, so it adds no warnings to the load's report.
     silent = RecordConverter(converter.records, null=converter.null or None)
     return (has_typed_value or is_filled) and all(_fits(silent, name, cell) for name, cell in given.items())
 
@@ -369,7 +382,7 @@ def _fits(converter: RecordConverter[Any], name: str, cell: str) -> bool:
 def _forms_of(
     source: Source, detector: FormatDetector, bookmark: Bookmark, chunks_of: Callable[[Source], Chunks], note: Note
 ) -> dict[str, ValueFormat]:
-    """Return the formats of a file's columns. Unless the bookmark has them, read the file once more."""
+    """Return the value formats of a file's columns, from the bookmark or else from an extra pass over the file."""
     assert source.again is not None
     forms = detector.from_json(bookmark.facts.get("forms", {}))
     if forms is None:
@@ -438,7 +451,7 @@ def _opened_iterable(
         if not isinstance(row, Mapping):
             field_mapping.given = None
             return row
-        # Only mappings need the extra that `TextRows` asks for.
+        # Create the converter lazily, because it needs msgspec, and an iterable of records does not.
         if reader is None:
             reader = MappingReader(RecordConverter(field_mapping.records, form=form, field_mapping=field_mapping))
         return reader(row)
@@ -468,7 +481,7 @@ _MAX_IGNORED: Final = 100
 
 
 class MappingReader(Generic[R]):
-    """Reads the mappings of one load. `texts.release` is told of the names that match no field."""
+    """Converts the mappings of an iterable to records, and reports unknown keys to the load's `FieldMapping`."""
 
     def __init__(self, converter: RecordConverter[R]) -> None:
         self._converter = converter
@@ -499,7 +512,7 @@ class MappingReader(Generic[R]):
         return record
 
     def lacks_key(self, row: object, record: R) -> bool:
-        """Return True if a row is a mapping without a key, so that its `record` has got the default."""
+        """Return True if `row` is a mapping without any key field, so that `record` has only the key's default."""
         field_mapping = self._converter.field_mapping
         if field_mapping is None or self._converter.may_reshape or not isinstance(row, Mapping):
             return False
@@ -518,7 +531,7 @@ class MappingReader(Generic[R]):
         field_mapping.given = given
 
     def note_missing(self) -> None:
-        """Report the fields that no mapping had. Protobuf leaves defaults out."""
+        """Warn about the fields that no mapping provided. Protobuf is exempt, because its dicts omit defaults."""
         if self._seen and self._records.kind != "protobuf":
             self._converter.note_missing(self._given)
 
@@ -527,7 +540,7 @@ class MappingReader(Generic[R]):
         self._seen.update(known)
         self._given.update(self._fields[name] for name in known)
         unknown = [name for name in row if name not in self._fields]
-        # Each mapping may have new names.
+        # Limit this cache, because every mapping might have new unknown keys.
         if len(self._seen) < len(self._fields) + _MAX_IGNORED:
             self._seen.update(unknown)
         if not self._converter.takes_any_member:
@@ -538,7 +551,7 @@ class MappingReader(Generic[R]):
 
 
 def _outline(value: Any) -> Any:
-    """Return the names and items within a value, which the source may change for its next row."""
+    """Copy the structure of nested dicts and lists, without their scalars. The source may modify the original later."""
     if isinstance(value, Mapping):
         return {name: _outline(member) for name, member in value.items()}
     if isinstance(value, (list, tuple)):
@@ -547,7 +560,7 @@ def _outline(value: Any) -> Any:
 
 
 def _fields_by_name(records: Records[Any]) -> dict[str, str]:
-    """Return the names that the class reads in a mapping, each with its field."""
+    """Map each key that the class accepts in a mapping, including aliases, to the name of its field."""
     cls: Any = records.cls
     if records.model is not None:
         return input_names(cls)

@@ -1,4 +1,4 @@
-"""The work function of an export and its working directory.
+"""The steps of an export, the writers of text formats, and the working directory with its ledger.
 
 Each step writes the next rows of a part to one file, called a piece.
 """
@@ -52,7 +52,7 @@ _PIECE_BYTES: Final = 32 << 20
 
 
 class FileFormat(NamedTuple):
-    """The arguments of an export that shape its files. Unlike `Files`, they can be sent to a worker."""
+    """The format options of an export. Unlike a `FileWriter`, they can be sent to a worker. `is_packed` means gzip."""
 
     format: str
     types: Mapping[str, Any] | None = None
@@ -62,7 +62,7 @@ class FileFormat(NamedTuple):
     is_packed: bool = False
 
     def files(self, rows: Rows[Any]) -> FileWriter:
-        """Return the writer of a table's files. Raises InvalidArgument, ConfigError."""
+        """Return the writer for a table in this format. Raises InvalidArgument, ConfigError."""
         if self.format != "parquet":
             return self.text_files(rows)
         require_pyarrow("Parquet files")
@@ -71,13 +71,13 @@ class FileFormat(NamedTuple):
         return ParquetFileWriter(rows, self.types)
 
     def text_files(self, rows: Rows[Any]) -> TextFileWriter:
-        """Like `files`, for CSV and JSON lines."""
+        """Return the writer for a table in CSV or JSON lines."""
         csv = CsvWriter(self.delimiter, self.null, spreadsheet=self.spreadsheet and self.format == "csv")
         return TextFileWriter(rows, self.format, csv, self.null, is_packed=self.is_packed)
 
 
 def rest_of(table: Table[Any], part: JobPart) -> QueryPlan:
-    """Return the plan that reads the rows after the position of a part."""
+    """Return the query plan that scans the rest of a part, after its position."""
     whole = table.queries.planner.plan(Query())
     (start, end), size = part.rest, whole.head_size
     return dataclasses.replace(whole, spans=[[Span(start[:size], start[size:], end[size:])]])
@@ -85,7 +85,10 @@ def rest_of(table: Table[Any], part: JobPart) -> QueryPlan:
 
 @dataclasses.dataclass
 class ExportSteps:
-    """Exports the parts of a table. With `completes`, the last step of a part joins its pieces."""
+    """The work function of an export job, with its arguments.
+
+    If `completes` is set, the last step of a part also joins its pieces into one file, as an export to a folder needs.
+    """
 
     table: Table[Any]
     form: FileFormat
@@ -97,7 +100,10 @@ class ExportSteps:
         return self.form.files(self.table.rows)
 
     async def work(self, turn: Turn) -> None:
-        """Implements `Work`. A turn is one step, because the ledger learns of a worker's steps only after its turn."""
+        """Write the next piece of a part, and advance its position. Implements `Work`.
+
+        Each call takes only one step, because the ledger learns of a worker's progress only when the call returns.
+        """
         assert turn.ts is not None
         files = self.folder.of_part(turn.ts, turn.part.number)
         if not self.folder.path.is_dir():
@@ -138,25 +144,31 @@ class ExportSteps:
 
 
 # --- export formats ---------------------------------------------------------------------------------------------------
-# What an export needs from a file format, and the text formats. Parquet is in `arrow.parquet`.
+# The interface of a file format, and its implementation for text. Parquet is in `formats.arrow.parquet`.
 
 
 class FileWriter(Protocol):
-    """Writes the files of one format. Threads and tasks may share it. Only parts with one `identity` can be joined."""
+    """Writes the rows of a table in one file format. Threads and tasks may share it.
+
+    `identity` describes the format and its options. Pieces can be joined only if their writers had the same identity.
+    """
 
     suffix: str
     identity: str
 
     async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
-        """Write the rows of a plan. After each page, call `goes_on` with its row count, and stop if that is false."""
+        """Write the rows of `plan`.
+
+        After each page, call `goes_on` with its row count, and stop if it returns False.
+        """
         ...
 
     def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
-        """Write one complete file with the rows of some parts."""
+        """Combine the files `parts`, which `write` has produced, into one complete file."""
 
 
 class TextFileWriter:
-    """The JSON lines or CSV files of one table. Implements `Files`."""
+    """Writes the rows of one table as JSON lines or CSV. Implements `FileWriter`."""
 
     def __init__(self, rows: Rows[Any], format: str, csv: CsvWriter, null: str, *, is_packed: bool) -> None:
         self.identity = format + csv.variant
@@ -174,9 +186,9 @@ class TextFileWriter:
         self._round_trip = RoundTripCheck(rows.records, rows.schema.key_fields, format)
 
     async def write(self, txn: Reader, plan: QueryPlan, out: BinaryIO, goes_on: Callable[[int], bool]) -> Written:
-        """Write the lines of some rows, without a header."""
+        """Write the rows of `plan` without a header, until they end or `goes_on` returns False."""
         pages = RowPages(txn, self._rows, plan)
-        # Each call counts its own formulas.
+        # Concurrent calls share this writer, so each needs its own copy to count formulas.
         csv = copy.copy(self.csv)
         with gzip.GzipFile(fileobj=out, mode="wb") if self._is_packed else contextlib.nullcontext(out) as data:
             while rows := await pages.next_records():
@@ -186,7 +198,7 @@ class TextFileWriter:
         return Written(None, csv.formulas)
 
     def _lines(self, rows: list[Any], csv: CsvWriter) -> bytes:
-        """Return the lines of some records. Raises RowError if one would not be loaded as it is."""
+        """Format records as lines. Raises RowError if a record would not load back unchanged."""
         sample = self._round_trip.sample(rows)
         if self._is_json:
             objects = list(map(self._converter.to_json, rows))
@@ -202,7 +214,7 @@ class TextFileWriter:
         return QuotedText(cell) if cell in self._converter.nulls else cell
 
     def join(self, parts: Sequence[Path], out: BinaryIO) -> None:
-        """Write the header, and copy the parts behind it."""
+        """Write the header, followed by the content of the files `parts`."""
         out.write(gzip.compress(self._head) if self._is_packed else self._head)
         for path in parts:
             with path.open("rb") as part:
@@ -221,7 +233,7 @@ class TextFileWriter:
 
 _LEDGER: Final = "job.jsonl"
 _MANIFEST: Final = "manifest.json"
-"""What versions up to 0.3.0 have in place of the ledger."""
+"""The file that pytikv 0.3.0 and earlier wrote in place of the ledger."""
 _PIECE: Final = re.compile(r"(\d+)-(\d+)\.")
 
 
@@ -232,18 +244,19 @@ class PartFiles(NamedTuple):
     suffix: str
 
     def piece(self, first: int, end: int) -> Path:
-        """Return the file for the rows from `first` to before `end`."""
+        """Return the path of the piece with the part's rows from `first` to before `end`."""
         return self.folder / f"{first}-{end}.{self.suffix}"
 
     def complete(self, rows: int) -> Path:
-        """Return the file for all rows with their header."""
+        """Return the path of the finished file that has all `rows` rows of the part, and a header."""
         return self.folder / f"all-{rows}.{self.suffix}"
 
     def pieces(self, rows: int) -> list[Path]:
         """Return the pieces that together hold the first `rows` rows. Raises InvalidArgument if one is missing."""
         names = [path.name for path in self.folder.glob("*")]
         firsts = {int(found[2]): int(found[1]) for found in map(_PIECE.match, names) if found}
-        # Repeated steps may leave overlapping pieces. Each begins where another ended, so follow them from the end.
+        # A repeated step may leave overlapping pieces. Each piece begins where another ends, so follow the chain
+        # backwards.
         chain, end = [], rows
         while end:
             if end not in firsts:
@@ -257,41 +270,41 @@ class PartFiles(NamedTuple):
 
 
 class WorkFolder(NamedTuple):
-    """The working directory of an export, whose files have `suffix`."""
+    """The working directory of an export. `suffix` is the file extension of its pieces."""
 
     path: Path
     suffix: str
 
     def of_part(self, ts: int, number: int) -> PartFiles:
-        """Return the files of a part."""
+        """Return the files of part `number` of the export at the timestamp `ts`."""
         return PartFiles(self.path / f"{ts}-{number:05}", self.suffix)
 
 
 class ExportIdentity(NamedTuple):
-    """What must be equal for an export to continue another one."""
+    """The properties that must be equal for an export to resume an unfinished one."""
 
     store: str
-    """The cluster and keyspace. In another store, the timestamp would show other rows or none."""
+    """The cluster and keyspace. In any other, the export's timestamp would show other rows or none."""
     format: str
     table: str
     fingerprint: str
 
 
 def _without_marks(identity: str) -> ExportIdentity:
-    """Return an identity without the apostrophes that `CsvWriter.variant` has for marked formulas."""
+    """Parse an identity, and remove the apostrophes by which `CsvWriter.variant` records how formulas are escaped."""
     held = ExportIdentity(*json.loads(identity))
     return held._replace(format=held.format.replace("'", ""))
 
 
 async def check_timestamp(db: AsyncTransactionClient, ts: int) -> None:
-    """Raise InvalidArgument or SnapshotTooOld if the store cannot be read at `ts`."""
+    """Raise InvalidArgument or SnapshotTooOld if the database cannot be read at `ts`."""
     await db.snapshot(ts)
     async with AsyncHeldBarrier(db, "export-check", ts):
         pass
 
 
 async def refuse_range_delete(db: AsyncTransactionClient, keys: tuple[bytes, bytes], ts: int) -> None:
-    """Raise SnapshotTooOld if a range delete has removed some of a table's `keys` since `ts`."""
+    """Raise SnapshotTooOld if a range delete has removed a part of the key range `keys` since `ts`."""
     if deleted := await range_delete_since(backend_of(db), ts, [keys]):
         raise SnapshotTooOld(
             f"since the export's timestamp, {deleted} has removed keys of the table with their old versions: export "
@@ -300,10 +313,10 @@ async def refuse_range_delete(db: AsyncTransactionClient, keys: tuple[bytes, byt
 
 
 class ExportLedger(FileLedger):
-    """The ledger in a working directory, with a summary in the store.
+    """The ledger of an export: a file in its working directory, plus a summary in the database for `pytikv jobs`.
 
-    `ts` is the timestamp that the caller has asked for, or None. `admit` gets the number of parts before anything is
-    written, and may raise to refuse the export.
+    `ts` is the timestamp that the user has asked for, or None. `admit` is called with the number of parts before
+    anything is written, and may raise to refuse the export.
     """
 
     def __init__(
@@ -329,15 +342,18 @@ class ExportLedger(FileLedger):
         self._parts = parts
         self._summary = Summary(db, label, 0, lambda: totals(parts.values())["rows"])
         self.restart_reason = ""
-        """Why the export does not continue the one in the directory."""
+        """Why the unfinished export in the working directory was discarded, or an empty string."""
 
     @property
     def has_job(self) -> bool:
-        """Whether another call could continue."""
+        """Whether the working directory has progress from which a later run could resume."""
         return self._path.exists() or (self._folder.path / _MANIFEST).exists()
 
     async def load(self) -> State | None:
-        """See `Ledger.load`. Raises InvalidArgument for an export of other data."""
+        """Return the unfinished export to resume, or None to start anew.
+
+        Raises InvalidArgument if the working directory belongs to an export of other data.
+        """
         state = self.read() or self._read_manifest()
         if state is None:
             return None
@@ -347,10 +363,11 @@ class ExportLedger(FileLedger):
             try:
                 await check_timestamp(self._db, record.ts)
                 await self.refuse_range_delete(record.ts)
-                # The rows belong to the life at their timestamp, which the files of pytikv 0.4 do not name.
+                # The table may have been restored or truncated since. Read which incarnation of it existed at the
+                # export's timestamp, because the files of pytikv 0.4 do not record that.
                 record = record._replace(life=(await read_fence(self._db, self._scope, record.ts)).life)
             except (InvalidArgument, SnapshotTooOld, RestoreUnfinished):
-                # That export can never be finished.
+                # The old timestamp can no longer be read, so that export can never finish. Start anew.
                 return None
         if _without_marks(record.identity) != _without_marks(self.identity) or self._ts not in (None, record.ts):
             path = self._folder.path
@@ -386,7 +403,7 @@ class ExportLedger(FileLedger):
         try:
             return await self._summary.poll(record)
         except JobCancelled:
-            # The cancelled record was only a message to this call.
+            # The summary served only to deliver the cancellation to this run, so remove it.
             await self._summary.withdraw()
             raise
 
@@ -395,7 +412,10 @@ class ExportLedger(FileLedger):
         await refuse_range_delete(self._db, self._scope.keys, ts)
 
     async def release(self, record: Record) -> None:
-        """Delete the summary and the GC barrier of a job that no call will continue. Otherwise the barrier expires."""
+        """Delete the summary and the GC barrier of an export that will not be resumed.
+
+        If that fails, the barrier expires.
+        """
         await self._summary.withdraw()
         with contextlib.suppress(TikvError):
             await self._db.delete_gc_barrier(barrier_name("export", record.ts, record.barrier))
@@ -407,7 +427,7 @@ class ExportLedger(FileLedger):
 
     def discard(self) -> None:
         """Delete the working directory."""
-        # The ledger goes first, because it must not outlive a piece.
+        # Delete the ledger first, so that a crash cannot leave it pointing to deleted pieces.
         for name in (_LEDGER, _MANIFEST):
             (self._folder.path / name).unlink(missing_ok=True)
         if self._folder.path.exists():
@@ -425,7 +445,7 @@ class ExportLedger(FileLedger):
                 part = parts[int(number)]
                 parts[part.number] = part.moved(part.end, is_done=True, rows=int(rows), formulas=formulas)
                 formulas = 0
-            # The first releases named no store.
+            # The earliest releases did not record the cluster, so assume this one.
             identity = ExportIdentity(
                 held.get("store", self._store), held["format"], held["table"], held["fingerprint"]
             )

@@ -1,4 +1,4 @@
-"""Reads the parts of a table at one timestamp, and writes them to standard output or into files."""
+"""Run an export: read the parts of a table at one timestamp, and write them to files or to standard output."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def export_to_stdout(
     rate: float | None,
     on_progress: OnExport | None,
 ) -> ExportReport:
-    """Write the parts to standard output, one after another."""
+    """Write all rows to standard output in one pass. Such an export has no ledger, and cannot be resumed."""
     pace, step_rows = RateLimiter(backend_of(db).rt, rate), 0
 
     def goes_on(rows: int) -> bool:
@@ -89,7 +89,10 @@ async def export_to_stdout(
 
 
 async def _readable_rows(db: AsyncTransactionClient, table: Table[Any]) -> Rows[Any]:
-    """Raise SchemaError if the class cannot read the table, before the export leaves a job or a barrier."""
+    """Return the table's rows as bound to its stored schema. Raises SchemaError if the class cannot read them.
+
+    Call this first, so that a failed export leaves no job and no GC barrier behind.
+    """
     rows = await table.rows.on(db.snapshot())
     await rows.catalog.load(backend_of(db))
     return rows
@@ -100,7 +103,7 @@ def _parts_of(found: Sequence[TablePart]) -> list[JobPart]:
 
 
 class FileExport:
-    """One export into files, as a job. `export_steps` describes its working directory."""
+    """Runs one export to a file or a folder as a job. `export_steps` describes its working directory."""
 
     def __init__(
         self,
@@ -118,14 +121,14 @@ class FileExport:
         self._is_folder = is_folder
         self._rate = rate
         self._on_progress = on_progress
-        # A worker may have another current directory.
+        # Use an absolute path, because a worker may have another current directory.
         self._folder = WorkFolder((target.parent / f".{target.name}.export").absolute(), self._files.suffix)
         self._report = ExportReport(0, 0)
 
     async def run(
         self, db: AsyncTransactionClient, ts: int | None, concurrency: int, executor: Executor | None
     ) -> ExportReport:
-        """Export the rows that are missing, and put all of them into the target."""
+        """Export all rows, resuming an unfinished export if possible, and move the result to the target."""
         if ts is not None:
             await check_timestamp(db, ts)
         rows = await _readable_rows(db, self._table)
@@ -176,7 +179,8 @@ class FileExport:
             ledger,
             work,
             plan,
-            # Without workers, a directory gets one file for each region, however many are read at once.
+            # Split the parts further only for workers. Otherwise a folder gets one file per region, whatever the
+            # concurrency.
             refine=None if executor is None else finer,
             finish=finish,
             executor=executor,
@@ -195,7 +199,7 @@ class FileExport:
         report.parts, report.done_parts = len(parts), sum(part.is_done for part in parts)
 
     def _prepare_target(self) -> None:
-        # An error about a missing folder should name it, and not the working directory.
+        # Fail here if the parent folder is missing, so that the error names it and not the working directory.
         self._target.parent.stat()
         if self._is_folder:
             self._target.mkdir(exist_ok=True)
@@ -203,7 +207,10 @@ class FileExport:
             check_target(self._target)
 
     def _refuse_surplus(self, parts: int) -> None:
-        """Raise InvalidArgument if a target directory would keep old parts, which readers would take for new rows."""
+        """Raise InvalidArgument if the target folder has more numbered files than the `parts` of this export.
+
+        They are from an earlier export, and readers of the folder would take their rows for a part of this one.
+        """
         for path in sorted(self._target.glob(f"{'[0-9]' * 5}.{self._files.suffix}")):
             if int(path.name[:5]) >= parts:
                 raise InvalidArgument(
@@ -212,7 +219,10 @@ class FileExport:
                 )
 
     def _publish(self, ts: int, parts: Sequence[JobPart]) -> list[Path]:
-        """Put parts into the target in their order, and return its files. This can be repeated."""
+        """Move or join the pieces of `parts` into the target, and return its files.
+
+        It is safe to repeat after a crash.
+        """
         written = [(self._folder.of_part(ts, part.number), part.counts.get("rows", 0)) for part in parts]
         if not self._is_folder:
             self._join(written, self._target)
@@ -230,13 +240,13 @@ class FileExport:
 
 
 def _class_digest(rows: Rows[Any]) -> str:
-    """Return a text that changes with the fields of a table's class, their types and their order."""
-    # In a managed table, the digest of the rules is that of the schema, which many classes fit.
+    """Return a hash of the fields of a table's class, with their types and their order."""
+    # The digest of the catalog's rules covers only the stored schema, which many classes fit, so add the fields.
     return digest((list(rows.records.fields), fields_digest(rows.records.cls), rows.catalog.rules.digest()))[:12]
 
 
 def _is_moved(file: Path, target: Path) -> bool:
-    """Try to rename a file to `target`, and tell whether that worked.
+    """Try to rename `file` to `target`, and return True if that worked.
 
     An existing target is not replaced, because it must keep its permissions and links. The caller copies instead.
     """
@@ -288,7 +298,10 @@ OnExport = Callable[[ExportReport], None]
 
 
 def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -> ExportReport:
-    """Add the notes to the report of a finished export, and log them."""
+    """Add the final warnings to the report of a finished export, and log them.
+
+    `has_old_rows` says that the export was resumed, and so shows the table as it was when the first run began.
+    """
     if has_old_rows:
         report.notes.append(_CONTINUED)
     if omitted := _omitted_fields(table):
@@ -299,7 +312,7 @@ def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -
 
 
 def _omitted_fields(table: Table[Any]) -> list[str]:
-    """Return the fields of a stored schema that the class does not show, except those that wait to be dropped."""
+    """Return the fields of the stored schema that the class lacks, except those that a migration is dropping."""
     records = table.rows.records
     if records.has_extras or records.kind == "reflected" or (schema := latest_schema(table.rows)) is None:
         return []

@@ -1,8 +1,8 @@
-"""What a load would lose without being told to: columns of its source, stored values, and rows with one key.
+"""Stop a load that would drop a source column, reset a stored value, or overwrite one of its own rows.
 
-A load looks for dropped columns and repeated keys before each wave, and then writes no row of it. Stored
-values are compared in the transaction that replaces them, so that no other write can come between. The other
-transactions of that wave may commit.
+Dropped columns and duplicate keys are checked before each wave, so none of its rows is written. Stored values are
+checked in the transaction that replaces them, so that no other write can come between. The other transactions of that
+wave may still commit.
 """
 
 from __future__ import annotations
@@ -32,11 +32,14 @@ _MAX_ADVISED: Final = 100
 
 
 class WouldResetField(TikvError):
-    """Ends a transaction of a load. A batch would search for the row of an InvalidArgument, and write all others."""
+    """Aborts a transaction that would reset a stored value.
+
+    It is not an InvalidArgument, because the batch writer would then skip the one row, and write all the others.
+    """
 
 
 class DataLossGuard:
-    """Watches one load. `keep_last`: of the rows with one key, the last one may replace the others."""
+    """Checks one load for data loss that its options do not allow. `keep_last` allows duplicate keys."""
 
     def __init__(self, rows: Rows[Any], field_mapping: FieldMapping, *, keep_last: bool) -> None:
         self._rows = rows
@@ -45,14 +48,17 @@ class DataLossGuard:
         self._resets = ResetFinder(field_mapping)
         allowed = field_mapping.reset_fields
         self._time_field = next((one.field for one in rows.writer.way.participants if isinstance(one, Updated)), "")
-        # True allows what the source lacks. It does not say that the times of the source are meant.
+        # Backdating needs the field to be listed. `reset_fields=True` covers only the fields that the source lacks.
         self._may_backdate = not isinstance(allowed, bool) and self._time_field in allowed
         self.kept_times = 0
         self.given: Mapping[str, Any] | None = None
-        """What the source gives for its latest row, if that row may reset a stored value."""
+        """The fields that the source provides for the current row, or None if that row cannot reset a stored value."""
 
     def followed(self, source: SourceRows, look_ahead: Callable[[SourceRows], SourceRows]) -> SourceRows:
-        """Return the rows of `look_ahead(source)`, and keep track of what the source gives for the latest of them."""
+        """Return the rows of `look_ahead(source)`, and set `given` to the provided fields of each as it is yielded.
+
+        `look_ahead` may read ahead, but must yield one row for each row of `source`, in order.
+        """
         if not self._field_mapping.follows_rows:
             return look_ahead(source)
         waiting: collections.deque[Mapping[str, Any] | None] = collections.deque()
@@ -70,29 +76,29 @@ class DataLossGuard:
         return taken()
 
     def replayed(self, rows: Sequence[Numbered | BadRow], given: Sequence[Mapping[str, Any] | None]) -> SourceRows:
-        """Yield some rows of `followed` again, each with what the source has given for it."""
+        """Yield `rows` again, and set the attribute `given` to the matching item of the argument `given` for each."""
         for row, members in zip(rows, given, strict=True):
             self.given = members
             yield row
 
     def check_record(self, record: object) -> None:
-        """Raise RowError for a record of a subclass."""
+        """Raise RowError if a record is of a subclass of the table's class, because its extra fields would be lost."""
         self._rows.records.refuse_subclass(record)
 
     def add(self, operation: Operation, given: Mapping[str, Any] | None) -> None:
-        """Note that a row is a part of the wave."""
+        """Attach the reset check to a row's write. `given` has the fields that the source provides for the row."""
         operation.row.may_backdate = self._may_backdate
         if given is not None and not operation.row.has_new_id:
             row = operation.row
             row.check_old = functools.partial(self._check_old, operation.item[1], row.record, given)
 
     def count_kept_times(self, written: Iterable[Operation]) -> None:
-        """Count the written rows whose update time differs from the one in the source."""
+        """Count the `written` rows that have kept their stored update time instead of the earlier one in the source."""
         if self._time_field:
             self.kept_times += sum(operation.row.is_time_kept for operation in written)
 
     def note_kept_times(self) -> None:
-        """Report the rows that `count_kept_times` has counted, if there are any."""
+        """Warn about the rows that `count_kept_times` has counted, if there are any."""
         if self.kept_times:
             allowed = self._field_mapping.reset_fields
             needed = list(dict.fromkeys([*(() if isinstance(allowed, bool) else allowed), self._time_field]))
@@ -102,7 +108,7 @@ class DataLossGuard:
             )
 
     def check_wave(self, duplicates: int) -> None:
-        """Raise InvalidArgument if a wave would lose a column or a row. `duplicates`: the repeated keys so far."""
+        """Raise InvalidArgument if the load would drop a column, or if it has `duplicates` and no `keep_last`."""
         if self._field_mapping.dropped:
             raise self._dropping()
         if duplicates and not self._keep_last:
@@ -127,11 +133,14 @@ class DataLossGuard:
 
 
 # --- deferred fields --------------------------------------------------------------------------------------------------
-# Load tables that refer to each other: one of them first without its references, and again after the others.
+# To load tables that refer to each other, one is loaded without its references first, and again after the others.
 
 
 class DeferredFields:
-    """The argument `defer_fields` of a load. Raises InvalidArgument for a field that cannot be None."""
+    """Implements the `defer_fields` option, which stores None in some fields until a second load fills them.
+
+    Raises InvalidArgument for a field that cannot be None.
+    """
 
     def __init__(self, rows: Rows[Any], names: Collection[str]) -> None:
         self._rows = rows
@@ -145,21 +154,21 @@ class DeferredFields:
                 )
 
     def put_operation(self, record: Any, id: int | None = None, replaces: bool = False) -> Operation:
-        """Like `Writer.put_operation`, with None in these fields. Raises InvalidArgument."""
+        """Like `Writer.put_operation`, but with None in the deferred fields. Raises InvalidArgument."""
         records, new = self._rows.records, self._rows.writer.put_operation(record, id, replaces).row
         if new.has_new_id:
             raise InvalidArgument("the row needs its own id, or the load of the deferred fields would add it again")
-        # After a draft, the second load keeps the revision and the time that the source has.
+        # Write a draft, so that the second load can store the revision and the update time of the source.
         return self._rows.writer.draft_operation(records.replace(new.record, dict.fromkeys(self.names)))
 
     @property
     def note(self) -> str:
-        """The reminder of the second load."""
+        """The warning that reminds the user to load the rows again without `defer_fields`."""
         return f"the rows have None in {', '.join(map(repr, self.names))} until you load them again without deferring"
 
 
 def advice_on_parent(rows: Rows[Any], error: TikvError) -> str | None:
-    """Say how to load a row whose parent in another table is missing. Return None for any other error."""
+    """Return advice on the load order if `error` is about a missing parent in another table, or else None."""
     if not isinstance(error, ReferenceViolation) or error.table != rows.schema.name or error.parent == error.table:
         return None
     first = f"load table {error.parent!r} first if it has not been loaded. If the tables refer to each other, "

@@ -1,7 +1,7 @@
-"""Find the keys that several steps of a load have read. Without workers, a step is a wave.
+"""Detect keys that occur in more than one step of a load.
 
-Files are often sorted, and their ranges of keys do not overlap. So the keys of a step stay packed, in a temporary file,
-until the range of another step overlaps theirs. Only then does each key cost a look-up.
+Files are often sorted, so the key ranges of their steps do not overlap. The keys of a step therefore stay compressed
+until the range of another step overlaps theirs. Only then are they unpacked, and looked up one by one.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _COUNT: Final = struct.Struct(">I")
 
 
 class PackedKeys(NamedTuple):
-    """The distinct keys of a step, with their number, and the lowest and the highest of them.
+    """The distinct keys of a step in compressed form, with their `number` and the lowest and the highest key.
 
     `packed` is compressed with zlib. It has the number of keys, the length of each, and then the keys.
     """
@@ -32,7 +32,7 @@ class PackedKeys(NamedTuple):
 
 
 def pack_keys(keys: Iterable[bytes]) -> PackedKeys:
-    """Return the keys of a step in the form in which they are sent and kept."""
+    """Remove duplicates from `keys`, and compress them for sending to the caller and for the key log."""
     distinct = dict.fromkeys(keys)
     if not distinct:
         return PackedKeys()
@@ -41,7 +41,7 @@ def pack_keys(keys: Iterable[bytes]) -> PackedKeys:
 
 
 def unpack_keys(packed: bytes) -> list[bytes]:
-    """Return the keys in `PackedKeys.packed`."""
+    """Decompress `PackedKeys.packed`, and return the keys."""
     if not packed:
         return []
     data = io.BytesIO(zlib.decompress(packed))
@@ -54,7 +54,10 @@ class _Range(NamedTuple):
     low: bytes
     high: bytes
     steps: range
-    """The indexes of the range's packed keys in `SharedKeys._steps`. Empty if they were unpacked into `_parts`."""
+    """The indexes of the range's packed keys in `DuplicateDetector._steps`.
+
+    Empty if they were unpacked into `_parts`.
+    """
 
 
 _LOW: Final = operator.attrgetter("low")
@@ -62,7 +65,7 @@ _HIGH: Final = operator.attrgetter("high")
 
 
 class DuplicateKeys(NamedTuple):
-    """`keys` counts the keys of a step that earlier steps had too. `key` is one of them, from the part `earlier`."""
+    """The duplicates of a step: `keys` is their count, and `key` is one that also occurs in the part `earlier`."""
 
     keys: int
     key: bytes
@@ -70,14 +73,17 @@ class DuplicateKeys(NamedTuple):
 
 
 class DuplicateDetector:
-    """Remembers the keys of all steps in bounded memory. Raises TikvError if a temporary file cannot be written."""
+    """Remembers the keys of all steps in bounded memory, to find duplicates.
+
+    Raises TikvError if a temporary file cannot be written.
+    """
 
     def __init__(self) -> None:
         self._ranges: list[_Range] = []
         """The key ranges of the steps so far, ascending and without overlaps."""
         self._steps: SpillList[tuple[int, bytes]] = SpillList()
         self._parts = SpillMap()
-        """The number of the part that had a key."""
+        """Maps each unpacked key to the number of the part in which it occurred."""
         self._last_part = -1
 
     def __contains__(self, key: object) -> bool:
@@ -87,7 +93,7 @@ class DuplicateDetector:
         return self._parts.get(key) is not None
 
     def add(self, part: int, keys: PackedKeys) -> DuplicateKeys | None:
-        """Add the keys of a step. Return how many of them earlier steps had, with an example, or None if none."""
+        """Add the keys of a step of `part`. Return the duplicates with earlier steps, or None if there are none."""
         if not keys.number:
             return None
         at = self._overlapped(keys.low, keys.high)
@@ -114,7 +120,7 @@ class DuplicateDetector:
     def _add_packed(self, at: int, part: int, keys: PackedKeys) -> None:
         step = len(self._steps)
         self._steps.append((part, keys.packed))
-        # A sorted part extends one range, so that the ranges do not grow with the rows.
+        # Consecutive steps of a sorted part extend one range, so that the list of ranges stays short.
         for beside in range(max(at - 1, 0), min(at + 1, len(self._ranges))):
             one = self._ranges[beside]
             if part == self._last_part and step - 1 in one.steps:

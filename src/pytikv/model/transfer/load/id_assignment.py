@@ -1,8 +1,8 @@
-"""Decide which rows of a load get ids, and keep rows whose keys nobody has set from replacing each other.
+"""Decide whether a load assigns ids from the table's sequence, and keep rows with unset keys from colliding.
 
-Either all rows of a load have ids, or all get them: a later row could bring a given id again. The default of the id's
-field, such as 0, can be both. An export has it as the id of one row, and new records all have it. So the first rows
-decide.
+Either all rows of a load bring their ids, or all get new ones, because a later row could bring an id that was already
+assigned. The default of the id field, such as 0, is ambiguous: in an export it may be the real id of one row, whereas
+new records all have it. So the load looks at the first rows to decide.
 """
 
 from __future__ import annotations
@@ -31,11 +31,14 @@ _NO_ID: Final = "the row has no id, but others have: load new rows by themselves
 
 
 class IdAssigner(Generic[R]):
-    """The keys of one load. `can_repeat`: it has a checkpoint, so it may write rows again.
+    """Assigns the ids of one load, and checks rows whose keys are not set.
 
-    `has_begun`: earlier rows of the source were loaded, so the rows have their ids.
+    Filling a wave is synchronous, so ids come from a stock that is reserved in advance. The wave ends when the stock is
+    empty.
 
-    A load cannot wait while it fills a wave. So it takes ids from a stock, and ends the wave when that is empty.
+    Args:
+        can_repeat: Whether the load may write a row twice, because it can be resumed. It then may not assign ids.
+        has_begun: Whether earlier rows of the source were already loaded, which implies that the rows have their ids.
     """
 
     def __init__(self, rows: Rows[R], *, can_repeat: bool, has_begun: bool = False) -> None:
@@ -50,12 +53,15 @@ class IdAssigner(Generic[R]):
         self._stock: list[int] = []
         self._wanted = _FIRST_STOCK
         self.fills = False
-        """Whether the rows get their ids from the sequence. It is known once `decided` has yielded a record."""
+        """Whether the load assigns ids from the sequence. It is known once `decided` has yielded a record."""
         self.is_needed = self._ids is not None or bool(self._numbering)
-        """Whether any row needs a look."""
+        """Whether the rows must pass `check`, because the table has a sequence or key fields that may be unset."""
 
     def decided(self, source: Iterator[Numbered | BadRow], note: Callable[[str], None]) -> Iterator[Numbered | BadRow]:
-        """Return the rows of a source. Before the first record, they look ahead to decide whether the load `fills`."""
+        """Pass on the rows of `source`, after reading ahead to set `fills`.
+
+        A row without a key becomes a `BadRow`, unless the load assigns ids.
+        """
         self._note = note
         if self._ids is not None and not self._has_begun:
             source = self._deciding(self._ids, source, note)
@@ -78,7 +84,10 @@ class IdAssigner(Generic[R]):
     def _first_rows(
         self, ids: Ids[R], source: Iterator[Numbered | BadRow], note: Callable[[str], None]
     ) -> list[Numbered | BadRow]:
-        """Set `fills`, and return the rows that were read for that. Raises RowError if the load may not fill."""
+        """Read ahead until it is clear whether the rows need ids. Set `fills`, and return the rows that were read.
+
+        Raises RowError if the rows need ids, but the load can be resumed.
+        """
         first: list[Numbered | BadRow] = []
         keys: list[tuple[Any, ...]] = []
         for row in itertools.islice(source, _LOOK_AHEAD):
@@ -87,9 +96,9 @@ class IdAssigner(Generic[R]):
                 continue
             record: Any = row[1]
             self.fills = ids.is_missing(record)
-            # An id of its own and None are clear. So is a second row with one key, which no export has.
+            # An id of None marks a new row. So does a repeated key, which an export cannot have.
             is_new = self._records.get(record, ids.field) is None or self._key_of(record) in keys
-            # A load that can repeat may not fill, so it looks on for a row with an id.
+            # A resumable load may not assign ids, so it keeps looking for a row that has one before it gives up.
             if not self.fills or (is_new and not self._can_repeat):
                 return [*first, row]
             keys.append(self._key_of(record))
@@ -104,19 +113,19 @@ class IdAssigner(Generic[R]):
         return first
 
     def _copied(self, line: int, record: R) -> Numbered | BadRow:
-        """Return a row with a copy of its record, because the source may change the record for its next row."""
+        """Return a row with a copy of its record, because the source may modify the original for its next row."""
         try:
             return line, self._rows.codec.settled(record, reads_back=True)[0]
         except RowError:
-            # The record may become valid with its id. Otherwise the load reports it when it is written.
+            # The record may become valid once it has an id. If not, the load reports the error when it writes the row.
             return line, record
 
     def _key_of(self, record: R) -> tuple[Any, ...]:
         return tuple([getattr(record, name, None) for name in self._rows.schema.key_fields])
 
     def check(self, record: R) -> None:
-        """Raise RowError if a record does not fit the others, or would replace one of them through an unset key."""
-        # A record of another class is refused when it is encoded.
+        """Raise RowError if only some records have ids, or if this record repeats a key that is not set."""
+        # A record of the wrong class is rejected later, when it is encoded.
         if not isinstance(record, self._records.cls):
             return
         if self._ids is None:
@@ -125,7 +134,7 @@ class IdAssigner(Generic[R]):
             text = "is None in only some rows, or has its default: load the rows with ids first, and then the others"
             raise self._records.error(text, self._ids.field)
         elif self._note is not None and not self.fills and self._ids.is_missing(record):
-            # A copy of a table may have this id, but so has a new record.
+            # The default may be a real id in an export, but the row may also be new. Keep the id, and warn once.
             note, self._note = self._note, None
             note(
                 f"other rows have ids, so a row whose {self._ids.field!r} has its default is stored under that "
@@ -133,7 +142,7 @@ class IdAssigner(Generic[R]):
             )
 
     def are_all_set(self, records: Sequence[R]) -> bool:
-        """Tell whether all records have their keys, so that `check` has nothing to do."""
+        """Return True if all records have their keys set, so that `check` can be skipped."""
         if self._ids is not None:
             return not self.fills and not any(map(self._ids.is_missing, records))
         return not any(self._records.get(record, name) is None for name in self._numbering for record in records)
@@ -144,7 +153,7 @@ class IdAssigner(Generic[R]):
             raise replacement_refused(self._records, unset[0])
 
     def _is_like_others(self, ids: Ids[R], record: R) -> bool:
-        """Tell whether a record lacks an id if the load `fills`, and has one otherwise."""
+        """Return True if a record has no id while the load assigns ids, or has one while the load does not."""
         if self.fills:
             return ids.is_missing(record)
         if not ids.is_missing(record):
@@ -152,24 +161,24 @@ class IdAssigner(Generic[R]):
         return self._records.get(record, ids.field) is not None and not self._is_repeated(record)
 
     def _is_repeated(self, record: R) -> bool:
-        """Note an unset key, and tell whether an earlier row had it."""
+        """Remember the unset key of a record, and return True if an earlier row had the same key."""
         before = self._unset_keys.count
         self._unset_keys.add([repr(self._rows.layout.key_of(record)).encode()], 1)
         return self._unset_keys.count > before
 
     @property
     def must_reserve(self) -> bool:
-        """Whether the next record needs an id, and the stock is empty."""
+        """Whether the load assigns ids and its stock is empty, so that the wave must end to reserve more."""
         return self.fills and not self._stock
 
     def next_id(self, record: R) -> int | None:
-        """Return the id for a record, or None if the records have their own or this one is of another class."""
+        """Take an id from the stock. Return None if the load assigns no ids, or if the record has the wrong class."""
         if self.fills and isinstance(record, self._records.cls):
             return self._stock.pop()
         return None
 
     async def before_wave(self, backend: TxnBackend, keys: Iterable[Any]) -> None:
-        """Fill the stock for the next wave, or move the sequence past the keys of this one."""
+        """Reserve more ids if the load assigns them. Otherwise, advance the sequence past the highest id in `keys`."""
         if self._ids is None:
             return
         if not self.fills:

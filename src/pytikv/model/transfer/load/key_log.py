@@ -1,7 +1,7 @@
-"""The keys that a load keeps with its positions, so that a continued load finds repeats without its earlier rows.
+"""The key log, which lets a resumed load detect duplicate keys without reading its earlier rows again.
 
-They are in a file beside the progress file, or in attachments of the job in the store. Both hold a series of
-`StepKeys`. If some are missing or damaged, the load reads these rows again.
+The log is a series of `StepKeys`, stored in a file beside the progress file, or else with the job in the database. If
+some entries are missing or damaged, the load reads the corresponding rows again.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from pytikv.model.transfer.load.load_options import LoadContext
 CHUNK_BYTES = 512 << 10
 
 _FRAME: Final = struct.Struct(">II")
-"""The size and the CRC-32 of what follows."""
+"""The frame before each log entry: the size and the CRC-32 of the entry."""
 _HEAD: Final = struct.Struct(">IQQIII")
-"""The part, its first row, the end, the number of keys, and the lengths of the lowest and the highest key."""
+"""The header of a log entry: part, first row, end row, key count, and the lengths of the lowest and highest key."""
 
 
 class StepKeys(NamedTuple):
-    """The keys of the rows of a part from `first` to before `end`. Rows that could not be read have none."""
+    """An entry of the key log: the keys of a part's rows from `first` to before `end`. Unreadable rows have no key."""
 
     part: int
     first: int
@@ -46,7 +46,7 @@ class StepKeys(NamedTuple):
     keys: PackedKeys
 
     def encode(self) -> bytes:
-        """Return the bytes to keep."""
+        """Serialize the entry, with its size and checksum."""
         number, low, high, packed = self.keys
         body = _HEAD.pack(self.part, self.first, self.end, number, len(low), len(high)) + low + high + packed
         return _FRAME.pack(len(body), zlib.crc32(body)) + body
@@ -61,7 +61,7 @@ def _decode(body: bytes) -> StepKeys:
 
 
 class _Decoder:
-    """Decodes a series of `StepKeys` that comes in chunks of any size, up to its first damaged byte."""
+    """Decodes the key log from chunks of any size. It ignores everything from the first damaged entry on."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -85,14 +85,14 @@ class _Decoder:
 
 
 class KeyCoverage:
-    """Counts, for each part, the rows from its start whose keys are known."""
+    """Tracks how many leading rows of each part are covered by the key log entries that were read so far."""
 
     def __init__(self, parts: Sequence[JobPart]) -> None:
         self._positions = list(map(rows_of, parts))
         self.rows = [0] * len(parts)
 
     def admit(self, step: StepKeys) -> bool:
-        """Count a step and return True, if it continues the known rows and lies before the position of its part."""
+        """Count a log entry and return True if it continues its part without a gap, and not beyond the position."""
         if step.part >= len(self.rows):
             return False
         if not step.first <= self.rows[step.part] < step.end <= self._positions[step.part]:
@@ -101,16 +101,16 @@ class KeyCoverage:
         return True
 
     def missing(self, part: JobPart) -> int:
-        """Return how many of a part's written rows must be read again for their keys."""
+        """Return how many acknowledged rows of a part the key log lacks. They must be read again for their keys."""
         return self._positions[part.number] - self.rows[part.number]
 
 
 def keys_of(rows: Rows[Any], part: int, first: int, source: Iterable[Numbered | BadRow]) -> StepKeys:
-    """Return the keys of some rows that an earlier run has written."""
+    """Compute the log entry for the rows in `source`, which begin at row `first` of `part`, without writing them."""
     keys, end = [], first
     for row in source:
         end += 1
-        # The earlier run has reported the rows that do not fit.
+        # Skip bad rows silently, because the earlier run has already reported them.
         if not isinstance(row, (BadRow, Keyless)):
             with contextlib.suppress(InvalidArgument):
                 keys.append(rows.writer.put_operation(row[1], None, True).place)
@@ -118,13 +118,13 @@ def keys_of(rows: Rows[Any], part: int, first: int, source: Iterable[Numbered | 
 
 
 class KeyLogFile:
-    """The keys of a load with a progress file. Raises OSError."""
+    """The key log of a load that has a progress file. It is stored beside that file. Raises OSError."""
 
     def __init__(self, progress_file: Path) -> None:
         self._path = progress_file.with_name(f".{progress_file.name}.keys")
 
     def read(self) -> Iterator[StepKeys]:
-        """Yield the keys of all steps."""
+        """Yield all intact entries of the log."""
         decoder = _Decoder()
         with contextlib.suppress(FileNotFoundError), self._path.open("rb") as file:
             for chunk in iter(functools.partial(file.read, CHUNK_BYTES), b""):
@@ -136,7 +136,7 @@ class KeyLogFile:
             file.write(step.encode())
 
     def trim(self, parts: Sequence[JobPart]) -> None:
-        """Drop the keys of the rows that will be loaded again, and what a crash has cut off."""
+        """Remove the entries beyond the positions of `parts`, and any entry that a crash has cut off."""
         if not self._path.exists():
             return
         with replace_atomically(self._path) as file:
@@ -148,14 +148,14 @@ class KeyLogFile:
 
 
 async def store_keys(txn: AsyncTransaction, slot: Slot, step: StepKeys) -> None:
-    """Attach the keys of a step to its part in the store."""
+    """Store a key log entry in the database, as attachments of the job's part."""
     data = step.encode()
     for at in range(0, len(data), CHUNK_BYTES):
         await slot.attach(txn, b"%016x-%016x/%08x" % (step.first, step.end, at), data[at : at + CHUNK_BYTES])
 
 
 async def stored_keys(txn: Reader, run: int) -> AsyncIterator[StepKeys]:
-    """Yield what `store_keys` has written for a job."""
+    """Yield the key log entries that `store_keys` has stored for the job `run`."""
     decoder = _Decoder()
     async for chunk in read_attachments(txn, run):
         for step in decoder.feed(chunk):
@@ -163,17 +163,24 @@ async def stored_keys(txn: Reader, run: int) -> AsyncIterator[StepKeys]:
 
 
 # --- earlier rows -----------------------------------------------------------------------------------------------------
-# What the kept keys tell about the rows of a load's earlier runs: whether they exist, and would be replaced.
+# Use the key log to check the rows of earlier runs: whether they still exist, and whether a reload would replace them.
 
 _SAMPLE_KEYS: Final = 16
-"""How many rows of a step are looked up."""
+"""About this many rows of each sampled log entry are looked up."""
 _SAMPLE_STEPS: Final = 256
 _COMPARED_ROWS: Final = 1_000_000
-"""The keys of so many rows are in memory at once."""
+"""The number of rows whose keys are compared, and held in memory, at once."""
 
 
 class Sample(NamedTuple):
-    """How many rows were looked up, and how many of these are missing. `bad` of all `rows` were never written."""
+    """The result of looking up a sample of the rows that earlier runs have acknowledged.
+
+    Attributes:
+        size: The number of rows in the sample.
+        missing: How many of these are not in the table.
+        rows: The number of all acknowledged rows.
+        bad: How many of those were bad rows, and so were never written.
+    """
 
     size: int
     missing: int
@@ -182,7 +189,7 @@ class Sample(NamedTuple):
 
     @property
     def are_some_deleted(self) -> bool:
-        """Whether more rows are missing than the bad ones explain."""
+        """Whether more sampled rows are missing than the bad rows can explain."""
         return self.missing > self.bad or self._share_deleted > 0.5
 
     @property
@@ -192,14 +199,14 @@ class Sample(NamedTuple):
 
 @dataclasses.dataclass
 class EarlierRows:
-    """The rows before the positions in `parts`. `steps` yields their keys."""
+    """The rows that earlier runs have acknowledged, up to the positions in `parts`. `steps` reads their key log."""
 
     load: LoadContext
     parts: Sequence[JobPart]
     steps: Callable[[], AsyncIterator[StepKeys]]
 
     async def sample(self) -> Sample:
-        """Look up some rows, at even distances."""
+        """Look up an evenly spaced sample of the rows in the table, to detect whether they were deleted since."""
         known, sums = KeyCoverage(self.parts), totals(self.parts)
         keys, gap = set[bytes](), 0
         async for step in self.steps():
@@ -216,7 +223,10 @@ class EarlierRows:
         return Sample(len(keys), len(keys) - found, sums["rows"], sums["bad"])
 
     async def have_same_keys(self, reader: PartReader, earlier: Sequence[JobPart], new: Sequence[JobPart]) -> bool:
-        """Read the written rows of some `earlier` parts from the `new` ones, and tell whether all keys come again."""
+        """Return True if rereading the acknowledged rows of `earlier` from the `new` parts gives all their old keys.
+
+        If so, a reload replaces the rows of the earlier run, and leaves none behind under another key.
+        """
         by_extent = {extent_of(part): part for part in new}
         if any(rows_of(part) and extent_of(part) not in by_extent for part in earlier):
             return False
@@ -236,7 +246,10 @@ class EarlierRows:
         return await rt.run_blocking(self._steps_have_same_keys, reader, sources, batch)
 
     def _steps_have_same_keys(self, reader: PartReader, sources: dict[int, JobPart], steps: list[StepKeys]) -> bool:
-        """Compare the keys of some steps. The bookmarks in `sources` follow, for the next steps."""
+        """Return True if rereading the rows of `steps` gives all their logged keys.
+
+        It advances the bookmarks in `sources`, so that the next call need not parse the files from their start.
+        """
         with contextlib.suppress(InvalidArgument):
             for number, group in itertools.groupby(sorted(steps), lambda step: step.part):
                 part, own = sources[number], list(group)
@@ -251,7 +264,10 @@ class EarlierRows:
         return False
 
     def incomplete(self, *, are_files: bool) -> dict[int, str]:
-        """Return the parts whose rows lack a value that this load would store, each with the name of such a value."""
+        """Return the parts that were loaded without a column that now matches a field.
+
+        Map their numbers to that column.
+        """
         field_mapping = self.load.field_mapping
 
         @functools.cache
@@ -261,7 +277,7 @@ class EarlierRows:
         return {part.number: name for part in self.parts for name in left_out_of(part) if would_load(name)}
 
     async def redetected(self, reader: PartReader, new: Sequence[JobPart]) -> dict[int, set[str]]:
-        """Return `PartReader.redetected` by the numbers of the parts that have written rows and are affected."""
+        """Map the number of each started part to the options whose detected value has changed, if there are any."""
         by_extent = {extent_of(part): part for part in new}
         begun = [part for part in self.parts if rows_of(part) and extent_of(part) in by_extent]
 
@@ -273,5 +289,5 @@ class EarlierRows:
 
 
 def _spread(keys: list[bytes]) -> list[bytes]:
-    """Return some keys at even distances, with the first and the last."""
+    """Return an evenly spaced sample of `keys` that includes the first and the last."""
     return keys[:: len(keys) // _SAMPLE_KEYS + 1] + keys[-1:]

@@ -1,4 +1,7 @@
-"""The progress file of a load. It is the ledger of a job, so calls with and without workers share it."""
+"""The progress file of a load, and the rules for resuming from it.
+
+The file is a job ledger, so a run with workers can resume a run without them, and vice versa.
+"""
 
 from __future__ import annotations
 
@@ -34,18 +37,18 @@ from pytikv.model.transfer.load.key_log import EarlierRows, KeyLogFile, StepKeys
 from pytikv.model.transfer.load.load_options import LoadContext
 
 MAX_STALE_LINES = 1000
-"""The file is written anew when it has this many more lines than twice the number of parts."""
+"""The file is compacted when it has this many lines more than twice the number of parts."""
 
 _START: Final = b'{"label"'
 
 
 def digest(value: object) -> str:
-    """Return a text that changes with the `repr` of a value."""
+    """Return the SHA-256 of the `repr` of a value."""
     return hashlib.sha256(ascii(value).encode()).hexdigest()
 
 
 def load_label(place: Place, source: object) -> Label:
-    """Return what the load of a file, a folder or another source is called."""
+    """Return the job name and description for a load of `source` into the table at `place`."""
     return label_of(place, "load", f".{digest(str(source))[:8]}", f"{source} into table {place.name}")
 
 
@@ -56,15 +59,19 @@ def _is_ledger(path: Path) -> bool:
 
 
 def parts_in(path: Path | None, label: Label) -> list[JobPart]:
-    """Return the parts in a progress file, if it belongs to the load with that label. Raises InvalidArgument."""
+    """Return the parts in the progress file `path`, or an empty list if it is missing or belongs to another load.
+
+    Raises InvalidArgument.
+    """
     state = FileLedger(path, label, "").read() if path is not None and _is_ledger(path) else None
     return state.parts if state is not None and state.record.label.name == label.name else []
 
 
 class LoadLedger(FileLedger):
-    """Keeps the parts of a load, and in `keys` the keys of their rows. `source` is its files, or else its name.
+    """The progress file of a load, which stores the position of each part. `keys` is the key log beside it.
 
-    It also continues from the progress file of pytikv 0.3.0 and earlier, which has one row count for all parts.
+    `source` is the set of files, or the name of any other source. The ledger can also resume from a progress file of
+    pytikv 0.3.0 and earlier, which has one row count for all parts.
     """
 
     def __init__(self, path: Path, load: LoadContext, source: FileSet | str, conditions: ResumeConditions) -> None:
@@ -77,7 +84,7 @@ class LoadLedger(FileLedger):
         )
         self.options: Mapping[str, str] | None = conditions.options
         self.earlier: Record | None = None
-        """The record of the earlier run that `find` has found, even if this one starts again."""
+        """The job record of the earlier run that `find` has found. It is set even if this run starts over."""
         self._conditions = conditions
         self.keys = KeyLogFile(path)
         self._note = load.note
@@ -87,14 +94,14 @@ class LoadLedger(FileLedger):
 
     @property
     def record(self) -> Record:
-        """The record that this run writes."""
+        """The job record that this run writes to the file."""
         return terms_of(self)._replace(notes={"began_ts": self._conditions.began_ts(self.earlier)})
 
     async def find(self, new: list[JobPart], *, by_number: bool = False) -> list[JobPart] | None:
-        """Return the parts with the progress of an earlier run, or None. Raises InvalidArgument.
+        """Return the parts with the positions of the earlier run, or None if there was none. Raises InvalidArgument.
 
-        `new` has the parts that a new load would have. A file that has changed is loaded again, or with `by_number`,
-        continued after the same number of rows if these are unchanged.
+        `new` has the parts of a fresh load. A file that has changed is loaded again from its start. With `by_number`,
+        it is instead resumed after the same number of rows, provided that these rows are unchanged.
         """
         parts = await self._of_ledger(new, by_number) if _is_ledger(self._path) else self._of_checkpoint(new)
         if parts is not None:
@@ -104,11 +111,11 @@ class LoadLedger(FileLedger):
         return parts
 
     async def load(self) -> State | None:
-        """Return what `find` has found."""
+        """Return the state that `find` has prepared, or None. Implements `Ledger.load`."""
         return self._found
 
     def write(self, state: State) -> None:
-        """Replace the file."""
+        """Rewrite the whole progress file with `state`."""
         super().write(state)
         self._written, self._appended = State(state.record, list(state.parts)), 0
 
@@ -122,7 +129,7 @@ class LoadLedger(FileLedger):
             super().note(part)
 
     def remove(self) -> None:
-        """Delete the file and its keys."""
+        """Delete the progress file and the key log."""
         super().remove()
         self.keys.remove()
 
@@ -143,7 +150,7 @@ class LoadLedger(FileLedger):
         await self._note_deletion(written)
         if reread or not by_number:
             return self._of_unchanged_files(state.parts, new, reread)
-        # A stream has no stamp, and its reader compares the digest.
+        # A stream has no size or modification time. Its reader verifies the checksum of the skipped rows instead.
         is_unchanged = self._reader is not None and _stamps(state.parts) == _stamps(new)
         if not is_unchanged and any(rows_of(part) and digest_of(part) is None for part in state.parts):
             raise changed_input()
@@ -156,7 +163,7 @@ class LoadLedger(FileLedger):
             yield step
 
     async def _note_deletion(self, written: EarlierRows) -> None:
-        """Report deleted rows. They are not loaded again, because the application may have handled them."""
+        """Warn if rows of the earlier run were deleted. They are not reloaded, because the deletion may be intended."""
         sample = await written.sample()
         if sample.are_some_deleted:
             self._note(
@@ -183,11 +190,11 @@ class LoadLedger(FileLedger):
             if earlier is not None and (remark := _reload_note(earlier, part, reread)):
                 self._note(remark)
                 earlier = None
-                # The rows of later files must still replace those of this one.
+                # Reload all later files too, because with `keep_last` their rows must replace the rows of this file.
                 if self._load.options.keep_last:
                     held.clear()
             if earlier is not None and earlier.number != part.number:
-                # The keys are kept by the numbers of the parts.
+                # The key log refers to parts by number, so it is invalid once a part is renumbered.
                 self.keys.remove()
             parts.append(part if earlier is None else earlier._replace(number=part.number))
         return parts
@@ -198,11 +205,11 @@ class LoadLedger(FileLedger):
         return parts if checkpoint.exists else None
 
     def _after(self, rows: int, new: list[JobPart]) -> list[JobPart]:
-        """Return the parts of a source whose first rows are done. Their keys are unknown."""
+        """Return the `new` parts with their first `rows` rows marked as done, and delete the key log."""
         self.keys.remove()
         parts = []
         for part in new:
-            # A source that is continued by number has parts of unknown size only if it has a single part.
+            # A part of size 0 has an unknown row count. It is then the only part of the source, and gets all the rows.
             own = min(rows, part.size or rows)
             parts.append(part.moved(None, is_done=0 < own == part.size, rows=own))
             rows -= own
@@ -221,28 +228,32 @@ def _stamps(parts: list[JobPart]) -> list[object]:
     return [part.notes["stamp"] for part in parts]
 
 
-# --- load terms -------------------------------------------------------------------------------------------------------
-# What the positions of a load depend on, in a progress file or in the store; see `jobs.continuing`.
+# --- resume conditions ------------------------------------------------------------------------------------------------
+# Decide whether the positions of an earlier run, in a progress file or in the database, are still valid.
 
 _SPARE_TEXTS: Final = ("decimal", "date_format", "time_zone", "null", "defer_fields")
-"""The options that cannot turn a text in a key into another one."""
+"""The options that cannot change the value of a string key."""
 
 
 class ResumeDecision(NamedTuple):
-    """What a call must do about an earlier run. `reread` has the reasons to load some parts again, by their numbers."""
+    """How to treat the progress of an earlier run.
+
+    `restart` is the rule for starting over if the options differ. `reread` maps the numbers of the parts that must be
+    loaded again to the reason.
+    """
 
     restart: Restart
     reread: Mapping[int, str] = {}
 
 
 class ResumeConditions(NamedTuple):
-    """What a load must have in common with an earlier run to continue it.
+    """What a run must have in common with an earlier run to resume it.
 
     Attributes:
-        fence: The table in its present life.
-        options: See `Record.options`.
-        key_options: The options whose change can give a row another key, so that a second load would not replace it.
-        ts: When the call began.
+        fence: Identifies the current incarnation of the table, which a restore or a truncation replaces.
+        options: The options that affect the loaded values, each as its `repr`.
+        key_options: The options that can change the key of a row. A reload would then not replace the earlier row.
+        ts: The timestamp at which this run began.
     """
 
     fence: Fence
@@ -252,7 +263,7 @@ class ResumeConditions(NamedTuple):
 
     @staticmethod
     def of(load: LoadContext, reading: FileOptions, fence: Fence, ts: int) -> ResumeConditions:
-        """Return the terms of a call."""
+        """Return the conditions for a run with the file options `reading`, which began at `ts`."""
         given = {**reading._asdict(), "defer_fields": sorted(load.options.defer_fields) or None}
         given["columns"] = reading.columns and tuple(reading.columns)
         options = {name: repr(value) for name, value in given.items() if value is not None}
@@ -270,9 +281,10 @@ class ResumeConditions(NamedTuple):
     async def changes(
         self, record: Record, rows: EarlierRows, reader: PartReader | None, new: Sequence[JobPart], how: str
     ) -> ResumeDecision:
-        """Compare this call with an earlier run. Raises InvalidArgument if a file's rows would get other keys.
+        """Compare this run with the earlier one in `record`, and decide what must be loaded again.
 
-        A source without a `reader` can be read only once. `how` tells the user how to discard the positions.
+        `reader` is None if the source can be read only once. Raises InvalidArgument if a reload would give rows other
+        keys, and so leave the old rows behind. `how` completes that error's advice on how to discard the progress.
         """
         if record.is_cancelled or changed_life(record.life, self.fence.life) or not any(map(rows_of, rows.parts)):
             return ResumeDecision(Restart())
@@ -297,7 +309,7 @@ class ResumeConditions(NamedTuple):
         return ResumeDecision(careful, reread)
 
     def began_ts(self, earlier: Record | None) -> int:
-        """Return when the first run of the load began in this store, or 0 if that is unknown."""
+        """Return the start timestamp of this load's first run in this database, or 0 if that is unknown."""
         if earlier is None or (earlier.life and self.fence.life and earlier.life.store != self.fence.life.store):
             return self.ts
         return int(earlier.notes.get("began_ts", 0))
@@ -312,5 +324,5 @@ def _redetection(part: JobPart, options: set[str]) -> str:
 
 
 def restart_note(reason: str) -> str:
-    """Return the remark for a load that does not continue its earlier run."""
+    """Return the warning for a load that starts over instead of resuming."""
     return f"the unfinished load starts again, because {reason}"

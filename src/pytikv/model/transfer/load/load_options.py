@@ -1,4 +1,4 @@
-"""The options of a load as plain values that can be sent to workers, and the objects that a load builds from them."""
+"""The options of a load as plain values that can be sent to workers, and the context that is built from them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True)
 class LoadOptions:
-    """What a load may leave out, and how it writes. `bulk.load` describes the fields."""
+    """The options that say which data loss a load may cause, and how it writes. `bulk.load` describes them."""
 
     drop_columns: Allowed
     reset_fields: Allowed
@@ -38,7 +38,7 @@ class LoadOptions:
 
 @dataclasses.dataclass
 class LoadContext:
-    """What the parts of one load share within a process. `note` adds a remark to the report."""
+    """The state that all components of one load share within a process. `note` adds a warning to the report."""
 
     db: AsyncTransactionClient
     table: Table[Any]
@@ -56,19 +56,28 @@ class LoadContext:
 
     @property
     def links(self) -> list[Link]:
-        """The references that the rows must keep. Those of a stored schema are known once the table has been used."""
+        """The references that the load must satisfy, without the deferred ones.
+
+        References that only the stored schema has are included once the table has been used.
+        """
         rows = self.table.rows
         links = [*rows.catalog.declaration.parents, *rows.writer.schema_links.values()]
         return [link for link in links if set(link.fields).isdisjoint(self.deferred.names)]
 
     @property
     def scope(self) -> Scope:
-        """The table, with the parents that its rows need. A half-restored parent would make good rows look bad."""
+        """The table and its parent tables, none of which may be restored during the load.
+
+        A half-restored parent table would make valid rows fail their reference checks.
+        """
         parents = {link.target.place for link in self.links}
         return scope_of(self.table.schema.place, has_files=True)._replace(related=tuple(map(scope_of, sorted(parents))))
 
     def note_omitted_ids(self) -> None:
-        """Report a sequence that only the stored schema has. It does not say where that is stored."""
+        """Warn if the stored schema has an id sequence that the table's declaration lacks.
+
+        The load cannot advance such a sequence, because the schema does not say where it is stored.
+        """
         if not self.report.rows or self.table.rows.writer.ids is not None:
             return
         schema = latest_schema(self.table.rows)
@@ -79,12 +88,15 @@ class LoadContext:
             )
 
     def row_key(self, unsharded_key: bytes) -> bytes:
-        """Return the key in the store for a key that the load has kept."""
+        """Convert a key from the key log, which has no shard, to the stored key of its row."""
         layout = self.table.rows.layout
         return layout.row_key(unsharded_key[len(layout.unsharded_key(b"")) :])
 
     def errors_left(self, bad_before: int) -> int:
-        """Return how many bad rows this run may skip after those of earlier runs. Raises InvalidArgument."""
+        """Return how many more bad rows `max_errors` allows, after the `bad_before` of earlier runs.
+
+        Raises InvalidArgument if the earlier runs have already exceeded it.
+        """
         if bad_before:
             self.note(f"bad rows that earlier runs have skipped: {bad_before:,}")
         if bad_before > self.options.max_errors:
@@ -101,7 +113,7 @@ def field_mapping_of(
     drop_columns: Allowed = False,
     reset_fields: Allowed = False,
 ) -> FieldMapping:
-    """Return the `Release` of a table: what its class expects of the rows that a load reads."""
+    """Return a new `FieldMapping` for a load into `table`."""
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
@@ -114,6 +126,6 @@ def field_mapping_of(
 
 
 def latest_schema(rows: Rows[Any]) -> StoredSchema | None:
-    """Return the schema that has served the latest call of a declaration, or None if that table was not managed."""
+    """Return the stored schema that the table's most recent call has used, or None if it has used none."""
     latest = rows.bindings.latest
     return None if latest is None else cast("BoundRows[Any]", latest[0]).stored_schema

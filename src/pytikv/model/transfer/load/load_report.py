@@ -70,31 +70,31 @@ OnLoad = Callable[[LoadReport], None]
 
 
 def warn_of(report: LoadReport, table: str, note: str) -> None:
-    """Add a new note to a report, and log it at once, because the load may never return the report."""
+    """Add a warning to the report unless it is there already, and log it at once, in case the load never returns."""
     if note not in report.notes:
-        # The program gets a plain string, which any library can serialize.
+        # Store a plain `str`, so that the application can serialize the report with any library.
         report.tell(str(note))
         logger.warning("the load into table %r: %s", table, note)
 
 
 @dataclasses.dataclass
 class LoadFinisher:
-    """Adds the final notes, warnings and errors of a load, whether the caller or its workers have written the rows."""
+    """Ends a load, with or without workers: adds the final warnings to the report, and raises if it is incomplete."""
 
     _table: str
     _report: LoadReport
     _loss_guard: DataLossGuard
     _deferred: DeferredFields
     advice: tuple[int, str] | None = None
-    """The last line that lacks a parent in another table, and how to load it."""
+    """The line of the last row whose parent in another table was missing, with advice on how to load that parent."""
     has_drafts: bool = False
-    """Whether drafts were written, which the report does not count as rows."""
+    """Whether any drafts were written. The report does not count them, but the load has then changed the table."""
     has_new_ids: bool = False
 
     def conclude(self) -> None:
         """Add the last notes, and log the skipped rows. Raises IncompleteWrite if the load has stopped."""
         report = self._report
-        # The times of drafts are not those of the source.
+        # With deferred fields, the rows are only drafts, so their update times need not match the source yet.
         if not self._deferred.names:
             self._loss_guard.note_kept_times()
         elif report.rows:
@@ -129,7 +129,7 @@ class LoadFinisher:
 
 
 def _shortfall(table: str, report: LoadReport) -> Quoting:
-    """Say what a load has not written, and why."""
+    """Return the message for a load that has stopped or skipped rows: the counts, and the reason."""
     counts = f"rows written: {report.rows:,}, bad rows: {len(report.errors):,}"
     if report.error is not None:
         event = f"has stopped ({counts})"
@@ -145,7 +145,10 @@ def _shortfall(table: str, report: LoadReport) -> Quoting:
 
 
 def _reason(row: Refused) -> Quoting:
-    """Return why a row was refused. The reason may quote a cell, so a log gets only the field."""
+    """Return the reason why a row was rejected.
+
+    It may quote user data, so the version for logs names only the field.
+    """
     field = _FIELD.search(row.reason)
     subject = field[0] if field else "the row"
     return quoting(row.reason, f"{subject} is refused; see `errors` of the load's report")

@@ -1,8 +1,10 @@
-"""The work functions of a parallel load: write the next rows of a part, or reread keys that were not kept.
+"""The work functions of a parallel load: write the next rows of a part, or read its keys for the key log.
 
-Each turn is one step. It begins at the position that the caller knows, even if the store has a later one, so that the
-caller gets the key of every row once. The lines of a text file must be counted from its start to reach that position.
-A step therefore works for several times as long as this search took, so that searching stays a small share of the time.
+Each call of a work function is one step. It starts at the position that the caller knows, even if the database has a
+later one, so that the caller receives the key of every row exactly once.
+
+To reach that position in a text file, a step must read all lines before it. So it then works for several times as long
+as this seek took, which keeps seeking a small share of the total time.
 """
 
 from __future__ import annotations
@@ -33,15 +35,15 @@ from pytikv.model.transfer.load.loader import Loader
 from pytikv.model.transfer.load.wave_rows import WaveRows
 
 LONGEST_STEP_S: Final = 20.0
-"""Workers take up to this long to stop."""
+"""The longest time for which a step reads rows, and so about how long workers need to stop."""
 _WORK_PER_SEARCH: Final = 8
 _ROWS_PER_LOOK: Final = 256
 _STEP_KEY_BYTES: Final = 32 << 20
-"""The keys of a step must fit into the transaction that stores its position."""
+"""A step ends at this many bytes of keys, because they must fit into the transaction that stores its position."""
 
 
 class LoadStep(NamedTuple):
-    """What the caller learns of a step. The lines in `report` are those that users see."""
+    """The result that a step sends to the caller. The line numbers in `report` are already those that users see."""
 
     keys: StepKeys
     report: LoadReport | None = None
@@ -50,12 +52,12 @@ class LoadStep(NamedTuple):
 
 
 class _StepProgress:
-    """The `Progress` of one step. It collects the keys of the acknowledged rows."""
+    """Implements the loader's `Progress` for one step, in memory. It collects the keys of the acknowledged rows."""
 
     def __init__(self, part: JobPart, is_resumed: bool, began_ts: int) -> None:
-        # An executor may run a step twice, also in the first run.
+        # An executor may run a step twice, so even in the first run, a stored row may be this load's own.
         self.own_since: int | None = began_ts
-        # The caller counts the bad rows of all steps and runs.
+        # The caller enforces `max_errors` across all steps and runs.
         self.bad_before = 0
         self.skipped = self._acknowledged = rows_of(part)
         self.is_resumed = is_resumed
@@ -83,7 +85,10 @@ class _StepProgress:
 
 
 class _StepRows:
-    """The rows of a part that one step takes. It ends early if `is_full` says so."""
+    """Yields the rows of a part for one step, until the time or the row limit is reached, or `is_full` returns True.
+
+    Afterwards, `is_last` says whether the rows have ended.
+    """
 
     def __init__(
         self, reader: PartReader, turn: Turn, stop: int | None, most_rows: int, is_full: Callable[[], bool] = bool
@@ -105,14 +110,15 @@ class _StepRows:
             yield self.opened._replace(rows=rows)
 
     def _looks(self, rows: Iterator[Numbered | BadRow], began_at: float) -> Iterator[Iterator[Numbered | BadRow]]:
-        """Yield the rows in short runs, between which it looks at the clock."""
+        """Yield the rows in small groups, and check the limits of the step between the groups."""
         first = next(rows, None)
         work_s = min(_WORK_PER_SEARCH * (self._now() - began_at), LONGEST_STEP_S)
         ends_at = max(self._now() + work_s, began_at + TURN_S)
         left = self._rows_for(work_s)
         while first is not None:
             count = min(_ROWS_PER_LOOK, left)
-            # The runs are lazy, because the reader remembers the source's fields only for the latest row.
+            # The groups must be lazy, because the reader remembers the provided fields only for the last row that it
+            # read.
             yield itertools.chain([first], itertools.islice(rows, count - 1))
             left -= count
             first = next(rows, None)
@@ -121,7 +127,7 @@ class _StepRows:
         self.is_last = True
 
     def _rows_for(self, work_s: float) -> int:
-        """Return the row limit of a step. With a rate, the limit allows at least `work_s` seconds of work."""
+        """Return the row limit of a step. Under a rate limit, it allows at least `work_s` seconds' worth of rows."""
         allowance, rate = self._turn.allowance, self._turn.rate
         if allowance is None or rate is None:
             return self._most_rows
@@ -130,7 +136,10 @@ class _StepRows:
 
 @dataclasses.dataclass(frozen=True)
 class LoadSteps:
-    """The work functions of one load. With `is_resumed`, an earlier run may have written rows beyond the positions."""
+    """The work functions of one load, with their arguments.
+
+    `is_resumed` says that an earlier run may have written rows beyond the stored positions.
+    """
 
     table: Table[Any]
     files: FileSet
@@ -140,12 +149,12 @@ class LoadSteps:
     began_ts: int
 
     def _load(self, turn: Turn) -> LoadContext:
-        # Only the caller logs notes, so that each appears once.
+        # Collect warnings without logging them. The caller logs them, so that each appears once.
         report = LoadReport()
         return LoadContext(turn.db, self.table, self.options, report, report.tell)
 
     async def write(self, turn: Turn) -> None:
-        """Implements `Work`. A step that has stopped says why in its report."""
+        """Load the next rows of a part. Implements `Work`. If the load must stop, the step's report says why."""
         load, part, progress = self._load(turn), turn.part, _StepProgress(turn.part, self.is_resumed, self.began_ts)
         reader = PartReader(self.files, load.field_mapping)
         rows = _StepRows(reader, turn, None, self.most_rows, lambda: progress.key_bytes > _STEP_KEY_BYTES)
@@ -159,15 +168,15 @@ class LoadSteps:
         part = advanced(part, rows.opened, count, is_done=is_done, bad=progress.bad, bytes=more_bytes)
         part = with_left_out(part, load.field_mapping.left_out)
         step = LoadStep(progress.step_keys(), report, load.finisher.advice, load.loss_guard.kept_times)
-        # The caller must learn of the written rows even if their position cannot be stored.
+        # Report to the caller first, so that it learns of the written rows even if the position cannot be stored.
         turn.advance(part, count, step)
         if turn.slot is not None and report.error is None:
             await _store(turn, turn.slot, part, step.keys)
 
     async def recall(self, turn: Turn) -> None:
-        """Implements `Work`: read the keys of rows that earlier runs have written, and write nothing.
+        """Read the keys of rows that earlier runs have written, and write nothing. Implements `Work`.
 
-        The part's note "acknowledged" is the end of these rows, and its note "number" is its number in the load.
+        In the part's notes, "acknowledged" is the row at which to stop, and "number" is the part's number in the load.
         """
         part, reader = turn.part, PartReader(self.files, self._load(turn).field_mapping)
         rows = _StepRows(reader, turn, part.notes["acknowledged"], self.most_rows)
@@ -178,7 +187,10 @@ class LoadSteps:
 
 
 async def _store(turn: Turn, slot: Slot, part: JobPart, keys: StepKeys) -> None:
-    """Store a position with its keys, unless another run of the step has come further. Raises JobCancelled."""
+    """Store a part's position and keys in the database, unless a duplicate of this step has come further.
+
+    Raises JobCancelled.
+    """
 
     async def write(txn: AsyncTransaction) -> None:
         await FenceLease(backend_of(txn), turn.fence).cover(txn)

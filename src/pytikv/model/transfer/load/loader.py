@@ -1,4 +1,4 @@
-"""Write the rows of a load wave by wave, and keep its report. `bulk` describes the rules."""
+"""Write the rows of a load wave by wave, and update its report. `model.bulk` describes the rules."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _DRAFTS_STAY: Final = (
 
 
 class _Writer(AsyncBatchWriter):
-    """Takes rows that are already encoded, so that a load can keep them while the source changes its records."""
+    """A batch writer that takes encoded rows, because the source may modify a record after it has been read."""
 
     lease: FenceLease
 
@@ -59,45 +59,50 @@ class _Writer(AsyncBatchWriter):
 
     @property
     def has_met_rows(self) -> bool:
-        """Whether so many rows existed that the writer no longer expects new ones."""
+        """Whether so many loaded keys already existed that the writer has stopped assuming that rows are new."""
         return any(count >= self._known_most for count in self._known.values())
 
 
 class Progress(Protocol):
-    """Keeps the number of acknowledged rows, and their keys."""
+    """Where a `Loader` stores its progress: the number of acknowledged rows, and their keys."""
 
     skipped: int
-    """The number of rows that were acknowledged before. The source begins after them."""
+    """The number of rows that earlier runs or steps have acknowledged. The source begins after them."""
     is_resumed: bool
-    """Whether an earlier run may have written rows beyond these."""
+    """Whether an earlier run may have written rows beyond the `skipped` ones."""
     own_since: int | None
-    """The timestamp since which earlier attempts may have written rows: 0 if it is unknown, None without any."""
+    """The timestamp since which earlier attempts may have written rows: 0 if unknown, None if there were none."""
     bad_before: int
     """The number of bad rows that earlier runs have skipped."""
     keys: DuplicateDetector
-    """Has the keys that later rows must not repeat, once the source is open."""
+    """Detects duplicate keys.
+
+    Once the source is open, it knows the earlier keys that this loader must check against.
+    """
 
     def begin_wave(self, passed: int, wave: WaveRows) -> None:
-        """Note the rows that are about to be written. They end after `passed` rows of the source."""
+        """Record the wave that is about to be written. It ends after the first `passed` rows of the source."""
 
     def save(self, acknowledged: int, bad_lines: Sequence[int] = ()) -> None:
-        """Store the number of acknowledged rows. `bad_lines` has those that were skipped since the last call."""
+        """Store the number of acknowledged rows. `bad_lines` has the lines of the bad rows since the last call."""
 
     def remove(self) -> None:
-        """Forget the load, because it is complete."""
+        """Delete the stored progress, because the load is complete."""
 
 
 class Loader:
-    """Writes a source wave by wave. It is read between calls to the client, so the source may use the client too.
+    """Writes the rows of a source wave by wave.
+
+    The source is read between calls to the client, never within one, so it may use the same client.
 
     Args:
         load: The client, the table, the options and the report.
         source: The rows.
-        state: Keeps the progress.
-        split: The number of regions to create first.
+        state: Stores the progress, if the load can be resumed.
+        split: The number of regions to create before the first wave.
         on_progress: Is called with the report after each wave.
         rate: The most rows per second.
-        fence: The life of the table in which the rows are written. None: the one at the first wave.
+        fence: The incarnation of the table that the rows must go to. By default, the one at the first wave.
     """
 
     def __init__(
@@ -119,14 +124,15 @@ class Loader:
         self._duplicates = 0
         self._is_resumed = state is not None and state.is_resumed
         self._limiter = RateLimiter(backend_of(self._db).rt, rate)
-        # The loader cuts the waves, not the writer, because it must know the line of each refused row.
+        # Turn off the writer's own size limits. The loader ends each wave itself, to know the line of each rejected
+        # row.
         self._writer = _Writer(
             self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
         )
         fence = fence or Fence(load.scope)
         self._writer.lease = self._lease = FenceLease(backend_of(self._db), fence)
         self._bad_lines: list[int] = []
-        """The skipped rows that are not acknowledged yet."""
+        """The lines of the bad rows that are not acknowledged yet."""
         self._passed = 0 if state is None else state.skipped
         self._keys = IdAssigner(self._table.rows, can_repeat=state is not None, has_begun=self._passed > 0)
         self._waiting = WaitingRows(self._table.rows)
@@ -134,27 +140,30 @@ class Loader:
         self._began_s = backend_of(self._db).rt.now()
 
         self._added = WaveRows()
-        """The rows of the wave with their lines, also those that a later row with the same key has displaced."""
+        """All rows of the current wave, including those that a later row with the same key has superseded."""
         self._latest: dict[Any, int] = {}
-        """For each item of the wave, the position in `_added` of the row that the writer has."""
+        """For each key in the wave, the index in `_added` of the row that the writer will write."""
         self._held: list[Numbered] = []
-        """The row at which a wave ended, because it needs an id."""
+        """The row, if any, that is held over to the next wave because the stock of ids ran out."""
         self._collected: list[Collected] = []
-        """The latest rows of the wave, which become plain rows together."""
+        """The most recent rows of the wave, whose keys are not encoded yet.
+
+        They are converted to plain rows together.
+        """
         self._key_bytes = 0
         """The average size of a row's keys and index entries in the last wave, or 0 if that wave had few rows."""
         self._row_bytes = 0
-        """The same with the row's value."""
+        """The average size of a whole row in the last wave, with its value, or 0 if that wave had few rows."""
         self._room_bytes = 0
-        """What the wave may still take."""
+        """How many more bytes fit into the current wave."""
         self._has_failed = False
         self._sampled = False
-        """Whether the source had rows when it was read for the split."""
+        """Whether the source had rows when it was sampled for the pre-split."""
         self._unreadable: InvalidArgument | None = None
-        """Why the rest of the source could not be read."""
+        """The error that has prevented reading the rest of the source, if any."""
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
-        """Like `run`, in the calling thread."""
+        """Like `run`, for a blocking client. The source is read in the calling thread."""
         with contextlib.closing(self._calls()) as calls:
             for call in calls:
                 runtime_of(db).run(call)
@@ -166,14 +175,20 @@ class Loader:
         return self._conclude()
 
     async def write_all(self) -> LoadReport:
-        """Like `run`, but the caller must call `Ending.conclude`."""
+        """Write all rows and return the report, without raising if the load stops.
+
+        The caller must conclude the load.
+        """
         with contextlib.closing(self._calls()) as calls:
             for call in calls:
                 await call
         return self.report
 
     def _calls(self) -> Generator[Coroutine[Any, Any, object], None, None]:
-        """Read the source, and yield the calls to the client. Each must have ended before the next is asked for."""
+        """Read the source, and yield the coroutines that access the database. Run each before asking for the next.
+
+        This generator lets the blocking and the asyncio client share the loop.
+        """
         report, more = self.report, _MORE
         report.skipped = report.acknowledged = self._passed
         try:
@@ -181,7 +196,7 @@ class Loader:
         except InvalidArgument as error:
             self._fail(error)
             return
-        # An earlier run has split the regions before it wrote its first row.
+        # Split only in the first run. If rows are skipped, an earlier run has already done it.
         if self._split and not report.skipped:
             with self._source.open() as opened:
                 sample = sample_of(opened.rows)
@@ -204,7 +219,7 @@ class Loader:
         self._end(more)
 
     async def _confirm_life(self) -> None:
-        """Fail if a restore or a truncation has come during the last wave."""
+        """Fail the load if the table was restored or truncated during the last wave."""
         try:
             await self._lease.check()
         except TikvError as error:
@@ -214,13 +229,16 @@ class Loader:
         return recorded_in_client(self._table.schema, "load", self._db, write)
 
     def _refuse_orphans(self) -> None:
-        """Report the waiting rows that need no second attempt, and set `_has_failed` if they are too many."""
+        """Report the waiting rows whose parent never appeared in the source.
+
+        Stop the load if they exceed `max_errors`.
+        """
         allowed = self._max_errors - len(self.report.errors)
         orphans = itertools.islice(self._waiting.take_orphans(self._seen), allowed + 1)
         self._end_wave({}, list(itertools.starmap(Refused, orphans)))
 
     def _calls_for_waiting(self) -> Generator[Coroutine[Any, Any, object], None, None]:
-        """Yield the calls that write the waiting rows, parents first."""
+        """Yield the coroutines that write the waiting rows, parents first."""
         drafts = 0
         try:
             self._refuse_orphans()
@@ -241,7 +259,7 @@ class Loader:
         except TikvError as error:
             self._fail(error)
         finally:
-            # This also runs after Ctrl-C.
+            # Warn about drafts that were left behind, even after Ctrl-C.
             if drafts:
                 self._note(_DRAFTS_STAY)
 
@@ -278,7 +296,7 @@ class Loader:
                 raise  # the source cannot be read at all
             more, self._unreadable = _STOP, error
         if not self._add_collected():
-            # The load stops at an earlier row than the one that cannot be read.
+            # A bad row before the unreadable input has stopped the load, so report that row instead.
             more, self._unreadable = _STOP, None
         self._limiter.spend(self._passed - before)
         if more is _ALL and self._passed - before == allowance:
@@ -288,7 +306,7 @@ class Loader:
         return more
 
     def _take_runs(self, rows: Iterator[Numbered | BadRow]) -> object:
-        """Like `_take_rows`, but check and encode the plain rows by the dozens."""
+        """Like `_take_rows`, but on the fast path: check and encode plain rows in groups."""
         loss_guard = self._loss_guard
         while self._room_bytes > 0:
             count = min(self._room_bytes // self._row_bytes + 1, _RUN_ROWS)
@@ -299,7 +317,7 @@ class Loader:
                     run.append(row)
                     given.append(loss_guard.given)
             except InvalidArgument:
-                # The rows before the one that cannot be read are still written.
+                # The source has become unreadable. Still write the rows that were read before that.
                 if not self._take_run(run, given):
                     return _STOP
                 raise
@@ -343,7 +361,7 @@ class Loader:
         return _ALL
 
     def _may_skip(self, row: BadRow) -> bool:
-        """Report a bad row, and tell whether the load goes on."""
+        """Add a bad row to the report. Return True if the load may go on, and False if it exceeds `max_errors`."""
         self.report.errors.append(self._located(row))
         if len(self.report.errors) > self._max_errors:
             return False
@@ -361,20 +379,23 @@ class Loader:
         return self._plain.are_possible
 
     def _encode(self, line: int, record: Any) -> int:
-        """Add a record to the wave, and return its size. Raises InvalidArgument."""
+        """Encode a record, add it to the wave, and return its size in bytes. Raises InvalidArgument."""
         encode = self._deferred.put_operation if self._deferred.names else self._table.rows.writer.put_operation
         operation = encode(record, self._keys.next_id(record), True)
         self._add(EncodedRow(line, operation, self._loss_guard.given))
         return operation.size
 
     def _collect(self, line: int, record: Any) -> int:
-        """Like `_encode`, for a plain row. Its size is an estimate."""
+        """Encode a record for a plain row, append it to `_collected`, and return its estimated size in bytes."""
         row = self._plain.collect(line, record, self._loss_guard.given)
         self._collected.append(row)
         return len(row[1]) + self._key_bytes
 
     def _add_collected(self) -> bool:
-        """Add the collected rows to the wave. Return False if the load stops at one of them."""
+        """Add the rows in `_collected` to the wave as plain rows.
+
+        Return False if a bad one among them stops the load.
+        """
         collected, self._collected = self._collected, []
         with contextlib.suppress(InvalidArgument):
             self._add_plain(collected)
@@ -395,7 +416,6 @@ class Loader:
         self._added.extend([row[0] for row in collected], operations, [row[3] for row in collected])
 
     def _add(self, row: EncodedRow) -> None:
-        """Make a row a part of the wave."""
         self._prepare(row.operation, row.given)
         self._latest[self._writer.add_encoded(row.operation)] = len(self._added)
         self._added.append(row)
@@ -426,7 +446,8 @@ class Loader:
             self._fail(failure)
         self._end_wave(errors, self._refusals(errors))
         if not self._has_failed:
-            # Waiting rows are lost in a crash, so the next run must read them again.
+            # Do not advance the position while rows wait. A crash would lose them, so the next run must read them
+            # again.
             if not self._waiting.count:
                 report.acknowledged = self._passed
             self._tell_progress()
@@ -437,12 +458,12 @@ class Loader:
         self._duplicates += len(self._added) - keys.number + (0 if shared is None else shared.keys)
 
     def _let_wait(self, errors: dict[int, TikvError]) -> dict[int, TikvError]:
-        """Keep the refused rows that later rows may help, and return the errors of the others."""
+        """Move the rejected rows that may succeed later to the waiting rows. Return the errors of the others."""
         waiting = self._waiting
         waiting.forget(self._added.operations[at].row_key for at in self._latest.values() if at not in errors)
         later = {at for at, error in errors.items() if waiting.lacks_parent(error)}
         if later or waiting.count:
-            # A waiting row may give up the unique value that another row needs.
+            # Retry unique violations too, because a waiting row may release the unique value when it is written.
             later.update(at for at, error in errors.items() if isinstance(error, KeyExists) and _is_refusal(error))
         for at in sorted(later):
             waiting.add(self._plain.in_full(self._added[at]), errors[at])
@@ -468,7 +489,11 @@ class Loader:
         return [Refused(self._added.lines[at], str(error)) for at, error in errors.items() if _is_refusal(error)]
 
     def _refusals_of_waiting(self, errors: dict[int, TikvError]) -> list[Refused]:
-        """Like `_refusals`. The descendants of a refused row are only listed if that row does not stop the load."""
+        """Like `_refusals`, for a wave of waiting rows.
+
+        A row that fails only because its parent was rejected is listed only if the load goes on, so that the error of a
+        stopped load names the real cause.
+        """
         causes, descendants = {}, []
         orphans = {at: self._added[at] for at, error in errors.items() if self._waiting.lacks_parent(error)}
         for at, error in {**errors, **unique_conflicts(orphans)}.items():
@@ -479,7 +504,7 @@ class Loader:
                     Refused(self._added.lines[at], f"its parent in line {line} was not written: {error}")
                 )
         refused = self._refusals(causes)
-        # After an error of the store, nothing is known against the parent.
+        # After a database error, the parent itself may be valid, so do not blame its descendants either.
         if len(refused) < len(causes) or len(self.report.errors) + len(refused) > self._max_errors:
             return refused
         return refused + descendants
@@ -511,7 +536,8 @@ class Loader:
             self._has_failed = True
 
     def _fail(self, error: TikvError, is_in_doubt: bool = False) -> None:
-        # The error must say that the load as a whole has written rows, even if its own transaction has not.
+        # The error's outcome must describe the whole load, which may have written rows even if this transaction has
+        # not.
         settle(error, self.report.rows + self._finisher.has_drafts + is_in_doubt)
         self.report.error, self._has_failed = error, True
 
@@ -523,7 +549,10 @@ class Loader:
             self._on_progress(self.report)
 
     async def _flush(self) -> dict[int, TikvError]:
-        """Write the wave, and return the errors by position. For a refused row, try the one that it displaced."""
+        """Write the wave, and return the errors by index in `_added`.
+
+        If a row is rejected, the earlier row with the same key that it superseded is tried instead.
+        """
         errors: dict[int, TikvError] = {}
         repeated = set[int]()
         while True:
@@ -544,19 +573,26 @@ class Loader:
                     self._latest[self._writer.add_encoded(operation)] = at
 
     async def _blaming_restore(self, errors: dict[int, TikvError]) -> dict[int, TikvError]:
-        """If the restore of a parent has begun during the wave, the rows without a parent are not bad."""
+        """Return `errors`, but if a restore has begun meanwhile, replace the missing-parent errors by that error.
+
+        These rows may be valid, so they must stop the load and not count as bad rows.
+        """
         orphans = [at for at, error in errors.items() if isinstance(error, ReferenceViolation)]
         if orphans:
             try:
                 await self._lease.check()
-                # The lease may be older than the first write, which has found the references of a stored schema.
+                # Check the current scope too. The lease may predate the first write, which reveals the stored schema's
+                # references.
                 await Fence(self._load.scope).check(backend_of(self._db))
             except TikvError as failure:
                 return errors | dict.fromkeys(orphans, failure)
         return errors
 
     async def _add_as_own(self, positions: list[int]) -> bool:
-        """Add rows of the wave again, if an earlier attempt may have written them; see `plain_rows`."""
+        """Retry the rows at `positions` that failed the reset check, keeping values that this load generated earlier.
+
+        Return False if there was no earlier attempt, or if reading fails. See `plain_rows.with_stored_values`.
+        """
         if self._state is None or self._state.own_since is None:
             return False
         taken = [self._added[at] for at in positions]
@@ -574,7 +610,7 @@ class Loader:
 
 
 def _average_sizes(wave: Sequence[Operation]) -> tuple[int, int]:
-    """Estimate the size of a row without and with its value from the end of a wave. Return 0 if the wave is small."""
+    """Return the average size of the last rows of a wave, without and with their values. A small wave gives zeros."""
     if len(wave) < PLAIN_WAVE_ROWS:
         return 0, 0
     last = wave[-PLAIN_WAVE_ROWS:]
@@ -583,5 +619,5 @@ def _average_sizes(wave: Sequence[Operation]) -> tuple[int, int]:
 
 
 def _is_refusal(error: TikvError) -> bool:
-    """Tell whether an error is the fault of one row. Any other error ends the load."""
+    """Return True if an error is caused by one row, which then counts as a bad row. Any other error stops the load."""
     return not error.retryable and isinstance(error, _REFUSALS)

@@ -1,8 +1,8 @@
-"""The caller's side of a load with workers: it runs the job, sums up the reports of the steps, and compares their keys.
+"""Coordinate a load with workers: run the job, merge the reports of its steps, and detect duplicate keys among them.
 
-The positions are in the progress file, or in the store if there is no such file. Since the user has not asked to
-resume, a job in the store is continued only if the arguments and the files are unchanged, and a sample of the
-written rows still exists.
+The positions are in the progress file, or in the database if there is no such file. In the latter case the user has not
+asked to resume, so an unfinished job is resumed only if the arguments and the files are unchanged, and a sample of its
+rows still exists.
 """
 
 from __future__ import annotations
@@ -43,22 +43,22 @@ from pytikv.model.transfer.load.part_stream import PartSource, PartStream
 from pytikv.model.transfer.load.presplit import sample_of, split_keys_of
 
 STEP_ROWS = 1_000_000
-"""The most rows of a step, whose keys a worker keeps in memory."""
+"""The most rows in one step. A worker holds their keys in memory."""
 
 
 class _Stop(Exception):
-    """Ends the job. The report says why."""
+    """Raised to end the job early. The reason is in the load's report."""
 
 
 class _RowsDeleted(Exception):
-    """The stored job cannot be continued, because rows that it has written are gone."""
+    """Raised if a job in the database cannot be resumed, because rows that it has written were deleted."""
 
 
 @dataclasses.dataclass
 class _PinnedLedger:
-    """A ledger whose job continues from the positions in `_found`, because the caller has the keys only up to these.
+    """Wraps a ledger so that the job resumes from the positions in `_found`, even if the ledger has later ones.
 
-    A worker of a killed run may store a later position meanwhile.
+    A worker of a killed run may still store a later position, but the caller has the keys only up to `_found`.
     """
 
     _ledger: Ledger
@@ -75,7 +75,7 @@ class _PinnedLedger:
 
 
 async def stored_state(snapshot: Reader, name: str) -> State | None:
-    """Return the job of a load without a progress file, if it is unfinished."""
+    """Return the state of the unfinished load `name` from the database, or None."""
     record = await RESERVED.read_record(snapshot, name)
     return None if record is None else State(record, await RESERVED.read_parts(snapshot, record.run))
 
@@ -96,7 +96,7 @@ def refuse_order_dependence(load: LoadContext) -> None:
 
 @dataclasses.dataclass
 class ParallelLoad:
-    """One call of a load with an executor. `_parts` are the parts to use if no earlier job is continued."""
+    """Coordinates one run of a load with an executor. `_parts` are used unless an earlier job is resumed."""
 
     _load: LoadContext
     _conditions: ResumeConditions
@@ -115,7 +115,7 @@ class ParallelLoad:
         self._has_stopped = False
         self._has_shared_key = False
         self._bad_before = 0
-        """The rows that earlier runs have skipped."""
+        """The number of bad rows that earlier runs have skipped."""
         self._began_s = backend_of(self._db).rt.now()
 
     async def run(self) -> LoadReport:
@@ -136,7 +136,8 @@ class ParallelLoad:
         except TikvError as error:
             settle(error, self._report.rows)
             raise
-        # It is unknown which of the two rows is stored, so after a correction all files must be loaded again.
+        # It is unknown which of the two duplicates was stored. Discard the progress, so that the next run loads all
+        # files.
         if self._has_shared_key:
             await self._forget()
         return self._end_report()
@@ -171,7 +172,10 @@ class ParallelLoad:
         return ledger
 
     async def _restart(self) -> Restart:
-        """Discard a stored job whose rows are outdated, and return the rule for others. Raises InvalidArgument."""
+        """Check a job in the database against this run, and discard it if any part must be loaded again.
+
+        Return the rule for starting over if its options differ. Raises InvalidArgument.
+        """
         name, snapshot = self._label.name, await self._db.snapshot(cache=False)
         state = await stored_state(snapshot, name)
         if state is None:
@@ -195,7 +199,10 @@ class ParallelLoad:
             await forget_job(self._db, self._label.name)
 
     async def _prepare(self, steps: LoadSteps, found: State | None) -> None:
-        """Run the checks before the first row. Then recall the keys of earlier runs, or split the regions."""
+        """Run the checks that precede the first write.
+
+        Then restore the keys of earlier runs, or pre-split the regions.
+        """
         try:
             self._load.loss_guard.check_wave(0)
             self._load.errors_left(self._bad_before)
@@ -212,7 +219,7 @@ class ParallelLoad:
             await self._db.split(split_keys_of(self._load.table, sample, self._split), scatter=True)
 
     async def _recall_keys(self, found: State) -> KeyCoverage:
-        """Take the keys that earlier runs have kept, because later rows may repeat them."""
+        """Feed the key log of earlier runs to the duplicate detector, and return which rows it covers."""
         known = KeyCoverage(found.parts)
         if self._progress is not None:
             for step in self._progress.keys.read():
@@ -228,14 +235,14 @@ class ParallelLoad:
         return known
 
     def _recall(self, step: StepKeys, known: KeyCoverage) -> None:
-        # A step that ran twice may have left keys that the step after it has too.
+        # If a step ran twice, its entries overlap. Keys within that overlap are not real duplicates.
         overlap = known.rows[step.part] - step.first
         if known.admit(step) and (shared := self._keys.add(step.part, step.keys)) and shared.keys > overlap:
-            # The caller may have been killed before it compared these keys.
+            # The earlier run may have been killed before it could detect this duplicate.
             self._stop_at_shared_key(step.part, shared)
 
     async def _reread_keys(self, steps: LoadSteps, earlier: list[JobPart], known: KeyCoverage) -> None:
-        """Let the workers read the written rows whose keys were not kept, as in a load of pytikv 0.3.0."""
+        """Have the workers reread the acknowledged rows that the key log lacks, as after a run of pytikv 0.3.0."""
         parts = [_to_reread(at, part, known) for at, part in enumerate(filter(known.missing, earlier))]
 
         async def plan() -> list[JobPart]:
@@ -269,7 +276,7 @@ class ParallelLoad:
             self._count(job.tally)
 
     def _take(self, step: LoadStep) -> None:
-        """Add a step to the report. Raises _Stop."""
+        """Merge the result of a step into the report, and check its keys. Raises _Stop if the load must end."""
         report, finisher = self._report, self._load.finisher
         if self._progress is not None:
             self._progress.keys.add(step.keys)
@@ -334,7 +341,10 @@ class ParallelLoad:
 
 
 def _without_bookmark(part: JobPart) -> dict[str, Any]:
-    """Return the notes that identify a part. Its first bookmark follows from the files and the options."""
+    """Return the notes that identify a part.
+
+    The bookmark is left out, because the files and the options determine it.
+    """
     return {name: value for name, value in part.notes.items() if name != "bookmark"}
 
 
@@ -348,13 +358,13 @@ def _bytes_read(part: JobPart) -> int:
     return size_bytes if part.is_done else part.counts.get("bytes", 0)
 
 
-# --- parallel survey --------------------------------------------------------------------------------------------------
-# Let the workers of a load read the files for its `Survey`. The caller only decides.
+# --- parallel prescan -------------------------------------------------------------------------------------------------
+# Let the workers run the scans of a `FolderPrescan`. The caller only makes the decisions.
 
 _CALLER_BYTES: Final = 256 << 10
-"""The caller reads a folder up to this size itself, which saves the rounds of tasks."""
+"""The caller scans a folder of up to this size itself, because that is faster than three rounds of tasks."""
 _SLOWEST_BYTES_PER_S: Final = 100_000
-"""A task reads a whole file, so the caller waits longer for large ones."""
+"""The assumed minimum speed of a scan. A task scans a whole file, so its time limit grows with the file."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -363,7 +373,7 @@ class _PrescanSteps:
     files: FileSet
 
     def take(self, turn: Turn) -> None:
-        """Implements `Work`: take the look in the part's notes."""
+        """Run the scan that is stored in the part's notes, and report its result. Implements `Work`."""
         reader, part = PartReader(self.files, field_mapping_of(self.table, lambda _: None)), turn.part
         turn.advance(part._replace(is_done=True), 0, (part.name, reader.take(part.notes["look"])))
 
@@ -371,7 +381,7 @@ class _PrescanSteps:
 async def prescan_on_workers(
     load: LoadContext, files: FileSet, parts: list[JobPart], earlier: Sequence[JobPart], executor: Executor
 ) -> list[JobPart]:
-    """Like `PartReader.surveyed`. Also raises WorkerFailed."""
+    """Like `PartReader.prescanned`, but scan a large folder on the workers. Also raises WorkerFailed."""
     reader = PartReader(files, load.field_mapping)
     if sum(part.notes["bytes"] for part in parts) <= _CALLER_BYTES or not reader.must_prescan(parts, earlier):
         return reader.prescanned(parts, earlier)

@@ -1,4 +1,4 @@
-"""The parts of a load without workers as one source of rows, with their positions in the progress file."""
+"""Chain the parts of a load without workers into one stream of rows, and save their positions in the progress file."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _RECALLED_ROWS: Final = 1024
 
 
 class PartSource(NamedTuple):
-    """The parts of a source. `open` gets a part and the number of its rows to skip."""
+    """A source that is split into parts. `open` takes a part and the number of its rows to skip."""
 
     name: str
     parts: list[JobPart]
@@ -36,7 +36,10 @@ class PartSource(NamedTuple):
 
     @staticmethod
     def of_files(files: FileSet, reader: PartReader, parts: list[JobPart], *, has_digest: bool = False) -> PartSource:
-        """Return the source for some files."""
+        """Return the source for the `parts` of a file set.
+
+        With `has_digest`, skipped rows are verified by their checksum.
+        """
         size_bytes = sum(part.notes["bytes"] for part in parts)
         opener = reader.open_with_digest if has_digest else reader.open
         return PartSource(files.name, parts, opener, size_bytes, files.locator(parts))
@@ -52,7 +55,10 @@ class PartSource(NamedTuple):
 
 @dataclasses.dataclass
 class _PartRange:
-    """The rest of a part within a stream. `start` and `end` count the rows of the stream."""
+    """The range of stream rows, from `start` to before `end`, that come from one part.
+
+    `end` is None while it is read.
+    """
 
     part: JobPart
     opened: OpenedRows
@@ -60,21 +66,22 @@ class _PartRange:
     end: int | None = None
     last_line: int = 0
     bad: int = 0
-    """How many of its acknowledged rows were skipped."""
+    """How many of its acknowledged rows were bad."""
 
     def within(self, rows: int) -> int:
-        """Return how many of the first `rows` rows of the stream are in this stretch."""
+        """Return how many of the first `rows` rows of the stream are in this range."""
         return max(min(rows, rows if self.end is None else self.end) - self.start, 0)
 
     def is_within(self, rows: int) -> bool:
-        """Tell whether the stretch has ended within the first `rows` rows of the stream."""
+        """Return True if this range is complete, and ends within the first `rows` rows of the stream."""
         return self.end is not None and self.end <= rows
 
 
 class PartStream:
-    """The rows that the parts have left, as `source`.
+    """Chains the remaining rows of all parts into one stream, `source`.
 
-    The rows of earlier runs are counted first, from whichever parts they are. `skipped` is their number.
+    `skipped` is the number of rows that earlier runs have acknowledged, in any part. Row counts of the stream start
+    there.
     """
 
     def __init__(self, parts: PartSource) -> None:
@@ -128,7 +135,10 @@ class PartStream:
 
 
 class CheckpointedStream(PartStream):
-    """A `PartStream` with a progress file. It is the load's `Progress`. `earlier` is what the ledger has found."""
+    """A `PartStream` that saves its positions in a progress file. It implements the loader's `Progress`.
+
+    `earlier` has the parts of the run to resume, as `LoadLedger.find` returns them, or None.
+    """
 
     def __init__(self, parts: PartSource, ledger: LoadLedger, earlier: list[JobPart] | None, rows: Rows[Any]) -> None:
         super().__init__(parts if earlier is None else parts._replace(parts=earlier))
@@ -140,7 +150,7 @@ class CheckpointedStream(PartStream):
         self._table_rows = rows
         self._is_written = False
         self._noted = self.skipped
-        """The number of rows of the stream whose keys are in the ledger."""
+        """The number of rows of the stream whose keys are in the key log."""
 
     def _opened_parts(self) -> Generator[tuple[JobPart, OpenedRows], None, None]:
         known = KeyCoverage(self._parts)
@@ -153,14 +163,15 @@ class CheckpointedStream(PartStream):
                     self._recall(part, opened, known)
         for part in self._parts:
             if not part.is_done:
-                # The first part may be a stream, which can be opened only once.
+                # The first part may be a pipe, which can be opened only once. So recover its keys and read its new rows
+                # in one pass.
                 with self._open_part(part, known.rows[part.number] if part is first else rows_of(part)) as opened:
                     if part is first:
                         self._recall(part, opened, known)
                     yield part, opened
 
     def _recall(self, part: JobPart, opened: OpenedRows, known: KeyCoverage) -> None:
-        """Read the written rows of a part whose keys the ledger lacks."""
+        """Read the acknowledged rows of a part that the key log lacks, and add their keys to it."""
         while count := min(known.missing(part), _RECALLED_ROWS):
             source = itertools.islice(opened.rows, count)
             step = keys_of(self._table_rows, part.number, known.rows[part.number], source)
@@ -170,7 +181,7 @@ class CheckpointedStream(PartStream):
             self._ledger.keys.add(step)
 
     def begin_wave(self, passed: int, wave: WaveRows) -> None:
-        # The file tells the next run that this one may have written rows.
+        # Create the progress file before the first write, so that the next run knows that rows may exist.
         self._write_once()
         at, all_keys = 0, wave.keys()
         for one in self._ranges:

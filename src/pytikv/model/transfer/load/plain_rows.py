@@ -1,8 +1,8 @@
-"""Encode and insert the new rows of a large load without making objects for their entries and changes.
+"""The fast path for inserting new rows in a large load, which creates no objects for index entries and changes.
 
-Most rules of a table (see `Participant`) do nothing for a new row. If that is true of all its rules, a load keeps each
-row as a *plain row*: a tuple of its stored keys and values. The keys of a wave are made column by column. A plain row
-becomes a `NewRow` as soon as it needs a rule, for example because its key exists.
+Most write hooks of a table do nothing for a new row. If that is true of all its hooks, the load keeps each row as a
+*plain row*: a tuple of its stored keys and values. The keys of a wave are encoded column by column. A plain row is
+converted to a full `NewRow` as soon as it needs a hook, for example because its key already exists.
 """
 
 from __future__ import annotations
@@ -31,22 +31,28 @@ from pytikv.model.transfer.load.resets import ResetFinder
 from pytikv.model.transfer.load.wave_rows import EncodedRow, ProvidedFields
 
 Collected = tuple[int, bytes, tuple[Any, ...], ProvidedFields]
-"""A row that has no keys yet: its line, its stored value, the values of `key_fields`, and what the source gives."""
+"""A row whose keys are not encoded yet.
+
+It has the line, the stored value, the values of `key_fields`, and the fields that the source provides.
+"""
 PlainRow = tuple[Any, ...]
-"""The values of `key_fields`, what the source gives, the row's key and value, and each entry's key and value."""
+"""The values of `key_fields`, the provided fields, and then the key and value of the row and of each index entry."""
 
 _PICKED, _GIVEN, _FIRST_KEY, _VALUE = range(4)
 
 
 def value_of(operation: Operation) -> bytes:
-    """Return the main value of the row of a put, plain or not."""
+    """Return the stored main value of the row that a put operation writes, whether it is a plain row or a `NewRow`."""
     row = operation.row
     value: bytes = row.puts[operation.row_key] if isinstance(row, NewRow) else row[_VALUE]
     return value
 
 
 class PlainRows:
-    """Makes the plain rows of one load, and is their `RowWriter`. `prepare` gets each row that stops being plain."""
+    """Encodes the plain rows of one load, and implements `RowWriter` for them.
+
+    `prepare` is called for each plain row that is converted to a `NewRow`.
+    """
 
     def __init__(self, rows: Rows[Any], prepare: Callable[[Operation, ProvidedFields], None]) -> None:
         self._rows = rows
@@ -61,7 +67,7 @@ class PlainRows:
 
     @property
     def are_possible(self) -> bool:
-        """Whether the latest write of the table could have had plain rows."""
+        """Whether the table allows plain rows, judging by the schema and the indexes at its most recent write."""
         latest = self._rows.bindings.latest
         rows = self._rows if latest is None else latest[0]
         return self._is_regular and self._suffice_for(rows, rows.writer.way.steps.duty)
@@ -74,13 +80,13 @@ class PlainRows:
         return all(one.allows_plain_rows for one in rows.writer.way.participants_for(duty))
 
     def collect(self, line: int, record: Any, given: ProvidedFields) -> Collected:
-        """Check and encode a record, which the source may change afterwards. Raises RowError."""
+        """Validate a record and encode its value now, because the source may modify it afterwards. Raises RowError."""
         codec = self._rows.codec
         record, value = codec.settled(record)
         return line, value or codec.encode(record), self._pick(record), given
 
     def collect_all(self, run: Sequence[Numbered | BadRow], given: Sequence[ProvidedFields]) -> list[Collected]:
-        """Like `collect`, for many rows. Return none if any of them is bad, or must be collected by itself."""
+        """Like `collect`, for many rows at once. Return an empty list if the caller must collect them one by one."""
         if not run or BadRow in map(type, run):
             return []
         lines, records = zip(*run, strict=True)
@@ -93,7 +99,10 @@ class PlainRows:
             return []
 
     def with_keys(self, collected: Sequence[Collected]) -> list[Operation]:
-        """Return the plain rows of collected records. Raises RowError for the first one that cannot be stored."""
+        """Encode the keys of collected rows, and return their put operations.
+
+        Raises RowError for the first invalid row.
+        """
         try:
             _, values, picked, given = zip(*collected, strict=True)
             return self._with_keys(values, picked, given)
@@ -126,13 +135,16 @@ class PlainRows:
         return self._rows.writer.stamped_operation(self._rows.codec.decode([value]))
 
     def in_full(self, row: EncodedRow) -> EncodedRow:
-        """Return a row of a wave with its `NewRow`, even if it is plain."""
+        """Return `row` with a full `NewRow`, converting it if it is a plain row."""
         if isinstance(row.operation.row, NewRow):
             return row
         return EncodedRow(row.line, self._operation_of(value_of(row.operation)), row.given)
 
     def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:
-        """Implements `RowWriter`. The rows may have been made before the load knew the references of the schema."""
+        """Sort the operations so that parents come first. Implements `RowWriter`.
+
+        Plain rows normally have no references, but these may have been encoded before the load saw the stored schema.
+        """
         plain = {operation.row_key: operation for operation in operations}
         ordered = self._rows.writer.in_order([self._operation_of(value_of(operation)) for operation in operations])
         return [plain[operation.row_key] for operation in ordered]
@@ -148,7 +160,10 @@ class PlainRows:
     async def insertions(
         self, txn: AsyncTransaction, rows: Sequence[PlainRow]
     ) -> tuple[Mapping[bytes, bytes], Collection[bytes]]:
-        """Implements `RowWriter`."""
+        """Return the pairs to insert, and the keys that must not exist. Implements `RowWriter`.
+
+        It falls back to the table's writer if any row needs a write hook, or if two rows share a key or a unique value.
+        """
         bound = await self._rows.bindings.for_writing(txn)
         duty = await bound.catalog.duty(txn)
         columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
@@ -169,22 +184,25 @@ class PlainRows:
         return has_late([values[at] for values in picked], start_ts)
 
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[PlainRow]) -> bool:
-        """Implements `RowWriter`."""
+        """Convert the rows to `NewRow`s, and put them with the table's writer. Implements `RowWriter`."""
         return await self._rows.writer.put_rows(txn, self._new_rows(rows))
 
     def note_lost_commit(self, rows: Sequence[PlainRow]) -> None:
-        """Implements `RowWriter`. Only revisions and update times need the note, and they allow no plain rows."""
+        """Do nothing. Only tables with revisions or update times track lost commits, and they allow no plain rows."""
 
 
 # --- own rows ---------------------------------------------------------------------------------------------------------
-# Let a load write the rows again that its earlier run, or a repeated task, has written.
+# Let a load rewrite the rows that its earlier run, or a duplicate task, has already written.
 #
-# If the source lacks a field with a `default_factory`, each attempt gives the row another value, so the stored one
-# would be lost. The row keeps the stored value instead. That loses nothing even if another program has written the row.
+# If the source lacks a field with a `default_factory`, each attempt generates another value, and the reset check would
+# fail. The row keeps the stored value instead. That loses nothing, even if another process has written the row.
 
 
 async def with_stored_values(load: LoadContext, taken: Sequence[EncodedRow], began_ts: int) -> list[Operation]:
-    """Return the puts of some rows. Those written since `began_ts` (0: unknown) keep their generated values."""
+    """Return put operations for `taken` that keep the generated values of rows written since `began_ts`.
+
+    A `began_ts` of 0 means unknown, and then any stored row counts.
+    """
     rows, resets = load.table.rows, ResetFinder(load.field_mapping)
     stored = await _written_since(load, [one.operation.row_key for one in taken], began_ts)
     operations = []
@@ -201,7 +219,7 @@ async def with_stored_values(load: LoadContext, taken: Sequence[EncodedRow], beg
 
 
 async def _written_since(load: LoadContext, row_keys: list[bytes], ts: int) -> dict[bytes, Any]:
-    """Return the records of the rows that may have been written since a timestamp."""
+    """Return the stored records of those `row_keys` that have changed since `ts`, or of all if that cannot be told."""
     snapshot = snapshot_at(backend_of(load.db), None)
     stored = (await load.table.rows.on(snapshot)).stored
     before: dict[bytes, bytes] = {}
@@ -215,7 +233,7 @@ async def _written_since(load: LoadContext, row_keys: list[bytes], ts: int) -> d
 
 
 def _keeping(old: Any, new: Any, path: list[str], load: LoadContext) -> Any:
-    """Return `new` with the value that `old` has in a field, if the class generates that field."""
+    """Return `new` with the value that `old` has at the field `path`, if the class generates that field's value."""
     kind: Any = type(new)
     if type(old) is not kind:
         return new
@@ -232,7 +250,7 @@ def _keeping(old: Any, new: Any, path: list[str], load: LoadContext) -> Any:
     if inner:
         value = _keeping(value, records.get(new, name), inner, load)
     elif records.fields[name].constant and records.fields[name].constant[0] == records.get(new, name):
-        # No attempt of this load has written another value than the default.
+        # The field has a constant default, so this load cannot have written the other value that is stored.
         return new
     elif str(value) == load.options.null:
         # The class has not generated this value. A run with another `null` has read it from the source.

@@ -16,7 +16,7 @@ _SAMPLE: Final = 4096
 
 
 def sample_of(rows: Iterator[Numbered | BadRow]) -> list[Any]:
-    """Return a random sample of the records (reservoir sampling)."""
+    """Return a uniform random sample of the records in `rows`, by reservoir sampling."""
     rng = random.Random(0)
     sample: list[Any] = []
     for number, row in enumerate(row for row in rows if not isinstance(row, BadRow)):
@@ -28,7 +28,7 @@ def sample_of(rows: Iterator[Numbered | BadRow]) -> list[Any]:
 
 
 def split_keys_of(table: Table[Any], sample: list[Any], parts: int) -> list[bytes]:
-    """Return the keys that divide the sampled rows, and the entries of each index, into equal parts."""
+    """Return split keys that divide the sampled rows, and the entries of each index, into `parts` equal ranges."""
     by_head: dict[bytes, list[bytes]] = {low: [] for low, _ in table.rows.layout.everything()}
     heads = sorted(by_head, reverse=True)
     for record in sample:

@@ -1,4 +1,4 @@
-"""The rate limit of a load or an export that takes its steps itself, one after the other."""
+"""Rate limiting for a load or an export that runs its steps one after another, without a job."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class RateLimiter:
         self._budget = Budget(rate, rt.now())
         self.is_limited = rate is not None
         self.allowance: int | None = None
-        """The rows that the present step should take, or None."""
+        """How many rows the current step may process, or None if there is no limit."""
 
     async def wait(self) -> None:
         """Wait until the next step may begin."""
@@ -23,5 +23,5 @@ class RateLimiter:
         self.allowance = self._budget.grant(self._rt.now())
 
     def spend(self, rows: int) -> None:
-        """Count the rows that the step has taken."""
+        """Charge the `rows` that the step has processed against the rate."""
         self._budget.settle(self.allowance, rows)

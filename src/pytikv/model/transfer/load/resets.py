@@ -1,10 +1,11 @@
-"""Find the stored values that a loaded row would replace although its source does not give them. No I/O.
+"""Find the stored values that a loaded row would overwrite although its source does not provide them. No I/O.
 
-The argument `given` says which parts of a value the source has: a dict for the members of an object, or a list for its
-items. Anything else means that the source has the whole value.
+The argument `given` describes which parts of a value the source provides: a dict for the members of an object, or a
+list for its items. Anything else means that the source provides the whole value.
 
-A field that the source lacks may change only if the class *derives* it: made again from the other stored values, the
-record gets the stored value too. So a slug follows its title, but a custom slug or a random token is not replaced.
+A field that the source lacks may change only if the class *derives* it, which means that rebuilding the stored record
+from its other fields reproduces the stored value. So a computed slug follows its title, but a custom slug or a random
+token is protected.
 """
 
 from __future__ import annotations
@@ -30,11 +31,14 @@ from pytikv.model.records.kinds import records_of
 from pytikv.model.records.pydantic_schemas import code_gets_record
 
 _Settle = Callable[[Any], Any]
-"""Puts a value into its place in the stored record, and returns it as the code of the classes around it leaves it."""
+"""Rebuilds the stored record around a nested value.
+
+It returns that value after the validators of the enclosing classes have run.
+"""
 
 
 class ResetFinder:
-    """Compares the rows of one load with those that they replace."""
+    """Compares each loaded row with the stored row that it replaces, to find fields that would be reset."""
 
     def __init__(self, field_mapping: FieldMapping) -> None:
         self._field_mapping = field_mapping
@@ -42,7 +46,7 @@ class ResetFinder:
         self._found: list[str] = []
 
     def of_row(self, old: Any, new: Any, given: Mapping[str, Any]) -> list[str]:
-        """Return the fields, such as "stock" or "address.zip", that lose their values without permission."""
+        """Return the paths, such as "address.zip", that replacing `old` by `new` would reset without permission."""
         field_mapping, records = self._field_mapping, self._field_mapping.records
         members = dict.fromkeys([*field_mapping.key, *field_mapping.own])
         for name, value in given.items():
@@ -54,7 +58,10 @@ class ResetFinder:
         return self._found
 
     def _is_open(self, path: str) -> bool:
-        """Tell whether a field still needs a look. Each item of a list has the same ones."""
+        """Return True if a field path is neither reported yet nor allowed by `reset_fields`.
+
+        List items share their paths.
+        """
         return path not in self._found and not self._field_mapping.may_reset(path)
 
     def _in_value(self, old: Any, new: Any, given: Any, hint: Any, path: str, settle: _Settle) -> Iterator[str]:
@@ -91,7 +98,8 @@ class ResetFinder:
             if name in members:
                 yield from self._in_value(before, after, members[name], field.hint, f"{path}{name}.", remade)
             elif not field.is_required and not is_kept(before, after, field.hint) and self._is_open(path + name):
-                # The record alone comes first, because a copy of all around it for each item takes quadratic time.
+                # Try rebuilding this record alone first. Rebuilding the enclosing records for each list item takes
+                # quadratic time.
                 alone = functools.partial(_remade, records, old, name, _as_it_is)
                 is_filled = reads_others and field.constant and not is_kept(field.constant[0], after, field.hint)
                 if not is_filled and not any(_is_derived(before, way, field.hint) for way in (alone, remade)):
@@ -102,10 +110,10 @@ class ResetFinder:
     def _in_mapping(
         self, old: Any, new: Any, given: Mapping[Any, Any], hint: Any, path: str, settle: _Settle
     ) -> Iterator[str]:
-        """The members of a typed dict are fields. Any other mapping is given with all its keys."""
+        """Yield the paths that a mapping would reset. Missing keys count only in a TypedDict, whose keys are fields."""
         typed = [hints for arm in reachable(hint) if (hints := member_hints(arm)) and not is_record(arm)]
         fields = next((hints for hints in typed if hints.keys() >= {*old, *new}), {})
-        # JSON has all keys as texts.
+        # Compare keys as strings, because JSON has no other keys.
         by_text = {_key_text(key): value for key, value in given.items()}
         for key, before in old.items():
             text = _key_text(key)
@@ -119,7 +127,8 @@ class ResetFinder:
     def _in_items(self, old: Any, new: Any, given: list[Any], hint: Any, path: str, settle: _Settle) -> Iterator[str]:
         before, after = list(old), list(new)
         if isinstance(new, Set) or len(given) != len(after):
-            # It is unknown which item was made of which, so only the members that all of them have count.
+            # Source items cannot be matched to loaded items here, so count only the members that all source items
+            # provide.
             objects = [one for one in given if isinstance(one, dict)]
             shared = {name: value for one in objects[:1] for name, value in one.items()}
             given = [{name: shared[name] for name in set(shared).intersection(*objects)} if objects else None]
@@ -134,7 +143,7 @@ def _as_it_is(value: Any) -> Any:
 
 
 def _parsed(given: Any) -> Any:
-    """Return what a cell or a member gives. It may be the text of its JSON."""
+    """Parse a provided value if it is a string of JSON. Invalid JSON gives None, which means the whole value."""
     if not isinstance(given, (str, bytes)):
         return given
     try:
@@ -144,7 +153,10 @@ def _parsed(given: Any) -> Any:
 
 
 def plain_outline(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what a source gives for a row as dicts, lists and None, which `Resets` judges alike."""
+    """Reduce a row's provided fields to dicts, lists and None.
+
+    That is all `ResetFinder` needs, and it can be spilled.
+    """
     return {_key_text(name): _plain(_parsed(value)) for name, value in given.items()}
 
 
@@ -162,7 +174,7 @@ def _key_text(key: Any) -> str:
 
 
 def _remade(records: Records[Any], old: Any, name: str, settle: _Settle, *value: Any) -> Any:
-    """Make a stored record again with another `value` for a field, or without one. Return what the field has then."""
+    """Rebuild the record `old` with `value` for the field `name`, or without that field. Return the field's value."""
     arguments = [one.name for one in records.fields.values() if one.is_argument and one.name != name]
     values = copy.deepcopy({one: records.get(old, one) for one in arguments})
     if value:
@@ -184,7 +196,10 @@ def _is_derived(stored: Any, remade: Callable[[], Any], hint: Any) -> bool:
 
 
 def _pairs(old: Sequence[Any], new: Sequence[Any]) -> Collection[tuple[int, int]]:
-    """Return the positions of each stored item and its successor: by their first fields, and the rest in order."""
+    """Match stored list items to loaded ones, and return pairs of indexes.
+
+    Items are matched by the value of their first field, and the remaining ones in order.
+    """
     waiting: dict[str, collections.deque[int]] = collections.defaultdict(collections.deque)
     for at, item in enumerate(old):
         waiting[_identity(item)].append(at)

@@ -1,4 +1,4 @@
-"""The rows of a load whose parents in the same table may still come. They wait until the source has ended."""
+"""Hold back the rows whose parent in the same table is missing, and write them, parents first, when the source ends."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _REFUSED: Final = b"!"
 
 
 class _SpilledRow(NamedTuple):
-    """A waiting row in plain values."""
+    """A waiting row as plain values that can be spilled to disk."""
 
     line: int
     row_key: bytes
@@ -34,32 +34,34 @@ class _SpilledRow(NamedTuple):
     has_new_id: bool
     given: Mapping[str, Any] | None
     reason: str
-    """Why it was refused."""
+    """The error message with which the row was rejected."""
     missing: bytes | None
-    """The `Operation.place` of the parent that it lacked, if that was the reason."""
+    """The unsharded key of the missing parent, or None if the row was rejected for another reason."""
     earlier: int
-    """The position of the waiting row before it with the same key, or `_NONE`."""
+    """The index of the previous waiting row with the same key, or `_NONE`."""
 
 
 class WaitingRows:
-    """Keeps any number of rows in bounded memory. Raises TikvError if a temporary file cannot be written."""
+    """Holds the waiting rows of a load in bounded memory. Raises TikvError if a temporary file cannot be written."""
 
     def __init__(self, rows: Rows[Any]) -> None:
         self._rows = rows
         self._kept: SpillList[tuple[Any, ...]] = SpillList()
         self._latest = SpillMap()
-        """For each stored key, the position of its last row in `_kept`. It is empty if that row was replaced, and
-        ends with `_REFUSED` if it is an orphan.
+        """Maps each row key to the index of its last row in `_kept`.
+
+        The value is empty if a later row was written in its place, and ends with `_REFUSED` if its parent never
+        appeared.
         """
         self.count = 0
-        """The number of keys that wait."""
+        """The number of distinct keys among the waiting rows."""
 
     def lacks_parent(self, error: TikvError) -> bool:
-        """Tell whether a row was refused because its parent in the same table is missing."""
+        """Return True if `error` says that a row's parent in the same table is missing."""
         return self._parent_in(error) is not None
 
     def _parent_in(self, error: TikvError) -> bytes | None:
-        """Return the encoded key of the parent in the same table that an error misses."""
+        """Return the encoded key of the missing parent, if `error` is about one in the same table, or else None."""
         if not isinstance(error, ReferenceViolation):
             return None
         if error.table == self._rows.schema.name and error.field in self._rows.writer.own_links:
@@ -67,7 +69,7 @@ class WaitingRows:
         return None
 
     def line_of_parent(self, error: TikvError) -> int | None:
-        """Return the line of the parent that an error misses, if that is one of these rows."""
+        """Return the source line of the missing parent that `error` names, or None unless it is a waiting row."""
         parent = self._parent_in(error)
         position = None if parent is None else self._latest.get(self._rows.layout.row_key(parent))
         if not position:
@@ -75,7 +77,7 @@ class WaitingRows:
         return _SpilledRow(*self._kept[int.from_bytes(position[:8])]).line
 
     def add(self, row: EncodedRow, error: TikvError) -> None:
-        """Let a refused row wait."""
+        """Add a row that was rejected with `error`, to retry it when the source has ended."""
         new = row.operation.row
         values = [new.puts[place] for place in self._rows.stored.places(new.encoded_key)]
         given = None if row.given is None else plain_outline(row.given)
@@ -88,16 +90,16 @@ class WaitingRows:
         self.count += earlier == _NONE
 
     def forget(self, row_keys: Iterable[bytes]) -> None:
-        """Drop the rows with some keys, because later rows of the source have been written in their place."""
+        """Drop the waiting rows with these keys, because later rows with the same keys have been written."""
         for row_key in self._latest.known(list(row_keys)) if self.count else ():
             self.count -= self._position(row_key) != _NONE
             self._latest.put(row_key, b"")
 
     def take_orphans(self, in_source: Container[bytes]) -> Iterator[tuple[int, str]]:
-        """Yield the line and the reason of each row whose missing parent never came. These rows stop waiting."""
+        """Remove each row whose missing parent is not among the keys `in_source`. Yield its line and its error."""
         for position in range(len(self._kept)):
             kept = _SpilledRow(*self._kept[position])
-            # Of several rows with one key, another one may be good.
+            # If several waiting rows have this key, another of them may succeed, so keep them all.
             is_alone = kept.earlier == _NONE and self._position(kept.row_key) == position
             if is_alone and kept.missing is not None and kept.missing not in in_source:
                 self._latest.put(kept.row_key, position.to_bytes(8) + _REFUSED)
@@ -105,12 +107,12 @@ class WaitingRows:
                 yield kept.line, kept.reason
 
     def groups(self) -> Generator[Group, None, None]:
-        """Yield the keys of all rows in an order in which they can be written."""
+        """Yield the keys of the waiting rows in groups, parents first. A group of several keys is a reference cycle."""
         keys = (_SpilledRow(*self._kept[position]).row_key for position in range(len(self._kept)))
         return parents_first(filter(self._is_waiting, keys), self._parents_of)
 
     def with_key(self, row_key: bytes) -> list[EncodedRow]:
-        """Return the rows with a key, in the order of the source."""
+        """Return all waiting rows with the key `row_key`, in source order."""
         return [self._taken(kept) for kept in self._last_first(row_key)][::-1]
 
     def close(self) -> None:
@@ -146,17 +148,17 @@ class WaitingRows:
 
 
 # --- cycles -----------------------------------------------------------------------------------------------------------
-# Plan the writes of waiting rows, also of those that refer to each other in a cycle.
+# Plan the waves for the waiting rows, including rows that refer to each other in a cycle.
 #
 # A small cycle is written in one transaction. The rows of a large one are written twice: first as *drafts*, which refer
 # to no other row of the table, and then as the source has them. So every reference is valid at all times.
 
 _SMALL_BYTES: Final = 2 << 20
-"""The largest cycle for which one transaction is preferred, as `step_size` counts."""
+"""A cycle of up to this size, by the estimate of `step_size`, is written in one transaction and without drafts."""
 
 
 class WaveKind(enum.Enum):
-    """What the rows of a wave are."""
+    """Whether a wave has complete rows, the drafts of a large cycle, or the final rows that replace these drafts."""
 
     WHOLE = enum.auto()
     DRAFTS = enum.auto()
@@ -164,14 +166,14 @@ class WaveKind(enum.Enum):
 
 
 class Wave(NamedTuple):
-    """Rows whose parents are stored, or are among them."""
+    """A wave of waiting rows. The parent of each row is either already stored or in the same wave."""
 
     form: WaveKind
     rows: list[EncodedRow]
 
 
 def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generator[Wave, None, None]:
-    """Yield all waiting rows. Raises InvalidArgument for a cycle that cannot be written."""
+    """Yield waves that write all waiting rows, parents first. Raises InvalidArgument for an unwritable cycle."""
     whole: list[EncodedRow] = []
     claimed: set[bytes] = set()
     size_bytes, has_cycle = 0, False
@@ -179,7 +181,8 @@ def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generato
         for group in groups:
             together = _together(waiting, rows, group)
             values = {value for row in together or () for value in _unique_values(row.operation.row)}
-            # The search for the second row with a unique value would cut a cycle in two, and refuse both halves.
+            # Keep rows with the same unique value out of a wave that has a cycle. The batch writer would bisect the
+            # wave to find the conflict, which could split the cycle and fail both halves.
             if (has_cycle or len(group) > 1) and not claimed.isdisjoint(values):
                 yield Wave(WaveKind.WHOLE, whole)
                 whole, claimed, size_bytes, has_cycle = [], set(), 0, False
@@ -198,9 +201,9 @@ def waves_of(waiting: WaitingRows, rows: Rows[Any], wave_bytes: int) -> Generato
 
 
 def unique_conflicts(rows: Mapping[int, EncodedRow]) -> dict[int, InvalidArgument]:
-    """Return an error for each row that has a unique value of an earlier one, by the numbers in `rows`.
+    """Return an error for each row that repeats a unique value of an earlier row, under the row's key in `rows`.
 
-    A batch cannot find these in a cycle, because each of the rows lacks its parent when it is tried alone.
+    The batch writer cannot diagnose this within a cycle, because each row lacks its parent when it is tried alone.
     """
     owners: dict[bytes, EncodedRow] = {}
     errors = {}
@@ -215,13 +218,16 @@ def unique_conflicts(rows: Mapping[int, EncodedRow]) -> dict[int, InvalidArgumen
 
 
 def _together(waiting: WaitingRows, rows: Rows[Any], group: Group) -> list[EncodedRow] | None:
-    """Return the rows of a group for one transaction, or None if they need drafts."""
+    """Return the rows of `group` if they are to be written in one transaction, or None if they need drafts.
+
+    Raises InvalidArgument for a cycle that allows neither.
+    """
     if (small := _up_to(waiting, group, _SMALL_BYTES)) is not None:
         return small
     lacking = next((row for row in _last_rows(waiting, group) if _draft(rows, row.operation.row) is None), None)
     if lacking is None:
         return None
-    # The other half is for the locks of the transaction, and for the other rows of its wave.
+    # No drafts are possible, so allow half of a transaction. The other half is for locks and the wave's other rows.
     if (large := _up_to(waiting, group, step_size.STEP_BYTES // 2)) is not None:
         return large
     raise InvalidArgument(
@@ -231,7 +237,7 @@ def _together(waiting: WaitingRows, rows: Rows[Any], group: Group) -> list[Encod
 
 
 def _up_to(waiting: WaitingRows, group: Group, limit_bytes: int) -> list[EncodedRow] | None:
-    """Return the rows of a group, or None if it is a cycle above a limit."""
+    """Return the rows of `group`, or None if it is a cycle that is larger than `limit_bytes`."""
     found: list[EncodedRow] = []
     size_bytes = 0
     for row_key in group:
@@ -256,7 +262,7 @@ def _with_drafts(waiting: WaitingRows, rows: Rows[Any], group: Group, wave_bytes
 
     def finals() -> Iterator[EncodedRow]:
         for row in _last_rows(waiting, group):
-            # The draft has taken the id, and has been compared with any row that it replaced.
+            # The draft has already claimed the id and passed the reset check, so the final row needs neither.
             row.operation.row.has_new_id = False
             yield EncodedRow(row.line, row.operation, None)
 
@@ -278,7 +284,7 @@ def _cut(form: WaveKind, rows: Iterable[EncodedRow], wave_bytes: int) -> Iterato
 
 
 def _draft(rows: Rows[Any], new: NewRow[Any]) -> Operation | None:
-    """Return the put of a row's draft, or None if the class or a unique index allows none."""
+    """Return the put operation for a row's draft, or None if the class or a unique index does not allow a draft."""
     try:
         operation = rows.writer.draft_operation(rows.records.replace(new.record, _without_parents(rows, new)))
     except RowError:
@@ -286,14 +292,14 @@ def _draft(rows: Rows[Any], new: NewRow[Any]) -> Operation | None:
     draft = operation.row
     draft.has_new_id = new.has_new_id
     is_alone = draft.row_key == new.row_key and set(rows.writer.own_parents(draft)) <= {new.row_key}
-    # Any other unique value may belong to another row of the cycle.
+    # The draft must add no unique value, because that value might belong to another row of the cycle.
     if is_alone and _unique_values(draft) <= _unique_values(new):
         return operation
     return None
 
 
 def _without_parents(rows: Rows[Any], new: NewRow[Any]) -> dict[str, Any]:
-    """Return the changes after which a row refers to no row of its table, or else to itself."""
+    """Return field values that remove a row's references to its own table: None where allowed, or else its own key."""
     key_fields = rows.schema.key_fields
     bound, _ = rows.bindings.latest or (rows, None)
     changes: dict[str, Any] = {}

@@ -9,12 +9,12 @@ from typing import Any
 from pytikv.client.txn.batches.record_batches import Operation
 
 ProvidedFields = Mapping[str, Any] | None
-"""The members that the source has for a row, if `Losses` needs them."""
+"""The fields that the source provides for a row, or None if the row needs no reset check."""
 
 
 @dataclasses.dataclass(slots=True)
 class EncodedRow:
-    """An encoded row of the source."""
+    """A row of the source: its line number, its encoded write, and the fields that the source provides."""
 
     line: int
     operation: Operation
@@ -22,7 +22,7 @@ class EncodedRow:
 
 
 class WaveRows:
-    """A list of `Taken`, in the order of the source. It keeps columns, so most rows need no object of their own."""
+    """A list of `EncodedRow` in source order, stored as parallel lists so that most rows need no object."""
 
     def __init__(self) -> None:
         self.lines: list[int] = []
@@ -36,13 +36,12 @@ class WaveRows:
         return EncodedRow(self.lines[at], self.operations[at], self._given[at])
 
     def append(self, row: EncodedRow) -> None:
-        """Add a row."""
         self.lines.append(row.line)
         self.operations.append(row.operation)
         self._given.append(row.given)
 
     def extend(self, lines: Iterable[int], operations: Iterable[Operation], given: Iterable[ProvidedFields]) -> None:
-        """Add some rows."""
+        """Append many rows, given as parallel sequences."""
         self.lines += lines
         self.operations += operations
         self._given += given
