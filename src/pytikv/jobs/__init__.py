@@ -1,38 +1,39 @@
-"""Long jobs that continue where they stopped, in the caller or on any `concurrent.futures.Executor`.
+"""Long operations that can be resumed, and that run in the caller or on any `concurrent.futures.Executor`.
 
-Only the errors `JobCancelled`, `RestoreUnfinished` and `WorkerFailed` are public.
+Index builds, backfills, loads, exports and backups are built on this package. Only the errors `JobCancelled`,
+`RestoreUnfinished` and `WorkerFailed` are public.
 
-A *job* is a list of *parts*: key ranges, or files. Its *ledger* stores that list with the position of each part. Its
-*work function* gets a `Turn`, a time slice for one part, and advances the part in *steps* until the turn is over:
+- A *job* is one such operation. It may need several *calls*: after a crash, the same call resumes it.
+- The *caller* is the process that makes the call. A *worker* is a thread or process of its executor.
+- A *part* is a key range or a file. Each part has a *position*, up to which it is done.
+- A *step* advances one part, usually in one transaction. It counts its work in *units*, such as rows.
+- A *time slice* is about a second of steps on one part. The job's *work function* runs one slice.
+- A *ledger* saves the job's record and its parts: in memory, in a file or in the database.
+- A *checkpoint* is the key of one part in the database, which a step writes in the transaction of its work.
+- A *fence* keeps steps from committing in a later *generation* of their table, that is, after a restore.
 
-    async def work(turn):                                    # or a blocking function, which uses `turn.clients`
-        while not turn.is_over:
-            part = await turn.db.run(step, turn.slot)        # reads the part, does some work, and writes the part
-            turn.advance(part, units)
+An index build, in outline:
+
+    async def work(time_slice):
+        while not time_slice.is_over:
+            part = await time_slice.db.run(step, time_slice.checkpoint)  # reads the part, works, and writes the part
+            time_slice.advance(part, units)
 
     ledger = StoreLedger(db, Label("build:user.age", "build", "index age of table user"), identity=...)
-    job = Job([db], ledger, work, plan=lambda: cut(db, ranges), executor=pool, rate=rate)
-    parts = await job.run()                                  # or job.run_blocking()
+    job = Job([db], ledger, work, plan=lambda: split_by_region(db, ranges), executor=executor, rate=rate)
+    parts = await job.run()
 
-A turn lasts about a second. The *caller*, the process that started the job, hands out the turns. So only the caller
-enforces the rate and reports progress, and the workers stop soon after the caller does, even if it is killed. Workers
-need no channel besides the executor.
+1. `engine` asks the ledger (`ledgers`, `stored`, `stored_kinds`) for an unfinished job, and `resuming` decides whether
+   this call may resume it. For a new job, `splitting` divides the ranges into `parts`.
+2. `pools` opens the worker pool. For other processes, `worker` pickles the work function, `source_modules` adds the
+   source of migrations, and `releases` checks that each worker has the caller's code.
+3. `dispatch` hands out the `slices`. So only the caller enforces the rate and reports progress, and the workers stop
+   soon after the caller does, even if it is killed. Workers need no channel besides the executor.
+4. Each step checks the `fence` and writes one of the `checkpoints`. If slices run as coroutines of a blocking client,
+   `gate` keeps user code from stalling their requests.
+5. `engine` deletes the finished job from the ledger. After an error, `detached` cleans up without the call's deadline.
 
-| module | what is in it |
-|---|---|
-| `arguments`, `errors` | what callers pass and catch |
-| `engine` | `Job`: opens the ledger, runs all parts, and finishes |
-| `parts`, `cutting` | `JobPart` and `Record`; key ranges as parts |
-| `ledgers` | the interface of ledgers; those in memory and in a file |
-| `stored`, `slots` | the ledger in the store, `list_jobs`, `limit_job` and `cancel_job`; what a step reads and writes |
-| `stored_kinds`, `status` | the ledgers of `once=True`, of a single call and for the list; what `list_jobs` returns |
-| `continuing` | whether a call continues, starts again or is refused |
-| `fence` | steps commit only in one life of their table, and until their call ends |
-| `turns`, `dispatch` | what the work function gets; which part gets the next turn, and when |
-| `crews`, `worker` | where turns run; the code that runs in a worker process |
-| `source_modules`, `worker` | workers run the caller's code: it is compared, or sent as source |
-| `gate` | the program's code suspends no request |
-| `detached` | bookkeeping after a call's deadline |
+`status` and `summary` serve `pytikv jobs ls`, and `table_notes` stores what all jobs of a table share.
 """
 
 from pytikv.client.unfinished import RestoreUnfinished

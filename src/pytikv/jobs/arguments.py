@@ -1,4 +1,4 @@
-"""Checks of the arguments that all jobs take. Importing this does not import the engine."""
+"""Validate the arguments that all jobs take. Importing this module does not import the engine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _NAME: Final = re.compile(r"[\w.-]{1,100}")
 
 
 def check_name(name: object, once: object = False) -> None:
-    """Raise WrongType or InvalidArgument unless this is None, or can be the name of a job."""
+    """Raise WrongType or InvalidArgument unless `name` is None or a valid job name. `once` requires a name."""
     if not isinstance(once, bool):
         raise WrongType(f"once must be True or False, not {type(once).__name__}")
     if once and name is None:
@@ -35,7 +35,7 @@ def check_executor(executor: object) -> Executor | None:
 
 
 def check_rate(rate: object, unit: str) -> float | None:
-    """Return a limit in units per second, or None. Raises WrongType, InvalidArgument."""
+    """Return `rate`, which must be None or at least one `unit` per second. Raises WrongType, InvalidArgument."""
     if rate is None:
         return None
     if isinstance(rate, bool) or not isinstance(rate, int | float):

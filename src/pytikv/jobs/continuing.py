@@ -1,6 +1,6 @@
-"""Decide whether a call may continue from stored positions, wherever they are kept. No I/O.
+"""Decide whether a call resumes an unfinished job, restarts it or is refused. No I/O.
 
-A position belongs to one life of its table, to the options that give its rows their meaning, and to the job's identity.
+Saved positions are valid only for the same generation of the table, the same input options and the same job identity.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from pytikv.jobs.parts import Life, Record
 
 
 class Restart(NamedTuple):
-    """When a job may start again by itself. Otherwise its call is refused with `advice`.
+    """The cases in which a job that cannot be resumed restarts by itself. In other cases, the call is refused.
 
     Attributes:
-        advice: What the user can do.
-        in_new_life: Whether it may after a restore or a truncation, and in another store.
-        with_other_identity: Whether it may take the place of a job with other arguments or data.
-        fixed_options: The options after whose change it may not, because it would not undo its earlier work.
+        advice: What the error tells the user to do when the call is refused.
+        in_new_generation: Restart after the table was restored or truncated, and in another database.
+        with_other_identity: Replace an unfinished job that had other arguments or data.
+        fixed_options: Refuse if one of these options has changed, because a restart would not undo the earlier work.
     """
 
     advice: str = ""
@@ -29,7 +29,10 @@ class Restart(NamedTuple):
 
 
 def changed_life(then: Life | None, now: Life | None) -> str:
-    """Say what has happened to a table, or return "". The positions of pytikv 0.4 have no life, and fit any."""
+    """Return a phrase that says what happened to the table between two generations, or "" if they are equal.
+
+    A job that pytikv 0.4 stored has no generation (None), and matches any.
+    """
     if then is None or now is None or then == now:
         return ""
     if then.store != now.store:
@@ -40,7 +43,10 @@ def changed_life(then: Life | None, now: Life | None) -> str:
 
 
 def reason_to_restart(stored: Record, wanted: Record, restart: Restart, what: str) -> str:
-    """Return why a call must start again, or "" if it continues. Raises InvalidArgument, which begins with `what`."""
+    """Return the reason why the `stored` job must restart, or "" if the call that `wanted` describes can resume it.
+
+    Raises InvalidArgument if `restart` forbids the restart. `what` is the beginning of that message.
+    """
     is_other = (stored.label.kind, stored.identity) != (wanted.label.kind, wanted.identity)
     may_replace = restart.with_other_identity or not is_other
     if reason := changed_life(stored.life, wanted.life):
@@ -58,7 +64,7 @@ def reason_to_restart(stored: Record, wanted: Record, restart: Restart, what: st
 
 
 def _changed_options(stored: Record, wanted: Record) -> dict[str, str]:
-    """Describe each change, by the name of its option."""
+    """Return a description of each option that differs, by the option's name."""
     if stored.options is None or wanted.options is None:
         return {}
     changed = {}

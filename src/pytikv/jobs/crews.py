@@ -1,4 +1,4 @@
-"""Where the turns of a job run: in the caller, in threads, or in the other processes of an executor.
+"""Worker pools, which run the time slices of a job in the caller, in threads or in an executor's processes.
 
 The threads of a `ThreadPoolExecutor` share the work function and the clients with the caller. Any other executor is
 assumed to use other processes. Those get the work function as a pickle, and open their own connections with the options
@@ -41,7 +41,7 @@ Report = Callable[[JobPart, Sequence[Any]], bool]
 logger: Final = logging.getLogger("pytikv")
 
 SILENCE_S: Final = 900.0
-"""How long an executor may take to finish any task, on top of a turn's length. It may have to start machines first."""
+"""How long to wait for any task to finish, beyond the length of a slice. An executor may have to start machines."""
 _STOP_S: Final = 30.0
 _DELIVERY_S: Final = 0.1
 _LANES: Final = 1024
@@ -50,31 +50,31 @@ _FIRST_WIDTH_WITHOUT_CANCEL: Final = 4
 
 
 class Crew(Protocol):
-    """Whatever runs the turns of a job: the caller itself, or an executor."""
+    """Runs the time slices of a job, either in the caller or on an executor."""
 
     gate: Gate
 
     @property
     def lanes(self) -> int:
-        """The most turns that may ever be under way at once."""
+        """The upper limit of `concurrency`."""
         ...
 
     @property
     def width(self) -> int:
-        """The most turns that may be under way right now."""
+        """How many slices may be running or queued at present."""
         ...
 
     async def run(self, order: Order, report: Report) -> int:
-        """Run a turn, and report its progress, also if it fails. Return its units, or raise its error."""
+        """Run a slice and return the units of work done, or raise its error. Progress is reported in both cases."""
         ...
 
     def stop(self) -> None:
-        """Cancel the turns that have not begun."""
+        """Cancel the slices that have not begun."""
         ...
 
 
 class _Caller:
-    """Runs turns in the caller: several coroutines at once, or one blocking function."""
+    """Runs slices in the caller: several coroutines at once, or one blocking function."""
 
     def __init__(self, rt: Runtime, clients: Sequence[Any], work: Work, jobs: int, reports: bool) -> None:
         self.gate = Gate(rt)
@@ -85,13 +85,14 @@ class _Caller:
         self.lanes = self.width = jobs
 
     async def run(self, order: Order, report: Report) -> int:
-        # With asyncio, the program's code stops the whole event loop in any case.
+        # The gate is for threads that share a blocking client. With asyncio, user code blocks the whole loop anyway.
         if self.lanes == 1 or not self._rt.exclusive_connections:
             return (await self._take(Turn(order, self._clients, self._rt.now, report))).units
         async with self.gate.shared():
             if not self._reports:
                 return (await self._take(Turn(order, self._clients, self._rt.now, report, self.gate))).units
-            # A report must wait for the gate, which `Turn.advance` cannot. So the turn has a single step.
+            # The progress callback is user code, so it must wait for the gate. `TimeSlice.advance` cannot wait, so the
+            # slice gets a single step and is reported afterwards.
             ended = await self._take(Turn(order._replace(seconds=0), self._clients, self._rt.now, gate=self.gate))
             async with self.gate.alone():
                 report(ended.part, ended.results)
@@ -107,12 +108,15 @@ class _Caller:
 
 
 def _is_from_executor(error: BaseException | None) -> bool:
-    """A turn returns the errors of its work, so most errors of a future are the executor's, such as KilledWorker."""
+    """Return True if the executor itself raised a future's error, as with Dask's KilledWorker.
+
+    A slice returns the errors of its work function as a value, so few other errors reach the future.
+    """
     return isinstance(error, Exception) and not isinstance(error, (TikvError, OSError))
 
 
 class _Pool(ABC):
-    """Submits each turn to an executor."""
+    """Submits each slice to an executor as one task."""
 
     def __init__(self, rt: Runtime, executor: Executor, writes: bool, lanes: int = _LANES) -> None:
         self.gate = Gate(rt)
@@ -133,9 +137,9 @@ class _Pool(ABC):
 
     @property
     def width(self) -> int:
-        # An executor does not reveal its size. Allow one running and one queued turn for each worker seen so far, and
-        # some more turns to reach further workers.
-        # After an error, the call waits for all turns that it cannot cancel.
+        # An executor does not reveal its size. Allow one running and one queued slice for each worker seen so far, and
+        # a few more to reach further workers. Keep those few if tasks cannot be cancelled, because a failed call must
+        # wait for all of them.
         first = _FIRST_WIDTH if self._can_cancel else _FIRST_WIDTH_WITHOUT_CANCEL
         return first + 2 * len(self._workers)
 
@@ -160,7 +164,7 @@ class _Pool(ABC):
 
     @abstractmethod
     async def _take_turn(self, order: Order) -> Ended | None:
-        """Run a turn in the executor. Return None if it has not begun."""
+        """Run a slice in the executor. Return None if the worker could not begin it."""
 
     def _warn_of(self, warnings: Sequence[str]) -> None:
         for text in sorted(set(warnings) - self._warnings):
@@ -178,7 +182,7 @@ class _Pool(ABC):
             self._futures.discard(future)
             return self._outcome(future)
         except BrokenExecutor as error:
-            # The pool fails all futures first, and only then asks its other workers to stop. They may not obey.
+            # The executor fails all futures first, and only then asks its other workers to stop. They may go on.
             self._is_broken = self._has_lost_task = True
             raise WorkerFailed(f"a worker has died ({error}), so the executor must be replaced") from error
 
@@ -209,15 +213,15 @@ class _Pool(ABC):
         self._heard_at = self._rt.now()
 
     def stop(self) -> None:
-        # A broken pool fails its tasks itself. In Python 3.11, a cancelled task keeps the pool from ending its
-        # processes.
+        # A broken executor fails its tasks itself. In Python 3.11, a cancelled task keeps such an executor from ending
+        # its processes.
         if self._is_broken or not self._can_cancel:
             return
         for future in list(self._futures):
             future.cancel()
 
     async def end(self, db: Any) -> None:
-        """Return when no turn can write any more. `db` is the job's first client."""
+        """Stop the job's tasks, and return once none of them can commit any more. `db` is the job's first client."""
         self.stop()
         running = [future for future in self._futures if self._may_be_running(future)]
         if not running and not self._has_lost_task:
@@ -226,7 +230,7 @@ class _Pool(ABC):
         if self._fence.scope is not None:
             revoked = threading.Event()
             detached.start_detached(self._rt, functools.partial(self._fence.revoke, db), revoked.set)
-        # After Ctrl-C, a blocking call gets only a second for its awaits, so this must be the last one.
+        # After Ctrl-C, a blocking call has only a second left for its awaits, so this must be the last await.
         await self._rt.run_blocking(self._outwait, running, revoked)
 
     def _may_be_running(self, future: Future[Any]) -> bool:
@@ -249,7 +253,7 @@ class _Pool(ABC):
 
 
 class _ThreadPool(_Pool):
-    """Its threads share the clients and the work function with the caller."""
+    """Runs slices in threads, which share the clients and the work function with the caller."""
 
     def __init__(
         self, rt: Runtime, executor: Executor, clients: Sequence[Any], work: Work, writes: bool, lanes: int
@@ -264,10 +268,10 @@ class _ThreadPool(_Pool):
 
 
 class _ProcessPool(_Pool):
-    """Sends the parcel once for each process that lacks it.
+    """Runs slices in other processes, and sends the parcel only when a process reports that it lacks it.
 
-    An executor chooses the worker of a task, so the parcel may reach another process. One that still returns turns
-    which were sent well after the parcel gets it again.
+    The executor chooses the worker for a task, so the parcel may reach the wrong process. If a process still lacks it
+    `_DELIVERY_S` after it was sent, it is sent again.
     """
 
     def __init__(self, rt: Runtime, executor: Executor, parcel: worker.Parcel, writes: bool) -> None:
@@ -293,7 +297,7 @@ class _ProcessPool(_Pool):
         if not isinstance(ended, worker.Missing):
             return ended
         if sent_at < self._due_at.get(ended.process, sent_at):
-            # Until its parcel arrives, that process would return turns as fast as they come.
+            # Back off, or that process would reject slices in a tight loop until its parcel arrives.
             await self._rt.sleep(_DELIVERY_S)
         else:
             self._lacking.add(ended.process)
@@ -301,8 +305,8 @@ class _ProcessPool(_Pool):
 
 
 def shares_memory(executor: Executor | None) -> bool:
-    """Tell whether the turns run in this process, so that nothing is pickled."""
-    # The pool of interpreters in Python 3.14 is a subclass of the pool of threads.
+    """Return True if the executor runs its tasks in this interpreter, so that nothing is pickled."""
+    # In Python 3.14, InterpreterPoolExecutor is a subclass of ThreadPoolExecutor.
     interpreters: Any = getattr(concurrent.futures, "InterpreterPoolExecutor", ())
     return executor is None or (isinstance(executor, ThreadPoolExecutor) and not isinstance(executor, interpreters))
 
@@ -318,10 +322,10 @@ async def hired(
     writes: bool,
     reports: bool = False,
 ) -> AsyncIterator[Crew]:
-    """Provide the `Crew` that runs a job's turns. No turn writes after the block.
+    """Provide the `WorkerPool` for a job. After the block, none of its slices can write any more.
 
-    `reports`: the reports of progress call the program's code. Raises InvalidArgument if the workers cannot load the
-    work function or cannot connect.
+    Pass `reports` if progress reports call user code. Raises InvalidArgument if the workers cannot load the work
+    function or cannot connect.
     """
     if executor is None and (jobs == 1 or inspect.iscoroutinefunction(work)):
         yield _Caller(rt, clients, work, jobs, reports)
@@ -348,7 +352,7 @@ async def hired(
 async def check_workers(rt: Runtime, clients: Sequence[Any], executor: Executor | None, needed: Any) -> None:
     """Raise InvalidArgument unless the workers can connect, and the object `needed` can be sent to them.
 
-    Each job makes this check when it begins. Call this function if you must write something before then.
+    Each job makes this check when it begins. Call this function only if you must write something before that.
     """
     if executor is not None:
         async with hired(rt, clients, needed, executor, 1, writes=False):

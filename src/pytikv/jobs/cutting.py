@@ -1,7 +1,7 @@
-"""Cut key ranges into the parts of a job.
+"""Split key ranges into the parts of a job.
 
-The cuts are at the borders of regions, which have about the same size. If that gives too few parts for several workers,
-the data is small enough to scan its keys, and the parts are split into pieces with equal numbers of keys.
+The splits are at region boundaries, because regions have about the same size. If that gives too few parts for several
+workers, the data is small enough to scan its keys, and the parts are split into pieces with equal numbers of keys.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ Spans = Sequence[tuple[bytes, bytes]]
 """Half-open ranges of keys in ascending order, which do not overlap. An empty end means no limit."""
 
 MAX_PARTS: Final = 4096
-"""One transaction writes all parts, so larger jobs have several regions in a part."""
+"""One transaction writes all parts. A job with more regions has several regions in each part."""
 ENOUGH_PARTS: Final = 32
 _FINE_PARTS: Final = 256
-"""The most parts that a scan of the keys gives."""
+"""The maximum number of parts that `refine` produces."""
 _PAGING: Final = Paging(4096, long_after=None)
 
 
 class Within:
-    """The pieces of some spans within `[start, end)`. Iterating does not pass over the spans outside."""
+    """Iterates over `spans`, clipped to `[start, end)`. A binary search skips the spans before `start`."""
 
     def __init__(self, spans: Spans, start: bytes, end: bytes) -> None:
         self._spans = spans
@@ -53,7 +53,7 @@ class Within:
 
 
 def parts_between(borders: Sequence[bytes]) -> list[JobPart]:
-    """Return the parts between ascending borders. Neighbours are joined if there would be more than `MAX_PARTS`."""
+    """Return one part for each pair of adjacent borders. Neighbours are merged to stay within `MAX_PARTS`."""
     starts = borders[:-1]
     starts = starts[:: -(-len(starts) // MAX_PARTS) or 1]
     ends = [*starts[1:], *borders[-1:]]
@@ -61,7 +61,7 @@ def parts_between(borders: Sequence[bytes]) -> list[JobPart]:
 
 
 async def cut(db: AsyncTransactionClient, spans: Spans) -> list[JobPart]:
-    """Return parts that cover some spans, one for each region. `Within` gives the spans of a part."""
+    """Return one part for each region that the spans touch. Use `Within` to get the spans of a part."""
     if not spans:
         return []
     backend, end = backend_of(db), spans[-1][1]
@@ -89,7 +89,7 @@ async def refine(
 ) -> list[JobPart]:
     """Return all parts, after splitting the unfinished parts of `stage` if they are too few for several workers.
 
-    A new part has at least `least_keys` keys, unless it is the last one of its region, or was cut from a long list of
+    A new part has at least `least_keys` keys, unless it is the last one of its region, or was split from a long list of
     spans. Existing parts keep their numbers and their progress, and new parts are appended. `unit` is the entry of
     `JobPart.counts` that counts keys.
     """
@@ -113,9 +113,10 @@ async def refine(
 async def _sample(
     snapshot: AsyncSnapshot, spans: Spans, stride: int, most: int, part: JobPart
 ) -> tuple[list[bytes], int, int]:
-    """Scan the rest of a part. Return fewer than `most` borders, the keys between two borders, and the key count.
+    """Scan the remaining keys of a part, and choose fewer than `most` split points.
 
-    Many spans are cut between them, since a scan of each would take longer than the job. Both counts are then 0.
+    Return the split points, the number of keys between two of them, and the total number of keys. A part with many
+    spans is split between spans without a scan, which would take longer than the job. Both numbers are then 0.
     """
     pieces = list(Within(spans, *part.rest))
     if len(pieces) > ENOUGH_PARTS:

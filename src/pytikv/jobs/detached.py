@@ -1,4 +1,4 @@
-"""Bookkeeping that must not depend on its call, which may have passed its deadline or be cancelled."""
+"""Run a job's cleanup independently of its call, which may have passed its deadline or been cancelled."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TIMEOUT_S: Final = 5.0
 
 
 def start_detached(rt: Runtime, work: Callable[[], Awaitable[object]], on_end: Callable[[], object]) -> None:
-    """Try `work` in the background for up to `TIMEOUT_S`, and then call `on_end`. Errors of the store are ignored."""
+    """Run `work` in the background for up to `TIMEOUT_S`, ignoring any TikvError, and then call `on_end`."""
 
     async def attempt() -> None:
         forget_ambient()
@@ -35,7 +35,7 @@ def start_detached(rt: Runtime, work: Callable[[], Awaitable[object]], on_end: C
 
 
 async def run_detached(rt: Runtime, work: Callable[[], Awaitable[object]]) -> None:
-    """Like `start_detached`, but wait for the end."""
+    """Like `start_detached`, but wait until `work` has ended."""
     ended = SharedFuture[None]()
     start_detached(rt, work, lambda: ended.set_result(None))
     with contextlib.suppress(TimeoutError):

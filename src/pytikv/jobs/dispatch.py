@@ -1,7 +1,7 @@
-"""Hand out the turns of a job: the first unfinished part comes next, as soon as the crew and the rate allow.
+"""Schedule the time slices of a job. The first unfinished part runs next, as soon as the pool and the rate allow.
 
-Each *lane* is a coroutine that waits for one turn at a time. After an error, the running turns finish their current
-steps, so that no commit is cut off.
+Each *lane* is a coroutine that runs one slice at a time. After an error, the running slices finish their current steps,
+so that no commit is interrupted.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from pytikv.rt.shared import SharedFuture
 
 POLL_EVERY_S: Final = 1.0
 _TURNS_PER_SECOND: Final = 8
-"""With a rate, a turn gets this fraction of a second's units, so that the load is even."""
+"""Under a rate limit, each second's units are spread over this many slices, so that the load is even."""
 
 
 class Budget:
     """Enforces the rate limit of a whole job.
 
-    A turn is charged its allowance of units when it begins. When it ends, the charge is corrected to the units that it
-    has used. An allowance is raised to `least_units`, as far as the rate allows these in `turn_s`.
+    A slice is charged its allowance of units when it begins. When it ends, the charge is corrected to the units that it
+    has used. The allowance is raised to `least_units`, but not beyond what the rate permits in `slice_s` seconds.
     """
 
     def __init__(self, rate: float | None, now: float, least_units: int = 0, turn_s: float = 0) -> None:
@@ -37,7 +37,7 @@ class Budget:
         self._turn_s = turn_s
         self._rate = rate
         self.free_at = now
-        """When the next turn may begin."""
+        """The time at which the next slice may begin."""
 
     def limit(self, rate: float | None, now: float) -> None:
         """Change the rate. The wait for units that are already charged is recomputed at the new rate."""
@@ -46,7 +46,7 @@ class Budget:
         self.free_at = now + (owed / rate if rate else 0)
 
     def grant(self, now: float) -> int | None:
-        """Return the allowance of a turn that begins now."""
+        """Charge a slice that begins now, and return its allowance of units. Return None if there is no rate limit."""
         if self._rate is None:
             return None
         allowance = max(1, int(self._rate / _TURNS_PER_SECOND), int(min(self._least_units, self._rate * self._turn_s)))
@@ -54,18 +54,18 @@ class Budget:
         return allowance
 
     def settle(self, allowance: int | None, units: int) -> None:
-        """Charge the units that a turn has used beyond its allowance, or refund the unused units."""
+        """Charge the units that a slice has used beyond its allowance, or refund the unused units."""
         if self._rate is not None and allowance is not None:
             self.free_at += (units - allowance) / self._rate
 
 
 class Tally:
-    """The progress of one call.
+    """The progress of a job, as seen by the current call.
 
     Attributes:
         parts: All parts, with their latest progress.
-        counts: What the steps of this call have counted.
-        latest: The part of the latest report.
+        counts: What the steps of this call have counted, without those of earlier calls.
+        latest: The part that was reported last.
     """
 
     def __init__(self) -> None:
@@ -89,7 +89,7 @@ class Tally:
 
     @property
     def position(self) -> bytes | None:
-        """The key up to which all ranges of the present stage are done. Empty at the start, None at the end."""
+        """The key up to which the current stage is complete: empty at its start, and None at its end."""
         while self._unfinished:
             part = self.parts[self._unfinished[-1][1]]
             self._finished_up_to = part.position or self._finished_up_to
@@ -100,7 +100,7 @@ class Tally:
 
 
 class Dispatch:
-    """Runs the lowest unfinished stage of a job.
+    """Runs the parts in the lowest unfinished stage of a job.
 
     After each progress report it updates `tally`, and then calls `on_step` with the results of the reported steps.
     """
@@ -167,7 +167,7 @@ class Dispatch:
             self._wake()
 
     def _report(self, part: JobPart, results: Sequence[Any]) -> bool:
-        """Record the progress of a turn. Return whether the turn may go on."""
+        """Record the progress of a slice. Return False if the slice must stop, because another has failed."""
         self._tally.update(part)
         self._ledger.note(part)
         # No ledger stores results, so the caller must get them even from steps that end after an error.
@@ -180,7 +180,7 @@ class Dispatch:
         changed.set_result(None)
 
     async def _next_order(self) -> Order | None:
-        """Wait behind the lanes that came earlier, so that an event wakes only one of them."""
+        """Return the next slice for a lane. Lanes wait in a queue, so that an event wakes only the first."""
         ahead = self._last_in_line
         self._last_in_line = own = SharedFuture[None]()
         try:
@@ -191,7 +191,7 @@ class Dispatch:
             own.set_result(None)
 
     async def _admit(self) -> Order | None:
-        """Wait until the next turn may begin, and return its order.
+        """Wait until the next slice may begin, and return its request.
 
         None ends the lane: the job has failed, or every unfinished part is running in another lane.
         """

@@ -33,36 +33,37 @@ _NOT_REPEATABLE: Final = (
 
 @dataclasses.dataclass
 class Job:
-    """One call of a job. Raises WrongType and InvalidArgument for `executor`, `jobs` and `rate`.
+    """One call that starts or resumes a job. Raises WrongType and InvalidArgument for `executor`, `jobs` and `rate`.
 
     Attributes:
         clients: The clients that `work` uses, of any class. If `work` is a coroutine function, the first must be a
             transaction client.
-        ledger: Keeps the parts. If it has an unfinished job, this call continues it.
-        work: The work function, which advances a part; see `Turn`.
-        plan: Returns the parts of a new job, numbered from 0; see `cutting.cut`.
-        extend: Gets the parts of a continued job, and may append further ones.
-        refine: Gets the parts of a new or continued job, and may cut them smaller, as `cutting.refine` does. Only a job
-            with an executor or several `jobs` calls it.
-        finish: Gets the parts when all are done, and does what must happen once. The ledger forgets the job afterwards,
-            so after a kill in between, the next call runs only `finish`. It must be safe to repeat.
-        executor: Runs the turns. None: the caller does.
-        jobs: How many turns the caller runs at once: coroutines, or threads if `work` is blocking.
-        rate: The most units per second of all parts together.
-        reads_from: The client in whose store all parts read at one timestamp, `Turn.ts`. The caller renews a GC barrier
-            there. After an interruption the barrier stays for ten minutes, unless the ledger is in memory.
-        ts: That timestamp. None: the one of the continued job, or else now.
-        notes: What a new job remembers in its record.
-        writes: Whether the work writes to the store, so that an error of a worker leaves the outcome undetermined.
+        ledger: Saves the progress. If it holds an unfinished job, this call resumes that job.
+        work: The work function, which advances a part; see `TimeSlice`.
+        plan: Returns the parts of a new job, numbered from 0; see `splitting.split_by_region`.
+        extend: Gets the parts of a resumed job, and may append further ones.
+        refine: Gets the parts of a new or resumed job, and may split them, as `splitting.refine` does. It is called
+            only if there is an executor, or `jobs` is above 1.
+        finish: The final action, which gets the parts when all are done. It must be idempotent: if the process dies
+            before the ledger has deleted the job, the next call runs `finish` again.
+        executor: Runs the slices. With None, they run in the caller.
+        jobs: How many slices the caller runs at once, as coroutines, or as threads if `work` is blocking.
+        rate: The limit for all parts together, in units per second.
+        reads_from: The client through which all parts read one snapshot, at `TimeSlice.ts`. The caller holds a GC
+            barrier for it. After an interruption the barrier stays for ten minutes, unless the ledger is in memory.
+        ts: The timestamp of that snapshot. With None, a resumed job keeps its timestamp, and a new job gets a new one.
+        notes: Values that a new job saves in its record.
+        writes: Whether the work writes to the database. If so, the failure of a worker has an undetermined outcome.
         checks_at_end: Whether the fence is checked once more before `finish`.
-        turn_s: The length of a turn. Choose longer turns if a part is costly to resume, as in the middle of a
+        slice_s: The length of a slice. Choose longer slices if a part is expensive to resume, as in the middle of a
             compressed file. The workers then also take that long to stop.
-        least_units: For such parts, the allowance to aim at with a rate. The work must then pace its own steps.
-        on_progress: Is called in the caller with the tally: after each of its own steps, and each turn of a worker.
-        on_result: Is called before `on_progress` with each result that the steps have passed to `Turn.advance`.
+        least_units: For such parts, the preferred minimum of units in a slice under a rate limit. The work function
+            must then pace its own steps.
+        on_progress: Is called in the caller with `tally`, after each of its own steps and each slice of a worker.
+        on_result: Is called before `on_progress` with each result that the steps have passed to `TimeSlice.advance`.
         tally: The progress of this call.
         record: The record of the job, once it has begun. `plan` can already read `ts` and `notes` there.
-        is_continued: Whether the ledger had the job.
+        is_continued: Whether this call resumes an unfinished job.
     """
 
     clients: Sequence[Any]
@@ -96,11 +97,11 @@ class Job:
         self.record = terms_of(self.ledger)._replace(ts=self.ts, notes=self.notes, barrier=new_owner(self.ts))
 
     async def run(self) -> list[JobPart] | None:
-        """Do the job with the runtime of its first client. Return its parts, or None if another caller has finished it.
+        """Run the job on the runtime of its first client. Return its parts, or None if another caller has finished it.
 
-        After an error or a cancellation, the finished steps stay, and no turn is still running. Raises the first error
-        of a part, JobCancelled, RestoreUnfinished, WorkerFailed, and InvalidArgument before anything is written if the
-        workers cannot do the work.
+        After an error or a cancellation, the finished steps stay committed, and no slice is still running. Raises the
+        first error of a part, JobCancelled, RestoreUnfinished or WorkerFailed. If the workers cannot load the job,
+        InvalidArgument is raised before anything is written.
         """
         return await self._run(runtime_of_client(self.clients[0]))
 
@@ -118,7 +119,7 @@ class Job:
         try:
             return await self._run_and_close(rt)
         except JobFinished:
-            # No other caller can finish the job of a single call.
+            # No other caller knows an unnamed job, so its record was deleted rather than finished.
             if isinstance(self.ledger, CallLedger):
                 raise JobCancelled(
                     "the job has stopped, because its table was dropped or it paused for a day"

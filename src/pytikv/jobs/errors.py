@@ -6,16 +6,16 @@ from pytikv.errors import TikvError
 
 
 class JobCancelled(TikvError):
-    """Another program has cancelled or restarted the job, or has restored or emptied its table."""
+    """Another process has cancelled or restarted the job, or has restored or truncated its table."""
 
     _quotes_values = False
 
 
 class WorkerFailed(TikvError):
-    """A worker has died or does not respond, or its error cannot be sent. If `retryable`, call again."""
+    """A worker has died or does not respond, or its error cannot be pickled. If `retryable` is true, call again."""
 
     retryable = True
 
 
 class JobFinished(Exception):
-    """Another caller has finished the job. `Job.run` catches this."""
+    """Another caller has finished the job. This is internal: `Job.run` catches it."""

@@ -1,7 +1,8 @@
-"""Let the steps of a call commit only in one life of their table, and only until the call has ended.
+"""Fencing: keep a job's steps from committing after their table was replaced, or after their call has ended.
 
-A restore or a copy into a table begins a new *life*, and so does a truncation. A call reads the life when it begins,
-and its steps compare it. A call that ends while workers still have its tasks *revokes* itself in the store.
+A restore, a copy or a truncation begins a new *generation* of a table. A call reads the generation when it begins, and
+its steps check that it is unchanged. A call that ends while workers still have its tasks stores its id as *revoked*,
+which the steps check too.
 
 A check allows commits for `LEASE_S`, as measured by PD's timestamps, so a suspended worker cannot commit later.
 """
@@ -28,16 +29,17 @@ from pytikv.types import Timestamp
 
 LEASE_S = 2.0
 _REVOKED_CALLS: Final = 64
-"""How many of the latest revoked calls a table remembers."""
+"""How many revoked call ids are stored for a table. The oldest are dropped."""
 
 
 class Scope(NamedTuple):
-    """The table of a job: its `Label.table` and the range of its rows.
+    """The table that a fence protects: its `Label.table` and the key range of its rows.
 
-    `has_files` is set if the job moves rows to or from files. Only then does a truncation or another store count as
-    another life. A job that works on the stored rows finds that they are gone.
+    `has_files` is set for loads and exports. Only for those does a truncation or another database count as a new
+    generation, because a job on stored rows notices by itself that they are gone.
 
-    `related` are the other tables whose rows the steps rely on. They must be whole, but may begin a new life.
+    `related` are other tables whose rows the steps read. No restore of them may be in progress, but their generations
+    may change.
     """
 
     table: str
@@ -47,16 +49,19 @@ class Scope(NamedTuple):
 
 
 class Fence(NamedTuple):
-    """What the steps of a call check. Without a `scope`, nothing. Only a call with workers has an id in `call`."""
+    """The conditions under which a call's steps may commit.
+
+    Without a `scope`, nothing is checked. `call` is the id of the call, which is set only if it has workers.
+    """
 
     scope: Scope | None = None
     life: Life | None = None
     call: str = ""
 
     async def check(self, backend: TxnBackend, ts: int | None = None) -> Fence:
-        """Check the table at a timestamp (None: now). Raises JobCancelled, RestoreUnfinished.
+        """Check the fence at `ts`, or now if that is None. Raises JobCancelled, RestoreUnfinished.
 
-        Return the fence with its life. One that had none gets the life at that timestamp.
+        Return the fence with the table's generation filled in.
         """
         if self.scope is None:
             return self
@@ -69,7 +74,7 @@ class Fence(NamedTuple):
         else:
             unfinished, restored = await restores
         if unfinished:
-            # The error should name the table that is incomplete.
+            # If a related table is the incomplete one, its own check raises an error that names it.
             for one in related:
                 await Fence(one).check(backend, snapshot.ts)
             raise RestoreUnfinished(f"table {table!r} is incomplete, because of {unfinished}: finish that first")
@@ -81,11 +86,11 @@ class Fence(NamedTuple):
         return self._replace(life=life)
 
     def relying_on(self, related: Iterable[Scope]) -> Fence:
-        """Return the fence with `Scope.related`."""
+        """Return a copy of the fence that also requires the `related` tables to be complete."""
         return self if self.scope is None else self._replace(scope=self.scope._replace(related=tuple(related)))
 
     async def revoke(self, db: AsyncTransactionClient) -> None:
-        """Let all later checks of this call fail."""
+        """Store this call as revoked, so that all later checks of its fence fail."""
 
         def add(note: TableNote, _: int) -> TableNote:
             return note._replace(revoked=[*note.revoked, self.call][-_REVOKED_CALLS:])
@@ -98,7 +103,7 @@ NO_FENCE: Final = Fence()
 
 
 async def read_fence(db: AsyncTransactionClient, scope: Scope, ts: int | None = None) -> Fence:
-    """Return the fence for the life that a table has at a timestamp (None: now). Raises RestoreUnfinished."""
+    """Return a fence for the table's generation at `ts`, or now if that is None. Raises RestoreUnfinished."""
     fence = await Fence(scope).check(backend_of(db), ts)
     assert fence.life is not None
     if not scope.has_files:
@@ -107,12 +112,12 @@ async def read_fence(db: AsyncTransactionClient, scope: Scope, ts: int | None = 
 
 
 async def begin_new_life(db: AsyncTransactionClient, table: str) -> None:
-    """Note that a table is being emptied."""
+    """Record that a table is being truncated or dropped, which stops its loads and exports."""
     await change_note(db, table, lambda note, ts: note._replace(emptied=ts))
 
 
 class FenceLease:
-    """The latest check of a fence, as a condition of commits; see `client.txn.state.conditions`."""
+    """Allows commits for `LEASE_S` after each successful check of a fence; see `client.txn.state.conditions`."""
 
     def __init__(self, backend: TxnBackend, fence: Fence) -> None:
         self._backend = backend
@@ -120,7 +125,7 @@ class FenceLease:
         self._until = 0
 
     async def check(self, ts: int | None = None) -> None:
-        """Check the fence at a timestamp (None: now). Raises JobCancelled, RestoreUnfinished."""
+        """Check the fence at `ts`, or now if that is None, and extend the lease. Raises like `Fence.check`."""
         if self._fence.scope is not None:
             snapshot = await snapshot_at(self._backend, ts)
             assert snapshot.ts is not None
@@ -128,29 +133,27 @@ class FenceLease:
             self._until = max(self._until, snapshot.ts + Timestamp.compose(int(LEASE_S * 1000)))
 
     async def cover(self, txn: AsyncTransaction) -> None:
-        """Let a transaction commit only under this lease. Raises like `check`."""
+        """Make a valid lease a condition for the commit of `txn`. Raises like `check`."""
         if self._fence.scope is not None:
             if self._until <= txn.start_ts:
                 await self.check()
             conditions_of(txn)[self] = self
 
     def begin_commit(self) -> bool:
-        """Implements `Condition`."""
         return True
 
     def holds_until(self) -> int:
-        """Implements `Condition`."""
         return self._until
 
     async def renew(self) -> None:
-        """Implements `Condition`. The next attempt of the transaction gets the real error from `cover`."""
+        """Check the fence again. A failure aborts the transaction, whose retry gets the real error from `cover`."""
         try:
             await self.check()
         except (JobCancelled, RestoreUnfinished) as error:
             raise TransactionAborted(str(error)) from error
 
     def end_commit(self) -> None:
-        """Implements `Condition`."""
+        """Do nothing, because a lease holds no resource."""
 
 
 # --- table notes ------------------------------------------------------------------------------------------------------
@@ -158,13 +161,13 @@ class FenceLease:
 
 
 class TableNote(NamedTuple):
-    """The note of one table.
+    """The state that all jobs of one table share.
 
     Attributes:
-        emptied: When a truncation or a drop last began or ended, or 0.
-        revoked: The latest calls that ended while workers had their tasks.
-        directory: `head` and `base` of the table's `Directory` in hex, once a call has used it.
-        swept: The position of a sweep that has deleted nothing, as `model.upkeep.sweep` notes it.
+        emptied: The timestamp at which a truncation or a drop last began or ended, or 0.
+        revoked: The ids of the latest calls that ended while workers still had their tasks.
+        directory: `head` and `base` of the table's `Directory` in hex, once a job with `once=True` has used it.
+        swept: The position of the last sweep for expired rows, if that sweep deleted nothing.
     """
 
     emptied: int = 0
@@ -182,32 +185,32 @@ def _decode(key: bytes, value: bytes | None) -> TableNote:
 
 
 async def read_note(txn: Reader, table: str) -> TableNote:
-    """Return the note of the table that has this `Label.table`."""
+    """Return the note of a table, given its `Label.table`. A table without a note gets an empty one."""
     key = TABLE_NOTE_PREFIX + table.encode()
     return _decode(key, await txn.get(key))
 
 
 async def change_note(db: AsyncTransactionClient, table: str, edit: Callable[[TableNote, int], TableNote]) -> None:
-    """Store what `edit` returns for the note and a new timestamp. It may be called several times."""
+    """Replace a table's note by `edit(note, timestamp)`. Retries may call `edit` several times."""
     key = TABLE_NOTE_PREFIX + table.encode()
 
     async def write(txn: AsyncTransaction) -> None:
         note = edit(_decode(key, await txn.get_for_update(key)), int(txn.start_ts))
-        # Releases that know no notes read this as the record of a restore that has written nothing.
+        # The value has the form of an empty restore record, which pytikv versions without notes ignore.
         await txn.put(key, json.dumps({**json.loads(encode_record("job", [], 0)), "job": note._asdict()}).encode())
 
     await change(db, write)
 
 
 async def note_directory(db: AsyncTransactionClient, directory: Directory) -> None:
-    """Let `noted_directories` find the jobs that a table keeps."""
+    """Register the directory of a table's `once=True` jobs, so that `noted_directories` finds it."""
     place = [directory.head.hex(), directory.base.hex()]
     if (await read_note(await db.snapshot(), directory.table)).directory != place:
         await change_note(db, directory.table, lambda note, _: note._replace(directory=place))
 
 
 async def noted_directories(txn: Reader) -> list[Directory]:
-    """Return the directories of tables that calls in this store have used."""
+    """Return all directories that `note_directory` has registered."""
     found = []
     async for key, value in txn.scan_prefix(TABLE_NOTE_PREFIX):
         if place := _decode(key, value).directory:

@@ -1,9 +1,9 @@
-"""Keep the program's code from suspending requests that other threads wait for.
+"""Keep slow user code in one lane of a job from stalling requests that other threads wait for.
 
-With a blocking client, the lanes of a job are coroutines in one thread. While one of them runs the program's function,
-the others stand still. One of those may lead the request for everybody's timestamps, or have locks in the middle of a
-commit. So the program's code runs only while all other lanes are between their requests, or only read. A lane
-that reads leaves the requests that it shares with other threads to the background.
+With a blocking client, the lanes of a job (see `dispatch`) are coroutines in one thread. While one lane runs the user's
+function, the others are suspended. A suspended lane might be fetching timestamps for all threads, or hold locks in the
+middle of a commit. So user code runs only while every other lane is between requests, or only reads. A lane that reads
+sets `may_stall`, so that the requests it shares with other threads are sent in the background.
 
 No wait here needs a deadline of its own: it ends with the requests of another lane, which have one.
 """
@@ -19,20 +19,20 @@ from pytikv.rt.shared import SharedFuture, may_stall
 
 
 class Gate:
-    """A readers-writer lock for the lanes of one call, which prefers the writers."""
+    """A readers-writer lock that prefers writers. Lanes share it to send requests, and take it to run user code."""
 
     def __init__(self, rt: Runtime) -> None:
         self._rt = rt
         self._active = 0
         self._reading = 0
-        """Those of the active lanes that are in `among_readers`."""
+        """How many of the active lanes are in `among_readers`."""
         self._exclusive = 0
-        """The lanes that are in `alone` or `among_readers`, or wait for it."""
+        """How many lanes are in `alone` or `among_readers`, or are waiting to enter them."""
         self._changed = SharedFuture[None]()
 
     @contextlib.asynccontextmanager
     async def shared(self) -> AsyncIterator[None]:
-        """Make requests in the block."""
+        """Hold the gate while the block sends requests. No other lane runs user code during those requests."""
         while self._exclusive:
             await self._rt.wait(self._changed, None)
         self._active += 1
@@ -44,10 +44,10 @@ class Gate:
 
     @contextlib.asynccontextmanager
     async def alone(self, *, takes_locks: bool = False) -> AsyncIterator[None]:
-        """Within `shared`, run the program's code in the block.
+        """Wait until no other lane has a request in flight, so that the block can run user code. Use inside `shared`.
 
-        The lane then lets the others run theirs, so that all send their next requests together. With `takes_locks` it
-        goes on at once, because somebody may wait for its locks.
+        Afterwards the lane waits until the others have run their user code, so that all send their next requests
+        together. With `takes_locks` it continues at once, because another transaction may be waiting for its locks.
         """
         async with self._ahead_of_others(lambda: not self._active):
             yield
@@ -56,7 +56,7 @@ class Gate:
 
     @contextlib.asynccontextmanager
     async def among_readers(self) -> AsyncIterator[None]:
-        """Like `alone`, for a block that also reads, but takes no locks. Several lanes can be in such blocks."""
+        """Like `alone`, for user code that may read but takes no locks. Several lanes can be in such blocks at once."""
         async with self._ahead_of_others(lambda: self._active == self._reading):
             self._reading += 1
             token = may_stall.set(True)

@@ -1,4 +1,4 @@
-"""Where a job keeps its parts: the interface, and the ledgers in memory and in a file. See also `stored`."""
+"""The interface for saving a job's progress, with the ledgers in memory and in a file. See also `stored`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pytikv.jobs.parts import JobPart, Label, Record
 from pytikv.jobs.slots import Slot
 
 FORMAT: Final = 1
-"""The format of progress files. Those of pytikv 0.4 have no number."""
+"""The format version of progress files. Those of pytikv 0.4 have no version."""
 
 
 class State(NamedTuple):
@@ -26,60 +26,60 @@ class State(NamedTuple):
 
 
 class Ledger(Protocol):
-    """Keeps the parts of one job. Only the caller uses it. A job may define its own ledger class."""
+    """Saves the record and the parts of one job. Only the caller uses it, never a worker."""
 
     label: Label
     identity: str
     options: Mapping[str, str] | None
     """See `Record.options`."""
     fence: Fence
-    """The table of the job, with the life to which the positions of this call belong."""
+    """The job's table, and the generation for which this call's positions are valid."""
     is_repeatable: bool
-    """Whether it does no harm to repeat a call that has failed."""
+    """Whether a failed call can be repeated without applying a change twice."""
 
     async def load(self) -> State | None:
-        """Return the unfinished job that this call continues, or None. May refuse to replace another job."""
+        """Return the unfinished job to resume, or None. Raises InvalidArgument if it belongs to a different call."""
         ...
 
     async def begin(self, state: State, found: State | None) -> State:
-        """Store the state with which a call begins, and return it. `found` is what `load` has returned.
+        """Save and return the state with which this call begins. `found` is what `load` has returned.
 
         If another caller has changed the job meanwhile, return that caller's state instead.
         """
         ...
 
     def slot(self, number: int) -> Slot | None:
-        """Return where the steps store a part, or None if `note` does that."""
+        """Return the checkpoint that the steps of a part write, or None if the ledger saves progress in `note`."""
         ...
 
     def note(self, part: JobPart) -> None:
-        """Remember the progress of a part: after each step in the caller, and after each turn of a worker."""
+        """Receive the progress of a part, after each step in the caller and after each slice of a worker."""
         ...
 
     async def poll(self, record: Record) -> Record:
-        """Return the record, whose rate another program may have changed. Raises JobCancelled, JobFinished."""
+        """Reread the job's record, whose rate another process may have changed. Raises JobCancelled, JobFinished."""
         ...
 
     async def confirm(self, parts: list[JobPart]) -> list[JobPart]:
-        """Return the job's parts after this call has finished those it knew of. Another caller may have added some."""
+        """Reread the parts once all known ones are done, because another caller may have added some."""
         ...
 
     async def close(self) -> None:
-        """Forget the job, because it is finished."""
+        """Delete the saved state of the finished job."""
         ...
 
     async def abandon(self) -> None:
-        """Clean up after a call that has failed. Raises no error of the store."""
+        """Clean up after a failed call. Database errors are ignored."""
         ...
 
 
 def terms_of(ledger: Ledger) -> Record:
-    """Return the record that a new job would have."""
+    """Return the record of a new job with this ledger's label, identity, generation and options."""
     return Record(ledger.label, ledger.identity, life=ledger.fence.life, options=ledger.options)
 
 
 class MemoryLedger:
-    """Keeps nothing, so an interrupted job starts again. A base for the ledgers that only one caller uses."""
+    """Saves nothing, so an interrupted job restarts. Other ledgers inherit its empty methods."""
 
     options: Mapping[str, str] | None = None
     is_repeatable = True
@@ -115,17 +115,17 @@ class MemoryLedger:
 
 
 class UnrepeatableLedger(MemoryLedger):
-    """Keeps nothing, for a call without workers whose steps must commit exactly once."""
+    """Saves nothing, and marks the call as unsafe to repeat, because each of its steps must commit exactly once."""
 
     is_repeatable = False
 
 
 class FileLedger(MemoryLedger):
-    """Keeps a job in a local file of JSON lines: the record, and then a line for each change of a part.
+    """Saves a job in a local file of JSON lines: the record, and then a line for each change of a part.
 
-    A position is written after the step that reached it. So a step must be safe to repeat, and its output must be
-    durable before the work function calls `Turn.advance`. Raises InvalidArgument if the file belongs to a job with
-    another identity, and OSError.
+    A position is written after the step that reached it. So a step must be idempotent, and its output must be durable
+    before the work function calls `TimeSlice.advance`. Raises InvalidArgument if the file belongs to a job with another
+    identity, and OSError.
     """
 
     def __init__(self, path: str | Path, label: Label, identity: str, fence: Fence = NO_FENCE) -> None:
@@ -133,7 +133,7 @@ class FileLedger(MemoryLedger):
         self._path = Path(path)
 
     def read(self) -> State | None:
-        """Return the job in the file, whatever its identity is."""
+        """Return the job in the file without checking its identity, or None if there is no file."""
         try:
             # What follows the last line break was cut off by a crash.
             lines = self._path.read_bytes().split(b"\n")[:-1]
@@ -167,7 +167,7 @@ class FileLedger(MemoryLedger):
         return state
 
     def write(self, state: State) -> None:
-        """Replace the file."""
+        """Atomically replace the file by one that holds `state`."""
         lines = [{**state.record.to_json(), "format": FORMAT}, *(part.to_json() for part in state.parts)]
         with replace_atomically(self._path) as file:
             file.writelines(json.dumps(line).encode() + b"\n" for line in lines)
@@ -180,5 +180,5 @@ class FileLedger(MemoryLedger):
         self.remove()
 
     def remove(self) -> None:
-        """Delete the file."""
+        """Delete the progress file, if it exists."""
         self._path.unlink(missing_ok=True)

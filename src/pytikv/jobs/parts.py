@@ -8,20 +8,20 @@ from typing import Any, NamedTuple
 
 
 class JobPart(NamedTuple):
-    """A piece of a job that one worker does at a time, with its progress.
+    """A key range or a file that one worker processes at a time, with its progress.
 
     Attributes:
-        number: The index in the job's list.
-        start: The first key of a range.
-        end: The end of that range, which is excluded. Empty: no limit.
-        name: The name of a file, or whatever else tells the work what to do.
+        number: The index in the job's list of parts.
+        start: The first key of the range.
+        end: The exclusive end of the range. Empty means no limit.
+        name: The name of a file, or any other string that tells the work function what to do.
         size: An estimate of the part's units, or 0 if there is none.
         position: The key up to which the part is done, or other bytes that the work function chooses. None before
             the first step.
-        is_done: Whether nothing is left.
+        is_done: Whether the part is finished.
         counts: What the steps have counted so far. The count that `Label.unit` names measures the progress.
-        notes: Whatever else the work must remember, as values of JSON.
-        updated_ts: A timestamp of the last step. Only the ledger in the store sets it.
+        notes: Any JSON values that the work function needs in order to resume.
+        updated_ts: The timestamp of the last step. It is set only for jobs that are saved in the database.
         stage: The part begins when the parts of all lower stages are done.
     """
 
@@ -38,7 +38,7 @@ class JobPart(NamedTuple):
     stage: int = 0
 
     def moved(self, position: bytes | None, *, is_done: bool = False, **counts: int) -> JobPart:
-        """Return the part after a step, with the step's `counts` added."""
+        """Return a copy of the part at a new position, with a step's `counts` added."""
         sums = {**self.counts, **{name: self.counts.get(name, 0) + count for name, count in counts.items()}}
         return self._replace(position=position, is_done=is_done, counts=sums)
 
@@ -48,13 +48,13 @@ class JobPart(NamedTuple):
         return (self.start if self.position is None else self.position + b"\0"), self.end
 
     def to_json(self) -> dict[str, Any]:
-        """Return the part as values of JSON."""
+        """Return the part as a JSON object, with keys in hex."""
         position = None if self.position is None else self.position.hex()
         return {**self._asdict(), "start": self.start.hex(), "end": self.end.hex(), "position": position}
 
     @staticmethod
     def from_json(held: Mapping[str, Any]) -> JobPart:
-        """Undo `to_json`. Members of later versions are ignored."""
+        """Parse the result of `to_json`. Members that later versions have added are ignored."""
         known = {name: held[name] for name in JobPart._fields if name in held}
         for name in ("start", "end", "position"):
             if known.get(name) is not None:
@@ -63,14 +63,14 @@ class JobPart(NamedTuple):
 
 
 class Label(NamedTuple):
-    """What a job is called.
+    """The name and description of a job, as `pytikv jobs ls` shows them.
 
     Attributes:
-        name: Identifies the job in its store, and is what users type, such as "build:user.age".
+        name: Identifies the job in its database, and is what users type, such as "build:user.age".
         kind: The operation, such as "build".
-        subject: What it works on, in words.
+        subject: What the job works on, such as "index age of table user".
         unit: The entry of `JobPart.counts` that measures progress and rate.
-        table: The name of its table, if it has one.
+        table: The name of the job's table, if it has one.
     """
 
     name: str
@@ -81,12 +81,12 @@ class Label(NamedTuple):
 
 
 class Life(NamedTuple):
-    """Tells the contents of a table from those that were replaced; see `fence`.
+    """Identifies a table's contents between two restores or truncations; see `fence`.
 
     Attributes:
         restored: The timestamp of the last restore or copy into the table, or 0.
         emptied: The timestamp of its last truncation or drop, or 0.
-        store: The cluster and the keyspace.
+        store: The cluster id and the keyspace.
     """
 
     restored: int = 0
@@ -95,21 +95,22 @@ class Life(NamedTuple):
 
 
 class Record(NamedTuple):
-    """What a ledger keeps besides the parts.
+    """The state of a job as a whole, which a ledger saves beside the parts.
 
     Attributes:
-        label: What the job is called.
-        identity: Everything that must be equal for a call to continue the job.
-        run: A number that tells this job from earlier ones with its name. In the store, the timestamp of its start.
+        label: The job's name and description.
+        identity: A string of everything that must be equal for a call to resume the job.
+        run: Distinguishes this job from earlier ones with the same name. In the database, it is the start timestamp.
         ts: The timestamp at which all parts read, or None.
         rate: The limit in units per second, or None.
-        notes: Whatever else the job must remember, as values of JSON.
+        notes: Any JSON values that the job needs in order to resume.
         is_cancelled: Whether the job was cancelled. It then has no parts.
-        resumed_ts: In the store, the timestamp at which the latest call began.
-        resumed_units: The units that were done by then, or by the end of the job.
-        is_finished: Whether the job has finished. Only a job with `once` still has a record then.
-        life: The life of the table to which the positions belong. None: unknown.
-        options: The reprs of the options that give the rows their meaning, except those that are None. None: unknown.
+        resumed_ts: The timestamp at which the latest call began, if the job is saved in the database.
+        resumed_units: The units that were done at `resumed_ts`, or in all if the job has ended.
+        is_finished: Whether the job has finished. Only a job with `once=True` still has a record then.
+        generation: The table's generation for which the positions are valid, or None if it is unknown.
+        options: The reprs of the options that determine how input is read, without those that are None. The whole
+            attribute is None if they are unknown.
         barrier: The owner of the GC barrier at `ts`.
     """
 
@@ -135,12 +136,12 @@ class Record(NamedTuple):
         return "finished" if self.is_finished else "unfinished"
 
     def to_json(self) -> dict[str, Any]:
-        """Return the record as values of JSON."""
+        """Return the record as a JSON object."""
         return {**self._asdict(), "label": self.label._asdict(), "life": self.life and self.life._asdict()}
 
     @staticmethod
     def from_json(held: Mapping[str, Any]) -> Record:
-        """Undo `to_json`. Members of later versions are ignored."""
+        """Parse the result of `to_json`. Members that later versions have added are ignored."""
         known = {name: held[name] for name in Record._fields if name in held}
         known["label"] = Label(**{name: held["label"][name] for name in Label._fields})
         if known.get("life") is not None:

@@ -1,7 +1,7 @@
-r"""The keys and values of jobs in the store.
+r"""The keys and values of jobs in the database.
 
-A step reads its part and writes it in the transaction of its work (`Slot`). So no work is lost or done twice, and two
-workers that get the same part conflict. Nobody needs a lease.
+A step reads and writes the `Checkpoint` of its part in the transaction of its work. So no work is lost or done twice,
+and two workers that get the same part conflict, without any lease on the part.
 
 An unfinished job, such as an index build, stores its progress under the reserved prefix
 `\xff\xffpytikv/unfinished/running/`. A job is divided into *parts*, each of which is a range of keys. Each stored value
@@ -11,7 +11,7 @@ marker with no ranges, so that restores ignore it.
 * `job/NAME`: `label` has the job's name, kind, subject, unit and table. `identity` has the values that must be the same
   for a later call to continue this job. `run` is the timestamp at which the job started. `rate` is the job's speed
   limit. `resumed_ts` and `resumed_units` are the timestamp and the amount of finished work when the latest call began.
-  `is_cancelled` is true for a cancelled job. `life` has the timestamps at which the table was last `restored` and
+  `is_cancelled` is true for a cancelled job. `life` is the generation: when the table was last `restored` and
   `emptied`, and the `store`. `options` has the options with which a load reads its input. If the job is a check with a
   name, the member `problems` of `notes` lists the first problems that the check has found, up to 100
 * `part/RUN/NUMBER`, where `RUN` has 16 hex digits and `NUMBER` has 8: `start` and `end` are the bounds of the part, and
@@ -65,21 +65,21 @@ T = TypeVar("T")
 LOST_COMMITS: Final = 20
 _ATTACHMENTS_IN_PAGE: Final = 16
 _NO_MARKER: Final[Mapping[str, Any]] = {"operation": "job", "source": "", "spans": [], "identity": ""}
-"""Added to every stored value. A restore reads each reserved key as a marker, and one without spans blocks nothing."""
+"""Added to every stored value. A restore parses each reserved key as a marker, and ignores a marker without spans."""
 
 
 def encode(one: Record | JobPart) -> bytes:
-    """Return the value to store."""
+    """Return the stored form of a job's record or part."""
     return value_of(one.to_json())
 
 
 def value_of(held: Mapping[str, Any]) -> bytes:
-    """Return the value of a reserved key that holds some JSON."""
+    """Wrap a JSON object in the form that all values under the reserved prefix have."""
     return json.dumps({**_NO_MARKER, "job": held}, separators=(",", ":")).encode()
 
 
 def decode(key: bytes, value: bytes, read: Callable[[Mapping[str, Any]], T]) -> T:
-    """Return what `read` makes of a stored value. Raises StorageError."""
+    """Unwrap a stored value, and convert its JSON object with `read`. Raises StorageError."""
     try:
         return read(json.loads(value)["job"])
     except (ValueError, TypeError, LookupError):
@@ -87,7 +87,10 @@ def decode(key: bytes, value: bytes, read: Callable[[Mapping[str, Any]], T]) -> 
 
 
 async def change(db: AsyncTransactionClient, edit: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
-    """Commit a change that is safe to repeat. It takes locks, because the steps of a job write all the time."""
+    """Run the idempotent function `edit` in a transaction, and repeat it if the commit's outcome is unknown.
+
+    The transaction is pessimistic, because it would keep conflicting with the steps of a running job.
+    """
     for _ in range(LOST_COMMITS):
         with contextlib.suppress(CommitUndetermined):
             return await run_own(db, edit, isolation="SI", pessimistic=True)
@@ -95,12 +98,12 @@ async def change(db: AsyncTransactionClient, edit: Callable[[AsyncTransaction], 
 
 
 class Directory(NamedTuple):
-    """The keys that hold some jobs: `RESERVED`, or those of one table for its jobs with `once`.
+    """A key prefix under which jobs are stored: `RESERVED`, or one table's prefix for its jobs with `once=True`.
 
     Attributes:
-        head: The first bytes of these keys.
-        base: The first bytes of the table's rows. Stored parts lack them, so they also fit a copy with another name.
-        table: The `Label.table` of that table.
+        head: The prefix of the jobs' keys.
+        base: The prefix of the table's rows. Stored parts omit it, so they stay valid in a copy with another name.
+        table: The `Label.table` of that table, or "" for `RESERVED`.
     """
 
     head: bytes
@@ -120,11 +123,11 @@ class Directory(NamedTuple):
         return self.head + b"attachment/%016x/" % run
 
     def encode_part(self, part: JobPart) -> bytes:
-        """Return the value to store."""
+        """Return the stored form of a part, whose keys omit `base`."""
         return encode(_with_keys(part, lambda key: key[len(self.base) :]))
 
     def decode_part(self, key: bytes, value: bytes) -> JobPart:
-        """Undo `encode_part`."""
+        """Parse a stored part, and prefix its keys with `base`."""
         return _with_keys(decode(key, value, JobPart.from_json), lambda rest: self.base + rest)
 
     def _decode_record(self, key: bytes, value: bytes) -> Record:
@@ -137,7 +140,7 @@ class Directory(NamedTuple):
         return None if value is None else self._decode_record(self.record_key(name), value)
 
     async def lock_record(self, txn: AsyncTransaction, name: str) -> Record | None:
-        """Like `read_record`, with a lock."""
+        """Like `read_record`, but lock the record's key."""
         value = await txn.get_for_update(self.record_key(name))
         return None if value is None else self._decode_record(self.record_key(name), value)
 
@@ -150,7 +153,7 @@ class Directory(NamedTuple):
         return [self.decode_part(key, value) async for key, value in txn.scan_prefix(self.parts_head(run))]
 
     def still_running(self, record: Record | None, name: str, run: int) -> Record:
-        """Return the stored record of a job. Raises JobFinished or JobCancelled if the job has ended."""
+        """Return `record` if it belongs to the unfinished job `run`. Otherwise raise JobFinished or JobCancelled."""
         if record is None and self.table:
             raise JobCancelled(f"job {name!r} was cancelled and forgotten, or its table was dropped")
         if record is None or record.is_finished:
@@ -168,7 +171,7 @@ class Directory(NamedTuple):
 
 # These keys sort after the markers and records of restores, so catalog changes and leases do not scan over them.
 RESERVED: Final = Directory(RESERVED_PREFIX + b"running/")
-"""The directory of all other jobs. Backups and copies leave it out."""
+"""The directory of all jobs without `once=True`. Backups and copies leave it out."""
 
 
 def _with_keys(part: JobPart, convert: Callable[[bytes], bytes]) -> JobPart:
@@ -177,15 +180,15 @@ def _with_keys(part: JobPart, convert: Callable[[bytes], bytes]) -> JobPart:
 
 
 async def read_attachments(txn: Reader, run: int) -> AsyncIterator[bytes]:
-    """Yield what `Slot.attach` has stored for a job, in the order of the parts and then of the names."""
+    """Yield the data that `Checkpoint.attach` has stored for a job, ordered by part and then by name."""
     async for key, value in txn.scan_prefix(RESERVED.attachments_head(run), batch_size=_ATTACHMENTS_IN_PAGE):
         yield decode(key, value, lambda held: base64.b64decode(held["data"]))
 
 
 class Slot(NamedTuple):
-    """The place of a part in the store. A step begins with `read`, and ends with `write` in the same transaction.
+    """The stored progress of one part. A step calls `read` first and `write` last, in the transaction of its work.
 
-    In a blocking transaction, use `runtime_of(txn).run(slot.read(core_of(txn)))`.
+    In a blocking transaction, use `runtime_of(txn).run(checkpoint.read(core_of(txn)))`.
     """
 
     name: str
@@ -195,11 +198,11 @@ class Slot(NamedTuple):
 
     @property
     def key(self) -> bytes:
-        """The key of the part."""
+        """The key under which the part is stored."""
         return self.directory.parts_head(self.run) + b"%08x" % self.number
 
     async def read(self, txn: AsyncTransaction) -> JobPart:
-        """Return the part, which another worker may have advanced, finished or shortened. Raises JobCancelled."""
+        """Return the stored part, which another worker may have advanced, finished or split. Raises JobCancelled."""
         value = await (txn.get_for_update(self.key) if txn.is_pessimistic else txn.get(self.key))
         if value is not None:
             return self.directory.decode_part(self.key, value)
@@ -211,16 +214,16 @@ class Slot(NamedTuple):
         await write_all(txn, {self.key: self.directory.encode_part(part._replace(updated_ts=int(txn.start_ts)))})
 
     async def attach(self, txn: AsyncTransaction, name: bytes, data: bytes) -> None:
-        """Store up to a megabyte that only a continued job reads. Call `write` in the same transaction."""
+        """Store up to a megabyte that is needed only to resume the job. Call `write` in the same transaction."""
         key = self.directory.attachments_head(self.run) + b"%08x/" % self.number + name
         await write_all(txn, {key: value_of({"data": base64.b64encode(data).decode()})})
 
     async def read_notes(self, txn: Reader) -> Mapping[str, Any]:
-        """Return the notes of the whole job. Raises JobCancelled, JobFinished."""
+        """Return `Record.notes` of the part's job. Raises JobCancelled, JobFinished."""
         return (await self._read_record(txn)).notes
 
     async def write_notes(self, txn: AsyncTransaction, notes: Mapping[str, Any]) -> None:
-        """Replace the notes of the whole job. The steps of different parts then conflict, so do this rarely."""
+        """Replace `Record.notes` of the part's job. Steps of all parts conflict on that key, so do this rarely."""
         record = await self._read_record(txn)
         await write_all(txn, {self.directory.record_key(self.name): encode(record._replace(notes=notes))})
 

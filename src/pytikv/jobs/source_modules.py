@@ -1,4 +1,4 @@
-"""Modules that are loaded by path, such as migration files. A job brings their source to its workers."""
+"""Modules that are loaded by path, such as migrations. Workers cannot import them, so a job sends their source."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ _ATTRIBUTE: Final = "__pytikv_source__"
 
 
 class ModuleSource(NamedTuple):
-    """The text of a module, and the path at which the caller has read it."""
+    """The source code of a module, and the path from which the caller has read it."""
 
     path: str
     source: bytes
 
     @property
     def name(self) -> str:
-        """The name in `sys.modules`. Each version has its own, so one worker can serve callers with different ones."""
+        """The name in `sys.modules`. It has a hash of the source, so one worker can hold several versions."""
         digest = hashlib.sha256(ascii(tuple(self)).encode()).hexdigest()
         return f"{Path(self.path).stem.replace('.', '_')}_{digest[:16]}"
 
     def load(self, *, again: bool = False) -> types.ModuleType:
-        """Return the module. It runs once in each process, unless `again` replaces it. Raises what its code raises."""
+        """Return the module, executing it on first use or if `again` is true. Errors of its code propagate."""
         with loading_lock():
             known = None if again else sys.modules.get(self.name)
             return known or self._run()
@@ -50,11 +50,11 @@ class ModuleSource(NamedTuple):
 
 
 _locks: Final[dict[int, threading.RLock]] = {}
-"""One for each process id, because a forked child must not wait for a thread of its parent."""
+"""One lock for each process id, because a forked child must not wait for a thread of its parent."""
 
 
 def loading_lock() -> threading.RLock:
-    """Return the lock that keeps other threads from running or replacing any of these modules."""
+    """Return the lock that is held while one of these modules is executed or replaced."""
     return _locks.setdefault(os.getpid(), threading.RLock())
 
 
@@ -64,6 +64,6 @@ def load_module(path: str | Path) -> types.ModuleType:
 
 
 def source_of(name: str) -> ModuleSource | None:
-    """Return the source of the module with this name, if `load_module` has made it."""
+    """Return the source of the module with this name, or None unless it was loaded through `ModuleSource`."""
     source: ModuleSource | None = getattr(sys.modules.get(name), "__dict__", {}).get(_ATTRIBUTE)
     return source

@@ -12,17 +12,17 @@ class JobStatus(NamedTuple):
     """The progress of a stored job.
 
     Attributes:
-        label: What the job is called.
+        label: The job's name and description.
         parts: The number of its parts.
         finished_parts: How many of them are done.
-        units: The units that are done, as `label.unit` names them.
+        units: The work done so far, counted in `label.unit`.
         units_left: An estimate of the remaining units, or None.
         speed: Units per second, from the start of the latest call to its last step.
         rate: The limit in units per second, or None.
         age: Seconds since the job began.
-        idle: Seconds since its last step. If this is minutes, no program runs the job.
+        idle: Seconds since its last step. After several minutes, no process is running the job any more.
         state: See `Record.state`.
-        once: Whether the job keeps its record after its end.
+        once: Whether the job was started with `once=True`, and so keeps its record after it ends.
     """
 
     label: Label
@@ -39,7 +39,7 @@ class JobStatus(NamedTuple):
 
     @property
     def seconds_left(self) -> float | None:
-        """An estimate of the remaining time at that speed, or None."""
+        """An estimate of the remaining time at the current speed, or None."""
         if self.units_left is None or not self.speed:
             return None
         return self.units_left / min(self.speed, self.rate or self.speed)

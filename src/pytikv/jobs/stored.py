@@ -1,7 +1,7 @@
-"""The ledger in the store, and the calls that list, limit and cancel the jobs there. `slots` has the keys.
+"""The ledger that saves a job in the database, and the functions that list, limit and cancel such jobs.
 
-A finished job leaves no keys. A cancelled job keeps its record, without parts, so that its callers can tell it from a
-job that another caller has finished. `stored_kinds` has the exceptions.
+A finished job leaves no keys. A cancelled job keeps its record, without parts, so that its callers can distinguish it
+from a job that another caller has finished. `checkpoints` specifies the keys, and `stored_kinds` has the variants.
 """
 
 from __future__ import annotations
@@ -28,23 +28,24 @@ from pytikv.jobs.slots import LOST_COMMITS, RESERVED, Directory, Slot, change, e
 from pytikv.jobs.status import JobStatus, status_of
 
 MOVED: Final = "moved to its table"
-"""The identity of the record that stays behind when a job gets `once`. It refuses each call that would start the job
-again: that of an earlier release, and one after the restore of an earlier backup."""
+"""The identity of the record that stays in `RESERVED` when an existing job is called with `once=True`. That record
+keeps an older release, or a call after an older backup was restored, from starting the job again.
+"""
 ABANDONED_S: Final = 24 * 3600
 
 logger: Final = logging.getLogger("pytikv")
 
 
 async def _delete_parts(txn: AsyncTransaction, directory: Directory, run: int) -> None:
-    # The parts go first, because no step can add an attachment once its part is locked.
+    # Delete the parts first, because no step can add an attachment once its part is locked.
     for head in (directory.parts_head(run), directory.attachments_head(run)):
-        # A lock may have waited for another program, which wrote keys after this transaction began.
+        # Scan at a new timestamp: while this transaction waited for a lock, another may have added keys.
         newest = snapshot_at(backend_of(txn), None)
         await txn.batch_delete([key async for key, _ in newest.scan_prefix(head, keys_only=True)])
 
 
 async def end_job(txn: AsyncTransaction, directory: Directory, record: Record) -> None:
-    """Store the locked record of a job that is finished or cancelled, and delete its parts."""
+    """Delete the parts of a finished or cancelled job, and store its final `record`, which `txn` must have locked."""
     await _delete_parts(txn, directory, record.run)
     parts = await directory.read_parts(snapshot_at(backend_of(txn), None), record.run)
     record = record._replace(resumed_ts=int(txn.start_ts), resumed_units=totals(parts)[record.label.unit])
@@ -52,9 +53,9 @@ async def end_job(txn: AsyncTransaction, directory: Directory, record: Record) -
 
 
 class StoreLedger(MemoryLedger):
-    """Keeps a job in a store, under the name of its label.
+    """Saves a job in the database, under the name in its label.
 
-    If the stored job of that name cannot be continued, `restart` says whether it is discarded. By default, the call
+    If a job with that name is stored but cannot be resumed, `restart` says whether to discard it. By default, the call
     raises InvalidArgument.
     """
 
@@ -77,7 +78,7 @@ class StoreLedger(MemoryLedger):
         self._directory = RESERVED
         self._run = 0
         self.discarded: tuple[Record, str] | None = None
-        """The job that this call cannot continue, and why."""
+        """The stored job that this call could not resume, and the reason."""
 
     async def load(self) -> State | None:
         snapshot = snapshot_at(backend_of(self._db), None)
@@ -97,7 +98,7 @@ class StoreLedger(MemoryLedger):
         return not reason
 
     async def begin(self, state: State, found: State | None) -> State:
-        # The job's own keys are no data, so they do not count for the outcome of an error.
+        # The job's own keys are not user data, so writing them must not change the `outcome` of an error.
         begun = await uncounted(change(self._db, functools.partial(self._enter, state, found)))
         self._run = begun.record.run
         return begun
@@ -111,6 +112,7 @@ class StoreLedger(MemoryLedger):
         if stored is not None and self._continues(stored):
             record = stored._replace(rate=state.record.rate, life=self.fence.life, options=self.options)
             parts = await directory.read_parts(snapshot_at(backend_of(txn), None), stored.run)
+            # `refine` has split the parts. Store the split only if no other caller has split them first.
             if found is not None and len(found.parts) == len(parts) < len(state.parts):
                 parts = await self._recut(txn, stored.run, found.parts, state.parts) or parts
         else:
@@ -129,7 +131,7 @@ class StoreLedger(MemoryLedger):
     async def _recut(
         self, txn: AsyncTransaction, run: int, old: list[JobPart], new: list[JobPart]
     ) -> list[JobPart] | None:
-        """Store parts that were cut smaller, and return them. Return None if a worker has advanced one meanwhile."""
+        """Store and return the `new`, finer parts. Return None if a worker has advanced an `old` part meanwhile."""
         changed = [part for part in new if part.number >= len(old) or part != old[part.number]]
         slots = {part.number: Slot(self.label.name, run, part.number, self._directory) for part in changed}
         for number, slot in slots.items():
@@ -152,7 +154,7 @@ class StoreLedger(MemoryLedger):
         return await self._directory.read_parts(snapshot, self._run)
 
     async def close(self) -> None:
-        """See `Ledger.close`. After an error the job is still stored, so a repeated call does no work twice."""
+        """Delete the finished job. If this raises, the job is still stored, so a repeated call does no work twice."""
         name = self.label.name
         for attempt in range(LOST_COMMITS):
             try:
@@ -164,7 +166,7 @@ class StoreLedger(MemoryLedger):
                 if not attempt:
                     raise
                 break
-        # The job may be gone. An error would make the program call again, which would then repeat all the work.
+        # The job may have been deleted. An error would make the application call again, and so repeat all the work.
         logger.warning(
             "job %r has finished, but may still be stored, because the store has not responded. If `pytikv jobs ls` "
             "lists it, cancel it, or the next call with its name will do nothing",
@@ -180,20 +182,20 @@ async def _forget(name: str, run: int | None, txn: AsyncTransaction) -> None:
 
 
 async def forget_job(db: AsyncTransactionClient, name: str, run: int | None = None) -> None:
-    """Delete a job that is finished or obsolete, if it is stored. With `run`, a later job with that name stays."""
+    """Delete a finished or obsolete job, if it is stored. With `run`, a later job with the same name is kept."""
     if run is not None or await RESERVED.read_record(snapshot_at(backend_of(db), None), name) is not None:
         await change(db, functools.partial(_forget, name, run))
 
 
 async def forget_jobs(db: AsyncTransactionClient, is_void: Callable[[Label], bool]) -> None:
-    """Like `forget_job`, for all jobs whose labels pass a test."""
+    """Delete every job in `RESERVED` for whose label `is_void` returns True."""
     for record in await RESERVED.read_records(snapshot_at(backend_of(db), None)):
         if is_void(record.label):
             await forget_job(db, record.label.name, record.run)
 
 
 async def forget_abandoned(db: AsyncTransactionClient, kind: str) -> None:
-    """Delete the jobs of a kind that have been idle for a day. No later call may need their records."""
+    """Delete the jobs of this kind that have been idle for a day. Use it only for kinds that need not be resumed."""
     now_ts = await db.current_timestamp()
     snapshot = snapshot_at(backend_of(db), now_ts)
     for record in await RESERVED.read_records(snapshot):
@@ -206,7 +208,7 @@ async def forget_abandoned(db: AsyncTransactionClient, kind: str) -> None:
 async def cancel_jobs(
     db: AsyncTransactionClient, directory: Directory, is_void: Callable[[Label], bool], reason: str
 ) -> None:
-    """Like `cancel_job`, for all unfinished jobs whose labels pass a test."""
+    """Cancel every unfinished job in `directory` for whose label `is_void` returns True."""
     for record in await directory.read_records(snapshot_at(backend_of(db), None)):
         if record.state == "unfinished" and is_void(record.label):
             # The job may have finished since it was listed.
@@ -215,7 +217,7 @@ async def cancel_jobs(
 
 
 async def jobs_in(db: AsyncTransactionClient, directories: Iterable[Directory]) -> list[JobStatus]:
-    """Return all jobs that have a record in some directories. Writes nothing."""
+    """Return the status of all jobs in the directories, including those that have ended. Writes nothing."""
     now_ts = await db.current_timestamp()
     snapshot = snapshot_at(backend_of(db), now_ts)
     found = []
@@ -236,12 +238,12 @@ async def _is_in_its_table(snapshot: Reader, label: Label) -> bool:
 
 
 async def known_directories(db: AsyncTransactionClient) -> list[Directory]:
-    """Return the directories that calls in this store have used. A restored table may have brought another."""
+    """Return `RESERVED` and all registered directories. That of a restored table is registered at its first use."""
     return [RESERVED, *await noted_directories(snapshot_at(backend_of(db), None))]
 
 
 async def list_jobs(db: AsyncTransactionClient) -> list[JobStatus]:
-    """Return the unfinished jobs of a store, running or not. Writes nothing."""
+    """Return the status of all unfinished jobs, whether or not a process is running them. Writes nothing."""
     return [job for job in await jobs_in(db, await known_directories(db)) if job.state == "unfinished"]
 
 
@@ -259,7 +261,10 @@ async def _lock_to_edit(txn: AsyncTransaction, directory: Directory, name: str) 
 
 
 async def limit_job(db: AsyncTransactionClient, name: str, rate: float | None, directory: Directory = RESERVED) -> None:
-    """Change the rate of a job until its next call. None lifts the limit. Raises InvalidArgument for an unknown job."""
+    """Change a job's rate limit until the job is next resumed. None removes the limit.
+
+    Raises InvalidArgument if no unfinished job has this name.
+    """
 
     async def limit(txn: AsyncTransaction) -> None:
         record = await _lock_to_edit(txn, directory, name)
@@ -271,7 +276,7 @@ async def limit_job(db: AsyncTransactionClient, name: str, rate: float | None, d
 
 
 async def cancel_job(db: AsyncTransactionClient, name: str, directory: Directory = RESERVED, reason: str = "") -> None:
-    """End a job, so that no further step commits. Its work so far stays.
+    """Cancel a job, so that no further step commits. Its committed steps are not undone.
 
     Its callers raise JobCancelled. Raises InvalidArgument for an unknown job.
     """
@@ -288,7 +293,7 @@ async def cancel_job(db: AsyncTransactionClient, name: str, directory: Directory
 
 
 async def free_name(db: AsyncTransactionClient, name: str, directory: Directory) -> None:
-    """Delete the record of a job that has ended. Raises InvalidArgument if the job is unfinished."""
+    """Delete the record of an ended job, so that its name can be reused. Raises InvalidArgument if it is unfinished."""
 
     async def delete(txn: AsyncTransaction) -> None:
         left = await RESERVED.lock_record(txn, name)

@@ -1,4 +1,4 @@
-"""Further ledgers in the store: one that a job keeps for good, and one that lasts for a single call."""
+"""Variants of `StoreLedger`: for jobs with `once=True`, and for unnamed jobs that last for a single call."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from pytikv.jobs.slots import RESERVED, Directory, Slot, change, encode
 from pytikv.jobs.stored import MOVED, StoreLedger, end_job, forget_abandoned, forget_job
 
 UNNAMED: Final = "unnamed"
-"""The kind of the jobs of `CallLedger`."""
+"""The `Label.kind` of jobs that use a `CallLedger`."""
 _SAME_CALL: Final = (
     "repeat that call, with fixed values in its conditions. A job with another name would also change the rows that "
     "are done"
@@ -35,9 +35,9 @@ _NO_CALL: Final = (
 
 
 class OnceLedger(StoreLedger):
-    """Keeps a job among the keys of its table, and keeps its record after its end.
+    """Saves a job with `once=True` among the keys of its table, and keeps its record after the job ends.
 
-    Backups have these keys together with the rows, so the positions hold in every life of the table.
+    A backup has these keys together with the rows, so the positions stay valid after a restore.
     """
 
     def __init__(
@@ -60,7 +60,10 @@ class OnceLedger(StoreLedger):
         return True
 
     async def adopt(self, earlier: StoreLedger) -> None:
-        """Take over an unfinished or cancelled job that began without `once`. Its callers stop; see `MOVED`."""
+        """Move an unfinished or cancelled job that began without `once=True` into the table's directory.
+
+        The processes that are running it stop; see `MOVED`.
+        """
         name = self.label.name
 
         async def move(txn: AsyncTransaction) -> None:
@@ -93,14 +96,17 @@ class OnceLedger(StoreLedger):
 
 
 def _keeps_name(cancelled: Record, label: Label) -> bool:
-    """Tell whether a cancelled job keeps a call with `once` from starting. Cancelling a `MOVED` record allows that."""
+    """Return True if a cancelled job must keep a call with `once=True` from starting.
+
+    Cancelling a `MOVED` record is how a user allows a new start, so such a record does not count.
+    """
     return cancelled.identity != MOVED and (cancelled.label.kind, cancelled.label.table) == (label.kind, label.table)
 
 
 class CallLedger(StoreLedger):
-    """Keeps the positions of one call with workers, so that a repeated task does no step twice.
+    """Saves the positions of an unnamed job with workers, so that a task that runs twice repeats no step.
 
-    The call deletes its parts when it ends. An executor may still run a task then, which finds no part and stops.
+    The call deletes its parts when it ends. If the executor still runs a task after that, it finds no part and stops.
     """
 
     def __init__(self, db: AsyncTransactionClient, label: Label, fence: Fence, *, is_repeatable: bool) -> None:
@@ -108,12 +114,12 @@ class CallLedger(StoreLedger):
         self.is_repeatable = is_repeatable
 
     async def load(self) -> State | None:
-        """See `Ledger.load`. This removes what killed calls have left long ago."""
+        """Delete what killed calls left a day or more ago. An unnamed job is never resumed, so return None."""
         await forget_abandoned(self._db, UNNAMED)
         return None
 
     async def close(self) -> None:
-        """See `Ledger.close`. An error here would make the program repeat work that is done."""
+        """Delete the job without raising, because an error would make the application repeat finished work."""
         await self.abandon()
 
     async def abandon(self) -> None:
@@ -125,10 +131,11 @@ class CallLedger(StoreLedger):
 
 
 class Summary:
-    """Stores one part that stands for the whole job, so that other programs can list, limit and cancel the job.
+    """Lists a job in the database although its positions are saved elsewhere, such as in a file.
 
-    `units` returns how many of the `size` units are done (0: the size is unknown). The job does not depend on the
-    summary, so it goes on if the summary cannot be written, or if another caller removes it.
+    One stored part stands for the whole job, so that other processes can list, limit and cancel it. `units` returns how
+    many of the `size` units are done; a `size` of 0 means unknown. The job does not depend on the summary: it continues
+    if the summary cannot be written, or if another caller deletes it.
     """
 
     def __init__(self, db: AsyncTransactionClient, label: Label, size: int, units: Callable[[], int]) -> None:
@@ -142,7 +149,7 @@ class Summary:
         return JobPart(0, size=self._size, counts={self._label.unit: self._units()})
 
     async def begin(self, rate: float | None) -> None:
-        """List the job."""
+        """Store the summary, replacing that of an earlier call."""
 
         async def store() -> None:
             # The summary of an earlier call would give a wrong speed.
@@ -153,7 +160,7 @@ class Summary:
         await _attempt(store())
 
     async def poll(self, record: Record) -> Record:
-        """Store the progress. See `Ledger.poll`."""
+        """Store the progress, and return `record` with the current rate limit. Raises JobCancelled."""
         name = self._label.name
 
         async def update(txn: AsyncTransaction) -> None:
@@ -170,12 +177,12 @@ class Summary:
         return RESERVED.still_running(record, name, record.run)
 
     async def forget_abandoned(self) -> None:
-        """Delete the old summaries of this kind. If such a job is continued after all, it lists itself again."""
+        """Delete long-idle summaries of the same kind. If such a job is resumed later, it stores a new one."""
         if self._run is not None:
             await _attempt(forget_abandoned(self._db, self._label.kind))
 
     async def withdraw(self) -> None:
-        """Delete this call's own summary."""
+        """Delete the summary, unless another call has replaced it."""
         if self._run is not None:
             await _attempt(forget_job(self._db, self._label.name, self._run))
 
@@ -190,7 +197,7 @@ async def _attempt(write: Awaitable[None]) -> None:
 
 
 class SummaryLedger(MemoryLedger):
-    """A `Summary` as the ledger for `Job.run_blocking`. Call `forget_summary` when the job has ended."""
+    """Adapts a `Summary` to the ledger interface for `Job.run_blocking`. Call `forget_summary` after the job."""
 
     def __init__(self, db: TransactionClient, label: Label, size: int, units: Callable[[], int]) -> None:
         super().__init__(label)
@@ -210,6 +217,6 @@ class SummaryLedger(MemoryLedger):
 
 
 def forget_summary(db: TransactionClient, name: str) -> None:
-    """Delete the summary of a job, if there is one and the store responds."""
+    """Delete the summary of a job, if there is one. Database errors are ignored."""
     with contextlib.suppress(TikvError):
         runtime_of(db).run(forget_job(core_of(db), name))

@@ -1,4 +1,4 @@
-"""What a job's work function gets: a part, and how long it may work on that part."""
+"""Time slices: the part that a job's work function gets, and how long it may work on that part."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pytikv.jobs.slots import Slot
 
 
 class Order(NamedTuple):
-    """What the caller asks of a turn. `Turn` describes the fields."""
+    """The request to run one slice, which the caller sends to a worker. `TimeSlice` describes the fields."""
 
     part: JobPart
     slot: Slot | None
@@ -25,11 +25,11 @@ class Order(NamedTuple):
     rate: float | None = None
     fence: Fence = NO_FENCE
     warned: frozenset[str] = frozenset()
-    """The warnings of workers that the caller has logged."""
+    """The workers' warnings that the caller has already logged."""
 
 
 class Ended(NamedTuple):
-    """How a turn has ended. `worker` tells the workers of an executor apart."""
+    """The result of one slice, which a worker returns to the caller. `worker` identifies the process and thread."""
 
     part: JobPart
     units: int
@@ -37,20 +37,20 @@ class Ended(NamedTuple):
     error: BaseException | None = None
     worker: str = ""
     warnings: Sequence[str] = ()
-    """What the caller must log before this worker takes a step. A turn with warnings has done nothing."""
+    """Warnings that the caller must log before this worker takes a step. If there are any, the slice did no work."""
 
 
 class Turn:
-    """A time slice for one part. The work function takes steps until `is_over`, and calls `advance` after each.
+    """A period of work on one part. The work function takes steps until `is_over`, and calls `advance` after each.
 
     Attributes:
-        clients: The job's clients. A worker has blocking ones, with the same stores and options.
-        part: The part as of the last step. An executor may run a turn twice, so with a `slot`, read the part there.
-        slot: Where each step stores the part, or None if the ledger is not in the store.
+        clients: The job's clients. A worker has blocking ones, with the same databases and options.
+        part: The part as of the last step. An executor may run a slice twice, so prefer to read the `checkpoint`.
+        checkpoint: Where each step stores the part, or None if the job is not saved in the database.
         ts: The timestamp at which all parts read, or None.
-        allowance: The units that the rate allows for this turn, or None. No step should take many more.
-        rate: The present limit of the whole job, or None.
-        fence: What each step checks.
+        allowance: The units that the rate limit allows for this slice, or None. No step should take many more.
+        rate: The current rate limit of the whole job, or None.
+        fence: The conditions that each step must check before it commits.
     """
 
     def __init__(
@@ -88,15 +88,15 @@ class Turn:
         return self._is_over or self.part.is_done
 
     def calling_program(self, *, takes_locks: bool) -> contextlib.AbstractAsyncContextManager[None]:
-        """Return the context in which a step calls a function of the program; see `Gate`."""
+        """Return the context manager that a step must enter to call user code; see `Gate`."""
         if self._gate is None:
             return contextlib.nullcontext()
         return self._gate.alone(takes_locks=True) if takes_locks else self._gate.among_readers()
 
     def advance(self, part: JobPart, units: int, *results: Any) -> None:
-        """Report a step that is committed or written: the part after it, and the units that count for the rate.
+        """Report a step once it is durable: the part after the step, and the units that count against the rate limit.
 
-        The caller's `on_result` gets each of `results`. They must be picklable, and no ledger keeps them.
+        The caller's `on_result` gets each of `results`. They must be picklable, and no ledger saves them.
         """
         self.part = part
         self._units += units
@@ -108,7 +108,7 @@ class Turn:
             self._is_over = True
 
     def ended(self, error: BaseException | None = None, worker: str = "") -> Ended:
-        """Return the outcome of the turn, to be sent to the caller. Only the engine calls this."""
+        """Return the result of the slice for the caller. Work functions do not call this."""
         return Ended(self.part, self._units, self._results, error, worker)
 
 

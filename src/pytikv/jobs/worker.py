@@ -1,13 +1,15 @@
-"""What a task of a job carries to another process, and what runs there.
+"""Send a job to other processes, and run its slices there.
 
-Executors log the arguments of tasks, so the arguments are wrapped in `Sealed`, whose repr hides them. The work function
-is sent as pickled bytes. A worker thus unpickles it only once, and a failure to unpickle it is an error of the job
-instead of a crash of the worker.
+A *parcel* has all that a worker needs for a job: the pickled work function and the addresses of its clients. The work
+function is pickled separately from the task, so that a worker unpickles it only once, and so that a failure to unpickle
+it is an error of the job instead of a crash of the worker.
 
-A turn carries only the name of its parcel. A worker that lacks the parcel says so, and a later turn brings it.
+A task normally carries only the name of its parcel. A worker that lacks the parcel reports that, and a later task
+brings it. A worker caches the work function and its clients between slices, and closes them after `IDLE_S` without a
+slice. Jobs with equal clients share them, so consecutive jobs of one call connect only once.
 
-A worker keeps the work function and its clients between turns, and closes them when no turn has come for a while. Jobs
-with equal clients share them, so the passes of one call connect only once.
+The first task of a job uses only `try_parcel`, `Sealed` and `ModuleSource`. Keep their names and modules, so that a
+worker with another version of pytikv gets far enough to report the mismatch.
 """
 
 from __future__ import annotations
@@ -60,12 +62,12 @@ _PROCESS: Final = uuid.uuid4().hex
 
 
 class Sealed(Generic[T]):
-    """An argument of a task. Its repr does not show the content, and an executor does not look inside."""
+    """Wraps an argument of a task, so that the executor neither logs nor traverses its content."""
 
     def __init__(self, content: T, context: CallContext | None = None) -> None:
         self.content = content
         self.context = context
-        # Dask merges tasks with equal arguments, but the same turn may have to run again.
+        # Dask merges tasks with equal arguments, but the same slice may have to run again.
         self._serial = uuid.uuid4().hex
 
     def __repr__(self) -> str:
@@ -73,27 +75,28 @@ class Sealed(Generic[T]):
 
 
 Parcel = Sealed[tuple[str, bytes, bytes, list[ModuleSource]]]
-"""A unique name for one call of a job, a pickle of its clients' addresses, one of its work function and
-`CallerRelease`, and the modules that the second pickle needs."""
+"""A unique name for one call of a job, the pickled addresses of its clients, the pickled work function with its
+`CallerRelease`, and the source of the modules that this second pickle needs.
+"""
 
 
 class Missing(NamedTuple):
-    """The result of a turn that has done nothing, because this process lacks the parcel."""
+    """The result of a task that did no work, because `process` lacks the parcel."""
 
     process: str
 
 
 class _NotOnShelf(Exception):
-    """A parcel came without its contents, and this process has not unpacked it."""
+    """A task had only the name of its parcel, and this process has not cached that parcel."""
 
 
 def emptied(parcel: Parcel) -> Parcel:
-    """Return a parcel that has only its name."""
+    """Return a copy of the parcel that has only its name."""
     return Sealed((parcel.content[0], b"", b"", []))
 
 
 def pack(executor: Executor, clients: Sequence[Any], work: object) -> Parcel:
-    """Return the parcel for the workers of an executor. Raises InvalidArgument for what cannot reach them."""
+    """Return the parcel for the workers of an executor. Raises InvalidArgument if something cannot be pickled."""
     addresses = [address_of(client) for client in clients]
     dumps = functools.partial(_dumps, _pickler(executor))
     try:
@@ -156,7 +159,7 @@ def _loads(pickled: bytes, sources: Sequence[ModuleSource] = ()) -> Any:
 
 
 class _Connections:
-    """The clients of this process, by the pickle of their addresses. The shelf's lock guards them."""
+    """The open clients of this process, keyed by their pickled addresses. The lock of `_ParcelCache` guards them."""
 
     def __init__(self) -> None:
         self._opened: dict[bytes, tuple[list[Any], contextlib.ExitStack]] = {}
@@ -179,7 +182,7 @@ class _Connections:
 
 
 class _Unpacked:
-    """The work function of a parcel and its clients, for the threads of this process."""
+    """An unpickled work function with its open clients, shared by the threads of this process."""
 
     def __init__(self, parcel: Parcel, connections: _Connections) -> None:
         _, addresses, pickled, sources = parcel.content
@@ -235,7 +238,7 @@ class _Shelf:
                 one.used_at = monotonic()
 
     def _watch(self, name: str, seconds: float) -> None:
-        # A timer is a thread, so one for each turn would cost more than sending the turn.
+        # A timer is a thread, so starting one for each slice would cost more than sending the slice.
         timer = self._unpacked[name].timer = threading.Timer(seconds, self._release_if_idle, [name])
         timer.daemon = True
         timer.start()
@@ -257,7 +260,7 @@ class _Shelf:
 
 
 _shelves: Final[dict[int, _Shelf]] = {}
-"""One shelf for each process id, because a forked child must not use the lock and the timers of its parent."""
+"""One cache for each process id, because a forked child must not use the lock and the timers of its parent."""
 
 
 def _shelf() -> _Shelf:
@@ -280,7 +283,7 @@ def try_parcel(parcel: Parcel) -> None:
 
 
 def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended | Missing:
-    """The task of a turn. Executors name their tasks after this function."""
+    """Run one slice in a worker process. Executors name their tasks after this function."""
 
     def run() -> Ended:
         with _shelf().use(parcel) as one:
@@ -297,7 +300,7 @@ def pytikv_turn(parcel: Parcel, order: Sealed[Order]) -> Ended | Missing:
 
 
 def run_turn(clients: Sequence[Any], work: Work, order: Order) -> Ended:
-    """Run a turn in this thread. An error is returned with the progress before it."""
+    """Run a slice in this thread. An error is returned, not raised, so that the progress before it is kept."""
     turn = Turn(order, clients, monotonic)
     worker = f"{_PROCESS}/{os.getpid()}/{threading.get_ident()}"
     try:
@@ -310,7 +313,10 @@ def run_turn(clients: Sequence[Any], work: Work, order: Order) -> Ended:
 
 
 def _sendable(error: BaseException) -> BaseException:
-    """Return the error, or a WorkerFailed if it cannot be pickled. A traceback of other code is kept as a note."""
+    """Prepare a worker's error for the caller: replace it by WorkerFailed if it cannot be pickled.
+
+    Pickling drops the traceback, so it is added as a note unless the error is one of pytikv's.
+    """
     where = "".join(traceback.format_tb(error.__traceback__))
     is_own = isinstance(error, TikvError)
     try:
@@ -358,11 +364,11 @@ IMPORT_LOG.start()
 
 
 class _Constants(NamedTuple):
-    """The digests of the parts of a value that a running program does not change."""
+    """Digests of what a running process cannot change in a global value: its immutable contents and its code."""
 
     immutable: bytes
     code: dict[str, set[bytes]]
-    """The value's class and the functions within it, by their names. They count in a mutable value too."""
+    """The digests of the value's class and of the functions that it contains, by name, even if the value is mutable."""
 
     @staticmethod
     def of(value: object, whole: ValueDigest, packages: Collection[str]) -> _Constants:
@@ -379,9 +385,10 @@ class _Constants(NamedTuple):
 
 
 class CallerRelease:
-    """The caller's tables and code.
+    """A fingerprint of the caller's pytikv version, tables and code, which a worker compares with its own.
 
-    `pickled` are all objects in the pickle of the work function, and `by_value` the modules whose code that contains.
+    `pickled` lists all objects in the pickle of the work function. `by_value` names the modules whose code the pickle
+    contains, and which therefore need no comparison.
     """
 
     def __init__(self, pickled: Sequence[Any], by_value: Collection[str] = ()) -> None:
@@ -409,7 +416,7 @@ class CallerRelease:
         """The modules that a worker must load before it can unpickle the job."""
 
     def require_same(self) -> list[str]:
-        """In a worker, raise InvalidArgument for a difference. Return the variables that have other values."""
+        """In a worker, raise InvalidArgument if its code differs. Return the names of the variables that differ."""
         # Pickles hold the fields of options and queries by position, and each minor version may move them.
         if _minor_version(self._pytikv_version) != _minor_version(__version__):
             raise InvalidArgument(_OTHER_PYTIKV.format(__version__, self._pytikv_version))
@@ -429,13 +436,16 @@ class CallerRelease:
         return list(map(str, differing))
 
     def _require_constants(self, differing: dict[GlobalName, ValueDigest]) -> None:
-        """Refuse other code or immutable constants, unless equal sources prove that their names are variables."""
+        """Raise InvalidArgument if the `differing` globals have other code or other immutable values.
+
+        If both processes imported the same sources, a global that differs is a variable, and is accepted.
+        """
         has_equal_sources = not self.edited_modules()
         for name, whole in differing.items():
             if has_equal_sources and name.module in self._versions:
                 continue
             own, wanted = _Constants.of(name.value, whole, self._packages), self._constants[name]
-            # After an upgrade under a running worker, a dict that differs is rather an old constant than a cache.
+            # If the package was upgraded while the worker ran, a differing dict is probably an outdated constant.
             is_outdated = IMPORT_LOG.is_reinstalled(name.module, file_of(name.module))
             has_other_constant = name not in self._variables and (is_outdated or own.immutable != wanted.immutable)
             if has_other_constant or own.has_other_code(wanted):
@@ -444,13 +454,14 @@ class CallerRelease:
     def edited_modules(self) -> list[str]:
         """In a worker, return the job's modules and their imports whose sources may differ from the caller's.
 
-        No digest shows all that an import does, such as a change of the environment.
+        Equal digests do not rule out a difference, because an import can have side effects such as changing the
+        environment.
         """
         versions = self._versions | self._unimported
         return [module for module, version in versions.items() if not has_version(module, version)]
 
     def warnings(self) -> list[str]:
-        """Like `require_same`, but return what the caller should log."""
+        """Like `require_same`, but return the warnings that the caller should log."""
         differing = self.require_same()
         texts = [(_OWN_RUN if source_of(name.partition(".")[0]) else _OWN_VALUE).format(name) for name in differing]
         if self._pytikv_version != __version__:
@@ -505,5 +516,5 @@ def _add_root(used: UsedGlobals, code: Any, by_value: Collection[str]) -> None:
 
 
 def _is_session_state(name: GlobalName) -> bool:
-    """Tell whether a name may be a variable of an interactive session, which has no source that could prove it."""
+    """Return True if a global may be a variable of an interactive session, which has no source file to compare."""
     return not file_of(name.module).endswith(".py") and (name.value is None or not isinstance(name.value, Hashable))
