@@ -148,7 +148,7 @@ FIXED: dict[str, dict[str, str]] = {
     "it measures time or patience, which the faults vary": {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
         "client.txn.retries": "_SPREAD _PAUSE_FACTOR _POLLS",
-        "jobs": "*_S LOST_COMMITS _TURNS_PER_SECOND",
+        "jobs": "*_S LOST_COMMITS _SLICES_PER_SECOND",
         "model": "*_S *_ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE _STORE_CALLS",
         "model.migrations.runner": "_REPAIRS",
         "model.upkeep.footprint": "_KEYS_BEFORE_LOOKUP",
@@ -176,7 +176,7 @@ FIXED: dict[str, dict[str, str]] = {
         "model.storage": "BATCH",
     },
     "the workload has no files, threads or worker processes": {
-        "jobs": "_LANES _FIRST_WIDTH*",
+        "jobs": "_MAX_CONCURRENCY _INITIAL_CONCURRENCY*",
         **dict.fromkeys(["model.export", "model.formats"], "*"),
         "model.transfer": "PIECE_ROWS _PIECE_BYTES CHUNK_BYTES MAX_STALE_LINES _WORK_PER_SEARCH _ROWS_PER_LOOK "
         "_STEP_KEY_BYTES STEP_ROWS _SAMPLE_KEYS _SAMPLE_STEPS _COMPARED_ROWS _CALLER_BYTES "

@@ -84,9 +84,9 @@ def test_a_backup_is_listed_limited_and_cancelled_in_its_folder(data, folder, mo
         one._poll_at = 0
         return admit(one)
 
-    source, seen, rates, admit = data.filled(raw=0), [], [], dispatch.Dispatch._admit
-    monkeypatch.setattr(dispatch.Dispatch, "_admit", poll_before_each_turn)
-    monkeypatch.setattr(dispatch.Budget, "limit", lambda budget, rate, now: rates.append(rate))
+    source, seen, rates, admit = data.filled(raw=0), [], [], dispatch.Dispatcher._admit
+    monkeypatch.setattr(dispatch.Dispatcher, "_admit", poll_before_each_turn)
+    monkeypatch.setattr(dispatch.TokenBucket, "limit", lambda budget, rate, now: rates.append(rate))
     with pytest.raises(JobCancelled, match="run it again to continue"):
         backup(source, folder, jobs=1, on_progress=steer)
     [status] = seen

@@ -42,7 +42,7 @@ def no_wait_for_raw_writes(monkeypatch):
 
 @pytest.fixture
 def short_turns(monkeypatch):
-    monkeypatch.setattr(engine, "TURN_S", 0)
+    monkeypatch.setattr(engine, "SLICE_S", 0)
 
 
 @pytest.fixture
@@ -200,8 +200,10 @@ def test_the_rate_limits_all_threads_together(data, folder, monkeypatch, operati
     if operation is restore:
         backup(source, folder)
     monkeypatch.setattr(parts, "PART_BYTES", 1 << 20)
-    monkeypatch.setattr(dispatch.Budget, "grant", lambda budget, now: budget._rate and int(budget._rate / 8))
-    monkeypatch.setattr(dispatch.Budget, "settle", lambda budget, allowance, units: allowance and paid.append(units))
+    monkeypatch.setattr(dispatch.TokenBucket, "grant", lambda budget, now: budget._rate and int(budget._rate / 8))
+    monkeypatch.setattr(
+        dispatch.TokenBucket, "settle", lambda budget, allowance, units: allowance and paid.append(units)
+    )
     ends = {backup: (source, folder), restore: (folder, data.new()), copy: (source, data.new())}[operation]
     report = operation(*ends, rate=800)
     assert sum(paid) == report.bytes
@@ -223,13 +225,13 @@ def test_a_restore_is_listed_limited_and_cancelled_and_then_continues(data, fold
 
     source, target, seen = data.filled(), data.new(), []
     size = backup(source, folder).bytes
-    admit = dispatch.Dispatch._admit
+    admit = dispatch.Dispatcher._admit
 
     def poll_before_each_turn(one):
         one._poll_at = 0
         return admit(one)
 
-    monkeypatch.setattr(dispatch.Dispatch, "_admit", poll_before_each_turn)
+    monkeypatch.setattr(dispatch.Dispatcher, "_admit", poll_before_each_turn)
     with pytikv.TransactionClient.connect(target) as db:
         with pytest.raises(JobCancelled, match="run it again to continue"):
             restore(folder, target, on_progress=steer)

@@ -175,7 +175,7 @@ def test_a_stored_backup_of_format_4_opens(data):
 @pytest.mark.parametrize("shares_memory", [True, False])
 def test_workers_fetch_a_file_once_for_all_its_turns(data, keyspaces, folder, monkeypatch, reads, shares_memory):
     monkeypatch.setattr(parts, "PART_BYTES", 1 << 20)
-    monkeypatch.setattr(engine, "TURN_S", 0)
+    monkeypatch.setattr(engine, "SLICE_S", 0)
     source, target = data.filled(raw=0), keyspaces()
     backup(source, folder)
     with ThreadPoolExecutor(2) as pool:

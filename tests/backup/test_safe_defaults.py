@@ -120,7 +120,7 @@ def test_workers_get_small_shares_of_a_log_that_is_read_once(data, keyspaces, fo
     readings, sizes, read_log, reduce_share = [], [], log_reader.Log.read, overlays.Share.__reduce__
     monkeypatch.setattr(log_reader.Log, "read", read)
     monkeypatch.setattr(overlays.Share, "__reduce__", reduce)
-    monkeypatch.setattr(engine, "TURN_S", 0)
+    monkeypatch.setattr(engine, "SLICE_S", 0)
     data.put(target, {b"in the way": b"1"})
     restore(folder, target, replace=True, executor=Pickling())
     assert data.txn(target) == latest

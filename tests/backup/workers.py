@@ -12,15 +12,15 @@ from concurrent.futures import ProcessPoolExecutor
 
 import pytikv.backup
 from pytikv.backup.format import parts
-from pytikv.jobs import turns
+from pytikv.jobs import slices
 
 
 def prepare(fuse=None):
     """Make parts small. The one worker that deletes the file `fuse` is killed before it reports its third step."""
     parts.PART_BYTES, parts.BLOCK_PAIRS, parts.STEP_PAIRS = 600, 16, 16
-    advance, steps = turns.Turn.advance, itertools.count()
+    advance, steps = slices.TimeSlice.advance, itertools.count()
 
-    def advance_or_die(turn, part, units, *results):
+    def advance_or_die(time_slice, part, units, *results):
         if units and fuse is not None and next(steps) >= 2:
             try:
                 os.remove(fuse)
@@ -28,9 +28,9 @@ def prepare(fuse=None):
                 pass
             else:
                 os.kill(os.getpid(), signal.SIGKILL)
-        advance(turn, part, units, *results)
+        advance(time_slice, part, units, *results)
 
-    turns.Turn.advance = advance_or_die
+    slices.TimeSlice.advance = advance_or_die
 
 
 def process_pool(fuse=None):

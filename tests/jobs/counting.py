@@ -7,9 +7,9 @@ import os
 from concurrent.futures import ProcessPoolExecutor
 
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
-from pytikv.jobs.cutting import Within, cut, refine
 from pytikv.jobs.engine import Job
 from pytikv.jobs.parts import Label
+from pytikv.jobs.splitting import Within, refine, split_by_region
 from pytikv.jobs.stored import StoreLedger, list_jobs
 
 SPANS = [(b"a", b"b"), (b"c", b"d")]
@@ -33,15 +33,15 @@ class Increment:
     fails_at: bytes = b""
     dies_at: bytes = b""
 
-    async def work(self, turn):
-        while not turn.is_over:
-            turn.advance(*await turn.db.run(self._step, turn))
+    async def work(self, time_slice):
+        while not time_slice.is_over:
+            time_slice.advance(*await time_slice.db.run(self._step, time_slice))
 
-    async def _step(self, txn, turn):
-        part = await turn.slot.read(txn)
+    async def _step(self, txn, time_slice):
+        part = await time_slice.checkpoint.read(txn)
         if part.is_done:
             return part, 0
-        size = min(self.batch, turn.allowance or self.batch)
+        size = min(self.batch, time_slice.allowance or self.batch)
         found = [pair for span in Within(SPANS, *part.rest) async for pair in txn.scan(*span, limit=size)][:size]
         for key, value in found:
             if key == self.fails_at:
@@ -50,13 +50,13 @@ class Increment:
                 os._exit(1)
             await txn.put(key, b"%d" % (int(value) + 1))
         part = part.moved(found[-1][0] if found else part.position, is_done=len(found) < size, rows=len(found))
-        await turn.slot.write(txn, part)
+        await time_slice.checkpoint.write(txn, part)
         return part, len(found)
 
 
 def job_of(db, work=None, identity="", **options):
     core = core_of(db)
-    plan, finer = functools.partial(cut, core, SPANS), lambda parts: refine(core, SPANS, parts, 5)
+    plan, finer = functools.partial(split_by_region, core, SPANS), lambda parts: refine(core, SPANS, parts, 5)
     return Job([core], StoreLedger(core, LABEL, identity), (work or Increment()).work, plan, refine=finer, **options)
 
 

@@ -9,12 +9,12 @@ import pytest
 import pytikv
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
 from pytikv.errors import ClientClosed, InvalidArgument, WrongType
-from pytikv.jobs import crews, worker
-from pytikv.jobs.cutting import cut
+from pytikv.jobs import pools, worker
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled, WorkerFailed
 from pytikv.jobs.ledgers import FileLedger, MemoryLedger
 from pytikv.jobs.parts import JobPart, totals
+from pytikv.jobs.splitting import split_by_region
 from pytikv.jobs.stored import cancel_job, limit_job
 from tests.jobs.counting import LABEL, SPANS, Increment, call, counters, fill, job_of, process_pool, run, stored_jobs
 from tests.support.executors import Elsewhere
@@ -74,7 +74,7 @@ def test_an_asyncio_client_lends_threads_a_blocking_one(served):
 @pytest.mark.long(on_tikv=True)
 def test_a_turn_that_runs_twice_repeats_no_step(served):
     fill(served)
-    run(served, executor=Elsewhere(times=2), turn_s=0)
+    run(served, executor=Elsewhere(times=2), slice_s=0)
     assert counters(served) == [1] * 60
 
 
@@ -175,14 +175,14 @@ def test_workers_have_the_options_of_the_client_and_tasks_show_none(served):
     executor = Elsewhere()
 
     class Checking(Increment):
-        async def work(self, turn):
-            assert (turn.db.config.timeout, turn.db.config.token_provider()) == (17, "hunter2")
-            await super().work(turn)
+        async def work(self, time_slice):
+            assert (time_slice.db.config.timeout, time_slice.db.config.token_provider()) == (17, "hunter2")
+            await super().work(time_slice)
 
     pytest.importorskip("cloudpickle")
     with pytikv.TransactionClient.connect(served, token_provider=secret_token) as db:
         run(db.with_options(timeout=17), Checking(), executor=executor)
-    assert set(executor.shown) == {"try_parcel(<pytikv job>,)", "pytikv_turn(<pytikv job>, <pytikv job>)"}
+    assert set(executor.shown) == {"try_parcel(<pytikv job>,)", "pytikv_slice(<pytikv job>, <pytikv job>)"}
 
 
 @pytest.mark.long
@@ -198,12 +198,12 @@ def test_a_job_continues_after_a_worker_process_has_died(served):
 
 @pytest.mark.parametrize("jobs", [1, 3])
 def test_a_blocking_work_continues_from_a_file(db, tmp_path, jobs):
-    def work(turn):
-        while not turn.is_over:
-            line = turn.part.counts.get("rows", 0)
-            with turn.clients[0].begin() as txn:
-                txn.put(f"{turn.part.name}{line}".encode(), b"")
-            turn.advance(turn.part.moved(None, is_done=line == 3, rows=1), 1, turn.part.name)
+    def work(time_slice):
+        while not time_slice.is_over:
+            line = time_slice.part.counts.get("rows", 0)
+            with time_slice.clients[0].begin() as txn:
+                txn.put(f"{time_slice.part.name}{line}".encode(), b"")
+            time_slice.advance(time_slice.part.moved(None, is_done=line == 3, rows=1), 1, time_slice.part.name)
 
     async def plan():
         return [JobPart(number, name=name) for number, name in enumerate("xyz")]
@@ -223,9 +223,9 @@ def test_a_blocking_work_continues_from_a_file(db, tmp_path, jobs):
 
 @pytest.mark.own_server("a real collection takes minutes")
 def test_all_parts_of_a_reading_job_see_one_timestamp_that_a_collection_spares(new_place, tmp_path):
-    async def work(turn):
-        values = [value async for _, value in turn.db.snapshot(turn.ts).scan(b"a", b"d")]
-        turn.advance(turn.part.moved(None, is_done=True, rows=sum(map(int, values)) + 1), 1)
+    async def work(time_slice):
+        values = [value async for _, value in time_slice.db.snapshot(time_slice.ts).scan(b"a", b"d")]
+        time_slice.advance(time_slice.part.moved(None, is_done=True, rows=sum(map(int, values)) + 1), 1)
 
     async def plan():
         return [JobPart(number, name=name) for number, name in enumerate("xyz")]
@@ -243,7 +243,7 @@ def test_all_parts_of_a_reading_job_see_one_timestamp_that_a_collection_spares(n
 
 
 def test_a_worker_shares_its_clients_among_jobs_and_closes_them_when_it_is_idle(served, monkeypatch):
-    shelf, parcels = worker._Shelf(), [worker.pack(Elsewhere(), [served], Increment().work) for _ in range(2)]
+    shelf, parcels = worker._ParcelCache(), [worker.pack(Elsewhere(), [served], Increment().work) for _ in range(2)]
     monkeypatch.setattr(worker, "IDLE_S", 0.01)
     with shelf.use(parcels[0]) as first:
         with shelf.use(parcels[1]) as second:
@@ -258,7 +258,7 @@ def test_a_worker_shares_its_clients_among_jobs_and_closes_them_when_it_is_idle(
 
 def test_a_job_without_parts_is_finished_at_once(db):
     core = core_of(db)
-    job = Job([core], MemoryLedger(LABEL), Increment().work, lambda: cut(core, SPANS[:0]), jobs=2)
+    job = Job([core], MemoryLedger(LABEL), Increment().work, lambda: split_by_region(core, SPANS[:0]), jobs=2)
     assert runtime_of(db).run(job.run()) == []
 
 
@@ -276,9 +276,9 @@ def test_the_tasks_of_a_broken_pool_are_left_to_it(db, monkeypatch):
             if not future.done():
                 future.set_exception(BrokenExecutor())
 
-    futures, stop = [], crews._Pool.stop
+    futures, stop = [], pools._Pool.stop
     fill(db)
-    monkeypatch.setattr(crews._Pool, "stop", stop_and_fail_the_rest)
+    monkeypatch.setattr(pools._Pool, "stop", stop_and_fail_the_rest)
     with Breaking() as pool, pytest.raises(WorkerFailed, match="has died"):
         run(db, executor=pool)
     assert not any(future.cancelled() for future in futures)

@@ -9,7 +9,7 @@ import pytikv
 from pytikv.backup import backup, copy, restore
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs import JobCancelled
-from pytikv.jobs.slots import RESERVED
+from pytikv.jobs.checkpoints import RESERVED
 from pytikv.jobs.stored import StoreLedger, cancel_job
 from pytikv.model import Progress, Table
 from tests.jobs.counting import call, stored_jobs

@@ -8,8 +8,8 @@ import pytest
 from pytikv.backup import backup, restore
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
-from pytikv.jobs import JobCancelled, WorkerFailed, crews, fence, worker
-from pytikv.jobs.slots import RESERVED
+from pytikv.jobs import JobCancelled, WorkerFailed, fence, pools, worker
+from pytikv.jobs.checkpoints import RESERVED
 from pytikv.jobs.stored import cancel_job
 from pytikv.model.bulk import load
 from pytikv.model.export import export
@@ -31,7 +31,7 @@ class Losing(Elsewhere):
         self.turns, self.error = [], error
 
     def submit(self, function, /, *args):
-        if function is not worker.pytikv_turn:
+        if function is not worker.pytikv_slice:
             (self.parcel,) = args
             return super().submit(function, *args)
         self.turns.append((self.parcel, args[1]))
@@ -59,7 +59,7 @@ def test_a_lost_task_writes_nothing_after_its_call_and_only_a_safe_repeat_is_adv
             calls[job]()
     assert caught.value.retryable == ("call again" in str(caught.value)) == (job != "unnamed")
     parcel, order = executor.turns[0]
-    worker.pytikv_turn(parcel, order)
+    worker.pytikv_slice(parcel, order)
     worker.release(parcel)
     assert (raised(served), len(stored_jobs(served))) == ([0] * ROWS, job != "unnamed")
 
@@ -80,7 +80,7 @@ def test_a_check_whose_call_has_ended_repairs_nothing(served, monkeypatch, name)
     with monkeypatch.context() as patch:
         # The task has taken its snapshot before the call ended.
         patch.setattr(AsyncTransactionClient, "snapshot", lambda db: snapshot_at(backend_of(db), before))
-        ended = worker.pytikv_turn(parcel, order)
+        ended = worker.pytikv_slice(parcel, order)
     worker.release(parcel)
     assert (type(ended.error), table.check(served).found) == (JobCancelled, ROWS)
 
@@ -93,7 +93,7 @@ class Repeating(Elsewhere):
         self.turns = []
 
     def submit(self, function, /, *args):
-        if function is worker.pytikv_turn:
+        if function is worker.pytikv_slice:
             self.turns.append(args[1])
         else:
             (self.parcel,) = args
@@ -103,12 +103,12 @@ class Repeating(Elsewhere):
 def test_a_task_that_runs_again_changes_no_count_and_spares_later_rows(served, monkeypatch):
     table, executor = orders(), Repeating()
     # A call that succeeds does not wait for tasks.
-    monkeypatch.setattr(crews._Pool, "_outwait", None)
+    monkeypatch.setattr(pools._Pool, "_outwait", None)
     progress = table.select().allow_scan().delete_in_steps(served, batch=30, executor=executor)
     assert (progress.changed, raised(served), stored_jobs(served)) == (ROWS, [], [])
     table.put_many(served, some_orders())
     for order in executor.turns:
-        worker.pytikv_turn(executor.parcel, order)
+        worker.pytikv_slice(executor.parcel, order)
     worker.release(executor.parcel)
     assert len(raised(served)) == ROWS
 
@@ -187,13 +187,13 @@ def test_the_lanes_of_a_backfill_read_unique_entries_at_the_same_time(place):
 def test_a_rate_does_not_send_the_files_of_a_restore_through_the_caller(served, new_place, tmp_path, monkeypatch):
     class Watching(Elsewhere):
         def submit(self, function, /, *args):
-            if function is worker.pytikv_turn:
+            if function is worker.pytikv_slice:
                 carried.extend(args[1].content.part.notes.get("fetched") or ())
             return super().submit(function, *args)
 
     monkeypatch.setattr("pytikv.backup.format.parts.BLOCK_PAIRS", 10)
     monkeypatch.setattr("pytikv.backup.format.parts.STEP_PAIRS", 10)
-    monkeypatch.setattr("pytikv.jobs.engine.TURN_S", 60)
+    monkeypatch.setattr("pytikv.jobs.engine.SLICE_S", 60)
     # At this rate, a turn of the usual length would end within the file.
     monkeypatch.setattr("pytikv.backup.store.passes._TURNS_FOR_A_FILE", 0.001)
     carried = []
@@ -246,7 +246,7 @@ def test_an_export_needs_no_right_to_write(filled, tmp_path, monkeypatch):
     async def refuse(*_, **__):
         raise PermissionError
 
-    monkeypatch.setattr("pytikv.jobs.slots.run_own", refuse)
+    monkeypatch.setattr("pytikv.jobs.checkpoints.run_own", refuse)
     assert export(filled, orders(), tmp_path / "out.jsonl").rows == ROWS
 
 

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.jobs import cutting
-from pytikv.jobs.cutting import Within, cut, parts_between, refine
+from pytikv.jobs import splitting
 from pytikv.jobs.parts import JobPart, units_left
+from pytikv.jobs.splitting import Within, parts_between, refine, split_by_region
 from pytikv.jobs.stored import limit_job, list_jobs
 from tests.jobs.counting import SPANS, call, fill, job_of
 from tests.support.two_clients import simulated
@@ -33,18 +33,18 @@ def test_each_region_with_keys_of_the_spans_gives_a_part(new_place):
     place = new_place("served v2", unsplit=True)
     place.split(b"b", b"bb", b"cc", b"x")
     with place.connect() as db:
-        parts = call(db, cut, [(b"a", b"aa"), (b"ab", b"b"), (b"c", b"d"), (b"e", b"")])
+        parts = call(db, split_by_region, [(b"a", b"aa"), (b"ab", b"b"), (b"c", b"d"), (b"e", b"")])
     assert [(part.start, part.end) for part in parts] == [(b"a", b"c"), (b"c", b"cc"), (b"cc", b"x"), (b"x", b"")]
 
 
 def test_too_many_regions_are_joined(monkeypatch):
-    monkeypatch.setattr(cutting, "MAX_PARTS", 3)
+    monkeypatch.setattr(splitting, "MAX_PARTS", 3)
     assert [(part.start, part.end) for part in parts_between(LETTERS)] == [(b"a", b"d"), (b"d", b"g"), (b"g", b"h")]
 
 
 @pytest.mark.parametrize("least", [1, 4, 25, 100])
 def test_refined_parts_cover_the_rest_and_know_their_sizes(db, monkeypatch, least):
-    monkeypatch.setattr(cutting, "_FINE_PARTS", 16)
+    monkeypatch.setattr(splitting, "_FINE_PARTS", 16)
     keys = fill(db)
     begun = JobPart(0, b"a", b"d", position=keys[9], counts={"rows": 10})
     parts = call(db, refine, SPANS, [begun], least)
@@ -56,7 +56,7 @@ def test_refined_parts_cover_the_rest_and_know_their_sizes(db, monkeypatch, leas
 
 @pytest.mark.parametrize("count", [33, 64, 1000])
 def test_a_long_list_of_spans_is_refined_without_a_scan(db, monkeypatch, count):
-    monkeypatch.setattr(cutting.ParallelReads, "scan", None)
+    monkeypatch.setattr(splitting.ParallelReads, "scan", None)
     spans = [(b"k%04d" % at, b"k%04d\0" % at) for at in range(count)]
     parts = call(db, refine, spans, [JobPart(0, b"k", b"l")], 256)
     assert 16 < len(parts) <= 32

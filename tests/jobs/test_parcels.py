@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.calls.current import current_context, current_deadline
-from pytikv.jobs import crews, worker
+from pytikv.jobs import pools, worker
 from tests.jobs.counting import Increment, counters, fill, process_pool, run
 from tests.support.executors import Elsewhere
 
@@ -26,9 +26,9 @@ class Processes(Elsewhere):
 
     def __init__(self, monkeypatch, count, seed=0):
         super().__init__()
-        self.rng, self.shelves, self.at = random.Random(seed), [worker._Shelf() for _ in range(count)], 0
+        self.rng, self.shelves, self.at = random.Random(seed), [worker._ParcelCache() for _ in range(count)], 0
         self.deliveries = []
-        monkeypatch.setattr(worker, "_shelf", lambda: self.shelves[self.at])
+        monkeypatch.setattr(worker, "_parcel_cache", lambda: self.shelves[self.at])
         monkeypatch.setattr(worker, "release", lambda parcel: [one.release(parcel.content[0]) for one in self.shelves])
 
     def submit(self, function, /, parcel, *args):
@@ -47,7 +47,7 @@ class Processes(Elsewhere):
 @pytest.mark.parametrize("count", [2, 1, 3, 5])
 def test_the_parcel_travels_once_to_each_process(served, monkeypatch, count):
     executor = Processes(monkeypatch, count, seed=count)
-    run(served, Increment(batch=2), executor=executor, turn_s=0)
+    run(served, Increment(batch=2), executor=executor, slice_s=0)
     assert counters(served) == [1] * 60
     assert len(executor.shown) > 30
     assert sorted(executor.deliveries) == list(range(count))
@@ -61,7 +61,7 @@ class LongTurn(Processes):
         self.held, self.outcome, self.idle_turns = Future(), None, 0
 
     def submit(self, function, /, parcel, *args):
-        is_long = function is worker.pytikv_turn and parcel.content[2] and self.outcome is None
+        is_long = function is worker.pytikv_slice and parcel.content[2] and self.outcome is None
         self.at = 0 if is_long or function is worker.try_parcel or self.held.done() else 1
         future = self.run(function, parcel, *args)
         if is_long:
@@ -75,7 +75,7 @@ class LongTurn(Processes):
 
 
 def test_a_process_does_not_stay_idle_while_another_works_with_its_parcel(served, monkeypatch):
-    monkeypatch.setattr(crews, "_DELIVERY_S", 0.001)
+    monkeypatch.setattr(pools, "_DELIVERY_S", 0.001)
     executor = LongTurn(monkeypatch)
     run(served, executor=executor)
     assert counters(served) == [1] * 60
@@ -84,10 +84,10 @@ def test_a_process_does_not_stay_idle_while_another_works_with_its_parcel(served
 
 @dataclasses.dataclass
 class Nightly(Increment):
-    async def work(self, turn):
+    async def work(self, time_slice):
         whose = current_context()
         assert (whose.resource_group, whose.priority, current_deadline()) == ("nightly", "low", None)
-        await super().work(turn)
+        await super().work(time_slice)
 
 
 @pytest.mark.long
@@ -100,7 +100,7 @@ def test_real_processes_get_the_context_and_few_parcels(served, monkeypatch):
             return submit(function, parcel, *args)
 
         monkeypatch.setattr(pool, "submit", noting)
-        run(served, Nightly(batch=1), executor=pool, turn_s=0)
+        run(served, Nightly(batch=1), executor=pool, slice_s=0)
     assert counters(served) == [1] * 60
     assert sum(is_whole) < len(is_whole) / 3
 

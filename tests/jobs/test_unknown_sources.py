@@ -9,7 +9,7 @@ import pytest
 import pytikv
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.import_log import IMPORT_LOG
-from pytikv.jobs.worker import CallerRelease
+from pytikv.jobs.releases import CallerRelease
 from tests.jobs.orders import Order, orders
 
 CALLS_X = "\ndef change(row): return X()"

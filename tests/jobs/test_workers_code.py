@@ -14,8 +14,8 @@ import pytest
 
 from pytikv.errors import InvalidArgument
 from pytikv.introspection.import_log import IMPORT_LOG, ImportLog
+from pytikv.jobs.releases import CallerRelease
 from pytikv.jobs.source_modules import ModuleSource
-from pytikv.jobs.worker import CallerRelease
 from tests.jobs.order_jobs import backfill, filled, place, raise_by_files, served
 from tests.jobs.orders import ROWS
 from tests.support.executors import Elsewhere

@@ -13,28 +13,28 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from pytikv.client.resilience.admission import gather_parts
-from pytikv.jobs.crews import Crew
 from pytikv.jobs.ledgers import Ledger, State
 from pytikv.jobs.parts import JobPart
-from pytikv.jobs.turns import Order
+from pytikv.jobs.pools import WorkerPool
+from pytikv.jobs.slices import SliceRequest
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
 
 POLL_EVERY_S: Final = 1.0
-_TURNS_PER_SECOND: Final = 8
+_SLICES_PER_SECOND: Final = 8
 """Under a rate limit, each second's units are spread over this many slices, so that the load is even."""
 
 
-class Budget:
+class TokenBucket:
     """Enforces the rate limit of a whole job.
 
     A slice is charged its allowance of units when it begins. When it ends, the charge is corrected to the units that it
     has used. The allowance is raised to `least_units`, but not beyond what the rate permits in `slice_s` seconds.
     """
 
-    def __init__(self, rate: float | None, now: float, least_units: int = 0, turn_s: float = 0) -> None:
+    def __init__(self, rate: float | None, now: float, least_units: int = 0, slice_s: float = 0) -> None:
         self._least_units = least_units
-        self._turn_s = turn_s
+        self._slice_s = slice_s
         self._rate = rate
         self.free_at = now
         """The time at which the next slice may begin."""
@@ -49,7 +49,9 @@ class Budget:
         """Charge a slice that begins now, and return its allowance of units. Return None if there is no rate limit."""
         if self._rate is None:
             return None
-        allowance = max(1, int(self._rate / _TURNS_PER_SECOND), int(min(self._least_units, self._rate * self._turn_s)))
+        allowance = max(
+            1, int(self._rate / _SLICES_PER_SECOND), int(min(self._least_units, self._rate * self._slice_s))
+        )
         self.free_at = max(self.free_at, now) + allowance / self._rate
         return allowance
 
@@ -59,7 +61,7 @@ class Budget:
             self.free_at += (units - allowance) / self._rate
 
 
-class Tally:
+class CallProgress:
     """The progress of a job, as seen by the current call.
 
     Attributes:
@@ -99,7 +101,7 @@ class Tally:
         return None
 
 
-class Dispatch:
+class Dispatcher:
     """Runs the parts in the lowest unfinished stage of a job.
 
     After each progress report it updates `tally`, and then calls `on_step` with the results of the reported steps.
@@ -108,35 +110,35 @@ class Dispatch:
     def __init__(
         self,
         rt: Runtime,
-        crew: Crew,
+        pool: WorkerPool,
         ledger: Ledger,
         state: State,
-        tally: Tally,
-        turn_s: float,
+        tally: CallProgress,
+        slice_s: float,
         on_step: Callable[[Sequence[Any]], None],
         least_units: int = 0,
     ) -> None:
         self._rt = rt
-        self._crew = crew
+        self._pool = pool
         self._ledger = ledger
         self._record = state.record
         self._tally = tally
-        self._turn_s = turn_s
+        self._slice_s = slice_s
         self._on_step = on_step
         unfinished = [part for part in state.parts if not part.is_done]
         stage = min((part.stage for part in unfinished), default=0)
         self._waiting = sorted((part.start, part.number) for part in unfinished if part.stage == stage)
         self._running = 0
-        self._budget = Budget(state.record.rate, rt.now(), least_units, turn_s)
+        self._bucket = TokenBucket(state.record.rate, rt.now(), least_units, slice_s)
         self._poll_at = rt.now() + POLL_EVERY_S
         self._failure: BaseException | None = None
-        self._last_in_line: SharedFuture[None] | None = None
+        self._queue_tail: SharedFuture[None] | None = None
         self._changed = SharedFuture[None]()
         tally.begin(state.parts, stage)
 
     async def run(self) -> None:
         """Return when all parts are done, or raise the first error."""
-        lanes = min(self._crew.lanes, len(self._waiting))
+        lanes = min(self._pool.max_concurrency, len(self._waiting))
         if lanes <= 1:
             await self._work()
             return
@@ -153,15 +155,15 @@ class Dispatch:
             await self._work()
         except (Exception, KeyboardInterrupt, SystemExit) as error:
             self._failure = self._failure or error
-            self._crew.stop()
+            self._pool.stop()
             self._wake()
 
     async def _work(self) -> None:
-        while (order := await self._next_order()) is not None:
-            units = await self._crew.run(order, self._report)
+        while (request := await self._next_request()) is not None:
+            units = await self._pool.run(request, self._report)
             self._running -= 1
-            self._budget.settle(order.allowance, units)
-            part = self._tally.parts[order.part.number]
+            self._bucket.settle(request.allowance, units)
+            part = self._tally.parts[request.part.number]
             if not part.is_done:
                 heapq.heappush(self._waiting, (part.start, part.number))
             self._wake()
@@ -179,10 +181,10 @@ class Dispatch:
         changed, self._changed = self._changed, SharedFuture[None]()
         changed.set_result(None)
 
-    async def _next_order(self) -> Order | None:
+    async def _next_request(self) -> SliceRequest | None:
         """Return the next slice for a lane. Lanes wait in a queue, so that an event wakes only the first."""
-        ahead = self._last_in_line
-        self._last_in_line = own = SharedFuture[None]()
+        ahead = self._queue_tail
+        self._queue_tail = own = SharedFuture[None]()
         try:
             if ahead is not None:
                 await self._rt.wait(ahead, None)  # the first lane has a deadline
@@ -190,32 +192,34 @@ class Dispatch:
         finally:
             own.set_result(None)
 
-    async def _admit(self) -> Order | None:
+    async def _admit(self) -> SliceRequest | None:
         """Wait until the next slice may begin, and return its request.
 
         None ends the lane: the job has failed, or every unfinished part is running in another lane.
         """
         while self._failure is None and self._waiting:
             now = self._rt.now()
-            has_room = self._running < self._crew.width
+            has_room = self._running < self._pool.concurrency
             if now >= self._poll_at:
                 await self._poll()
-            elif has_room and now >= self._budget.free_at:
+            elif has_room and now >= self._bucket.free_at:
                 _, number = heapq.heappop(self._waiting)
                 self._running += 1
-                part, slot = self._tally.parts[number], self._ledger.slot(number)
-                record, allowance = self._record, self._budget.grant(now)
-                return Order(part, slot, record.ts, allowance, self._turn_s, record.rate, self._ledger.fence)
+                part, checkpoint = self._tally.parts[number], self._ledger.checkpoint(number)
+                record, allowance = self._record, self._bucket.grant(now)
+                return SliceRequest(
+                    part, checkpoint, record.ts, allowance, self._slice_s, record.rate, self._ledger.fence
+                )
             else:
-                wake_at = min(self._budget.free_at, self._poll_at) if has_room else self._poll_at
+                wake_at = min(self._bucket.free_at, self._poll_at) if has_room else self._poll_at
                 with contextlib.suppress(TimeoutError):
                     await self._rt.wait(self._changed, wake_at)
         return None
 
     async def _poll(self) -> None:
-        async with self._crew.gate.shared():
+        async with self._pool.gate.shared():
             record = await self._ledger.poll(self._record)
         if record.rate != self._record.rate:
-            self._budget.limit(record.rate, self._rt.now())
+            self._bucket.limit(record.rate, self._rt.now())
         self._record = record
         self._poll_at = self._rt.now() + POLL_EVERY_S

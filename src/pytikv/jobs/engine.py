@@ -14,17 +14,17 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier, new_owner
 from pytikv.jobs.arguments import MAX_JOBS, check_executor, check_rate
-from pytikv.jobs.crews import Crew, hired
-from pytikv.jobs.dispatch import Dispatch, Tally
+from pytikv.jobs.dispatch import CallProgress, Dispatcher
 from pytikv.jobs.errors import JobCancelled, JobFinished, WorkerFailed
-from pytikv.jobs.ledgers import Ledger, MemoryLedger, State, terms_of
+from pytikv.jobs.ledgers import Ledger, MemoryLedger, State, new_record
 from pytikv.jobs.parts import JobPart, Record
+from pytikv.jobs.pools import WorkerPool, open_pool
+from pytikv.jobs.slices import Work
 from pytikv.jobs.stored_kinds import CallLedger
-from pytikv.jobs.turns import Work
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 
-TURN_S: Final = 1.0
+SLICE_S: Final = 1.0
 _NOT_REPEATABLE: Final = (
     "The job has no name, so another call would start at the first row and change some rows twice, unless its "
     "conditions or its function leave out the rows that are done"
@@ -82,11 +82,11 @@ class Job:
     notes: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     writes: bool = True
     checks_at_end: bool = True
-    turn_s: float = TURN_S
+    slice_s: float = SLICE_S
     least_units: int = 0
-    on_progress: Callable[[Tally], object] | None = None
+    on_progress: Callable[[CallProgress], object] | None = None
     on_result: Callable[[Any], object] | None = None
-    tally: Tally = dataclasses.field(default_factory=Tally, init=False)
+    tally: CallProgress = dataclasses.field(default_factory=CallProgress, init=False)
     record: Record = dataclasses.field(init=False)
     is_continued: bool = dataclasses.field(default=False, init=False)
 
@@ -94,7 +94,7 @@ class Job:
         check_executor(self.executor)
         check_count("jobs", self.jobs, low=1, high=MAX_JOBS)
         check_rate(self.rate, self.ledger.label.unit)
-        self.record = terms_of(self.ledger)._replace(ts=self.ts, notes=self.notes, barrier=new_owner(self.ts))
+        self.record = new_record(self.ledger)._replace(ts=self.ts, notes=self.notes, barrier=new_owner(self.ts))
 
     async def run(self) -> list[JobPart] | None:
         """Run the job on the runtime of its first client. Return its parts, or None if another caller has finished it.
@@ -141,14 +141,16 @@ class Job:
     async def _run_and_close(self, rt: Runtime) -> list[JobPart]:
         found = await self.ledger.load()
         if found is not None:
-            self.record = found.record._replace(life=self.record.life, options=self.record.options)
+            self.record = found.record._replace(generation=self.record.generation, options=self.record.options)
             self.is_continued = True
         async with contextlib.AsyncExitStack() as stack:
             barrier = await self._hold_barrier(stack)
             reports = self.on_progress is not None
-            crew = hired(rt, self.clients, self.work, self.executor, self.jobs, writes=self.writes, reports=reports)
-            async with crew as hands:
-                parts = await self._do_parts(rt, hands, await self._begin(found))
+            opened = open_pool(
+                rt, self.clients, self.work, self.executor, self.jobs, writes=self.writes, reports=reports
+            )
+            async with opened as pool:
+                parts = await self._do_parts(rt, pool, await self._begin(found))
             if barrier is not None:
                 await barrier.check()
             if self.checks_at_end and self.ledger.fence.scope is not None:
@@ -178,9 +180,11 @@ class Job:
         self.record = state.record
         return state
 
-    async def _do_parts(self, rt: Runtime, crew: Crew, state: State) -> list[JobPart]:
+    async def _do_parts(self, rt: Runtime, pool: WorkerPool, state: State) -> list[JobPart]:
         while True:
-            await Dispatch(rt, crew, self.ledger, state, self.tally, self.turn_s, self._report, self.least_units).run()
+            await Dispatcher(
+                rt, pool, self.ledger, state, self.tally, self.slice_s, self._report, self.least_units
+            ).run()
             parts = await self.ledger.confirm(self.tally.parts)
             if all(part.is_done for part in parts):
                 return parts

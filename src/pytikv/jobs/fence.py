@@ -9,22 +9,21 @@ A check allows commits for `LEASE_S`, as measured by PD's timestamps, so a suspe
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
 from pytikv.client.resilience.admission import gather_parts
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import Reader, backend_of, conditions_of, snapshot_at
-from pytikv.client.txn.reads.restores import TABLE_NOTE_PREFIX, encode_record, restore_state
+from pytikv.client.txn.for_tables.access import backend_of, conditions_of, snapshot_at
+from pytikv.client.txn.reads.restores import restore_state
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.errors import TransactionAborted
-from pytikv.jobs.continuing import changed_life
 from pytikv.jobs.errors import JobCancelled
-from pytikv.jobs.parts import Life
-from pytikv.jobs.slots import Directory, change, decode
+from pytikv.jobs.parts import Generation
+from pytikv.jobs.resuming import describe_new_generation
+from pytikv.jobs.table_notes import TableNote, change_note, read_note
 from pytikv.types import Timestamp
 
 LEASE_S = 2.0
@@ -55,7 +54,7 @@ class Fence(NamedTuple):
     """
 
     scope: Scope | None = None
-    life: Life | None = None
+    generation: Generation | None = None
     call: str = ""
 
     async def check(self, backend: TxnBackend, ts: int | None = None) -> Fence:
@@ -80,10 +79,12 @@ class Fence(NamedTuple):
             raise RestoreUnfinished(f"table {table!r} is incomplete, because of {unfinished}: finish that first")
         if self.call in note.revoked:
             raise JobCancelled("the call that started this task has ended")
-        life = (self.life or Life())._replace(restored=restored, emptied=note.emptied if has_files else 0)
-        if reason := changed_life(self.life, life):
+        generation = (self.generation or Generation())._replace(
+            restored=restored, emptied=note.emptied if has_files else 0
+        )
+        if reason := describe_new_generation(self.generation, generation):
             raise JobCancelled(f"the job on table {table!r} has stopped, because {reason} while it ran")
-        return self._replace(life=life)
+        return self._replace(generation=generation)
 
     def relying_on(self, related: Iterable[Scope]) -> Fence:
         """Return a copy of the fence that also requires the `related` tables to be complete."""
@@ -105,13 +106,13 @@ NO_FENCE: Final = Fence()
 async def read_fence(db: AsyncTransactionClient, scope: Scope, ts: int | None = None) -> Fence:
     """Return a fence for the table's generation at `ts`, or now if that is None. Raises RestoreUnfinished."""
     fence = await Fence(scope).check(backend_of(db), ts)
-    assert fence.life is not None
+    assert fence.generation is not None
     if not scope.has_files:
         return fence
-    return fence._replace(life=fence.life._replace(store=f"{db.cluster_id}/{db.config.keyspace or ''}"))
+    return fence._replace(generation=fence.generation._replace(store=f"{db.cluster_id}/{db.config.keyspace or ''}"))
 
 
-async def begin_new_life(db: AsyncTransactionClient, table: str) -> None:
+async def begin_new_generation(db: AsyncTransactionClient, table: str) -> None:
     """Record that a table is being truncated or dropped, which stops its loads and exports."""
     await change_note(db, table, lambda note, ts: note._replace(emptied=ts))
 
@@ -154,66 +155,3 @@ class FenceLease:
 
     def end_commit(self) -> None:
         """Do nothing, because a lease holds no resource."""
-
-
-# --- table notes ------------------------------------------------------------------------------------------------------
-# What a store remembers about the jobs of a table. A note outlasts its table, and backups and scans leave it out.
-
-
-class TableNote(NamedTuple):
-    """The state that all jobs of one table share.
-
-    Attributes:
-        emptied: The timestamp at which a truncation or a drop last began or ended, or 0.
-        revoked: The ids of the latest calls that ended while workers still had their tasks.
-        directory: `head` and `base` of the table's `Directory` in hex, once a job with `once=True` has used it.
-        swept: The position of the last sweep for expired rows, if that sweep deleted nothing.
-    """
-
-    emptied: int = 0
-    revoked: Sequence[str] = ()
-    directory: Sequence[str] = ()
-    swept: Sequence[Any] = ()
-
-
-def _from_json(held: Mapping[str, Any]) -> TableNote:
-    return TableNote(**{name: held[name] for name in TableNote._fields if name in held})
-
-
-def _decode(key: bytes, value: bytes | None) -> TableNote:
-    return TableNote() if value is None else decode(key, value, _from_json)
-
-
-async def read_note(txn: Reader, table: str) -> TableNote:
-    """Return the note of a table, given its `Label.table`. A table without a note gets an empty one."""
-    key = TABLE_NOTE_PREFIX + table.encode()
-    return _decode(key, await txn.get(key))
-
-
-async def change_note(db: AsyncTransactionClient, table: str, edit: Callable[[TableNote, int], TableNote]) -> None:
-    """Replace a table's note by `edit(note, timestamp)`. Retries may call `edit` several times."""
-    key = TABLE_NOTE_PREFIX + table.encode()
-
-    async def write(txn: AsyncTransaction) -> None:
-        note = edit(_decode(key, await txn.get_for_update(key)), int(txn.start_ts))
-        # The value has the form of an empty restore record, which pytikv versions without notes ignore.
-        await txn.put(key, json.dumps({**json.loads(encode_record("job", [], 0)), "job": note._asdict()}).encode())
-
-    await change(db, write)
-
-
-async def note_directory(db: AsyncTransactionClient, directory: Directory) -> None:
-    """Register the directory of a table's `once=True` jobs, so that `noted_directories` finds it."""
-    place = [directory.head.hex(), directory.base.hex()]
-    if (await read_note(await db.snapshot(), directory.table)).directory != place:
-        await change_note(db, directory.table, lambda note, _: note._replace(directory=place))
-
-
-async def noted_directories(txn: Reader) -> list[Directory]:
-    """Return all directories that `note_directory` has registered."""
-    found = []
-    async for key, value in txn.scan_prefix(TABLE_NOTE_PREFIX):
-        if place := _decode(key, value).directory:
-            head, base = map(bytes.fromhex, place)
-            found.append(Directory(head, base, key.removeprefix(TABLE_NOTE_PREFIX).decode()))
-    return found

@@ -9,10 +9,10 @@ from typing import Final, NamedTuple, Protocol
 
 from pytikv._support.atomic_files import replace_atomically
 from pytikv.errors import InvalidArgument
-from pytikv.jobs.continuing import Restart, reason_to_restart
+from pytikv.jobs.checkpoints import Checkpoint
 from pytikv.jobs.fence import NO_FENCE, Fence
 from pytikv.jobs.parts import JobPart, Label, Record
-from pytikv.jobs.slots import Slot
+from pytikv.jobs.resuming import Restart, reason_to_restart
 
 FORMAT: Final = 1
 """The format version of progress files. Those of pytikv 0.4 have no version."""
@@ -48,7 +48,7 @@ class Ledger(Protocol):
         """
         ...
 
-    def slot(self, number: int) -> Slot | None:
+    def checkpoint(self, number: int) -> Checkpoint | None:
         """Return the checkpoint that the steps of a part write, or None if the ledger saves progress in `note`."""
         ...
 
@@ -73,9 +73,9 @@ class Ledger(Protocol):
         ...
 
 
-def terms_of(ledger: Ledger) -> Record:
+def new_record(ledger: Ledger) -> Record:
     """Return the record of a new job with this ledger's label, identity, generation and options."""
-    return Record(ledger.label, ledger.identity, life=ledger.fence.life, options=ledger.options)
+    return Record(ledger.label, ledger.identity, generation=ledger.fence.generation, options=ledger.options)
 
 
 class MemoryLedger:
@@ -95,7 +95,7 @@ class MemoryLedger:
     async def begin(self, state: State, found: State | None) -> State:
         return state
 
-    def slot(self, number: int) -> Slot | None:
+    def checkpoint(self, number: int) -> Checkpoint | None:
         return None
 
     def note(self, part: JobPart) -> None:
@@ -160,7 +160,7 @@ class FileLedger(MemoryLedger):
 
     def _reason_to_restart(self, record: Record, restart: Restart) -> str:
         what = f"{self._path} belongs to an unfinished {record.label.kind} of {record.label.subject}"
-        return reason_to_restart(record, terms_of(self), restart, what)
+        return reason_to_restart(record, new_record(self), restart, what)
 
     async def begin(self, state: State, found: State | None) -> State:
         self.write(state)

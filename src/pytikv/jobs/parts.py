@@ -80,7 +80,7 @@ class Label(NamedTuple):
     table: str = ""
 
 
-class Life(NamedTuple):
+class Generation(NamedTuple):
     """Identifies a table's contents between two restores or truncations; see `fence`.
 
     Attributes:
@@ -124,7 +124,7 @@ class Record(NamedTuple):
     resumed_ts: int = 0
     resumed_units: int = 0
     is_finished: bool = False
-    life: Life | None = None
+    generation: Generation | None = None
     options: Mapping[str, str] | None = None
     barrier: str = ""
 
@@ -136,16 +136,18 @@ class Record(NamedTuple):
         return "finished" if self.is_finished else "unfinished"
 
     def to_json(self) -> dict[str, Any]:
-        """Return the record as a JSON object."""
-        return {**self._asdict(), "label": self.label._asdict(), "life": self.life and self.life._asdict()}
+        """Return the record as a JSON object, in which the generation is called "life"."""
+        members = {**self._asdict(), "label": self.label._asdict()}
+        generation = members.pop("generation")
+        return {**members, "life": generation and generation._asdict()}
 
     @staticmethod
     def from_json(held: Mapping[str, Any]) -> Record:
         """Parse the result of `to_json`. Members that later versions have added are ignored."""
         known = {name: held[name] for name in Record._fields if name in held}
         known["label"] = Label(**{name: held["label"][name] for name in Label._fields})
-        if known.get("life") is not None:
-            known["life"] = Life(**{name: held["life"][name] for name in Life._fields})
+        if held.get("life") is not None:
+            known["generation"] = Generation(**{name: held["life"][name] for name in Generation._fields})
         return Record(**known)
 
 

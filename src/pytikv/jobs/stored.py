@@ -20,12 +20,13 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError
 from pytikv.jobs.arguments import check_rate
-from pytikv.jobs.continuing import Restart, reason_to_restart
-from pytikv.jobs.fence import NO_FENCE, Fence, noted_directories
-from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
+from pytikv.jobs.checkpoints import LOST_COMMITS, RESERVED, Checkpoint, Directory, change, encode
+from pytikv.jobs.fence import NO_FENCE, Fence
+from pytikv.jobs.ledgers import MemoryLedger, State, new_record
 from pytikv.jobs.parts import JobPart, Label, Record, totals
-from pytikv.jobs.slots import LOST_COMMITS, RESERVED, Directory, Slot, change, encode
+from pytikv.jobs.resuming import Restart, reason_to_restart
 from pytikv.jobs.status import JobStatus, status_of
+from pytikv.jobs.table_notes import noted_directories
 
 MOVED: Final = "moved to its table"
 """The identity of the record that stays in `RESERVED` when an existing job is called with `once=True`. That record
@@ -73,7 +74,7 @@ class StoreLedger(MemoryLedger):
             "only the same call on the same data continues it. Choose another name, or give the job up with "
             f"`pytikv jobs cancel {label.name}`. Either way, the next call also works on the rows that are done"
         )
-        self._restart = restart or Restart(advice, in_new_life=False, with_other_identity=False)
+        self._restart = restart or Restart(advice, in_new_generation=False, with_other_identity=False)
         self._db = db
         self._directory = RESERVED
         self._run = 0
@@ -91,7 +92,7 @@ class StoreLedger(MemoryLedger):
         if record.is_cancelled:
             self.discarded = record, record.notes.get("cause", "it was cancelled")
             return False
-        reason = reason_to_restart(record, terms_of(self), self._restart, f"job {self.label.name!r} is unfinished")
+        reason = reason_to_restart(record, new_record(self), self._restart, f"job {self.label.name!r} is unfinished")
         if reason and self.discarded is None:
             logger.warning("job %r starts again, because %s", self.label.name, reason)
             self.discarded = record, reason
@@ -110,11 +111,11 @@ class StoreLedger(MemoryLedger):
         if found is not None:
             stored = directory.still_running(stored, name, found.record.run)
         if stored is not None and self._continues(stored):
-            record = stored._replace(rate=state.record.rate, life=self.fence.life, options=self.options)
+            record = stored._replace(rate=state.record.rate, generation=self.fence.generation, options=self.options)
             parts = await directory.read_parts(snapshot_at(backend_of(txn), None), stored.run)
             # `refine` has split the parts. Store the split only if no other caller has split them first.
             if found is not None and len(found.parts) == len(parts) < len(state.parts):
-                parts = await self._recut(txn, stored.run, found.parts, state.parts) or parts
+                parts = await self._store_split(txn, stored.run, found.parts, state.parts) or parts
         else:
             if stored is not None:
                 await _delete_parts(txn, directory, stored.run)
@@ -126,22 +127,24 @@ class StoreLedger(MemoryLedger):
 
     async def _write_parts(self, txn: AsyncTransaction, run: int, parts: list[JobPart]) -> None:
         name, directory = self.label.name, self._directory
-        await write_all(txn, {Slot(name, run, one.number, directory).key: directory.encode_part(one) for one in parts})
+        await write_all(
+            txn, {Checkpoint(name, run, one.number, directory).key: directory.encode_part(one) for one in parts}
+        )
 
-    async def _recut(
+    async def _store_split(
         self, txn: AsyncTransaction, run: int, old: list[JobPart], new: list[JobPart]
     ) -> list[JobPart] | None:
         """Store and return the `new`, finer parts. Return None if a worker has advanced an `old` part meanwhile."""
         changed = [part for part in new if part.number >= len(old) or part != old[part.number]]
-        slots = {part.number: Slot(self.label.name, run, part.number, self._directory) for part in changed}
-        for number, slot in slots.items():
-            if number < len(old) and await slot.read(txn) != old[number]:
+        checkpoints = {part.number: Checkpoint(self.label.name, run, part.number, self._directory) for part in changed}
+        for number, checkpoint in checkpoints.items():
+            if number < len(old) and await checkpoint.read(txn) != old[number]:
                 return None
         await self._write_parts(txn, run, changed)
         return new
 
-    def slot(self, number: int) -> Slot:
-        return Slot(self.label.name, self._run, number, self._directory)
+    def checkpoint(self, number: int) -> Checkpoint:
+        return Checkpoint(self.label.name, self._run, number, self._directory)
 
     async def poll(self, record: Record) -> Record:
         stored = await self._directory.read_record(snapshot_at(backend_of(self._db), None), self.label.name)

@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
-from collections.abc import Awaitable, Callable
 from typing import Final
 
-from pytikv._support.interrupts import pass_interrupt
-from pytikv.calls.current import deadline
 from pytikv.calls.outcome import uncounted
-from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import backend_of, core_of, run_own, runtime_of, snapshot_at, write_all
+from pytikv.client.txn.for_tables.access import backend_of, snapshot_at, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.errors import TikvError
-from pytikv.jobs.continuing import Restart, reason_to_restart
-from pytikv.jobs.detached import TIMEOUT_S, run_detached
-from pytikv.jobs.fence import Fence, note_directory
-from pytikv.jobs.ledgers import MemoryLedger, State, terms_of
-from pytikv.jobs.parts import JobPart, Label, Record
-from pytikv.jobs.slots import RESERVED, Directory, Slot, change, encode
+from pytikv.jobs.checkpoints import RESERVED, Checkpoint, Directory, change, encode
+from pytikv.jobs.detached import run_detached
+from pytikv.jobs.fence import Fence
+from pytikv.jobs.ledgers import State, new_record
+from pytikv.jobs.parts import Label, Record
+from pytikv.jobs.resuming import Restart, reason_to_restart
 from pytikv.jobs.stored import MOVED, StoreLedger, end_job, forget_abandoned, forget_job
+from pytikv.jobs.table_notes import note_directory
 
 UNNAMED: Final = "unnamed"
 """The `Label.kind` of jobs that use a `CallLedger`."""
@@ -55,7 +50,9 @@ class OnceLedger(StoreLedger):
         name = self.label.name
         if not record.is_cancelled:
             advice = Restart(_NO_CALL if record.is_finished else _SAME_CALL, with_other_identity=False)
-            reason_to_restart(record._replace(life=None), terms_of(self), advice, f"job {name!r} is {record.state}")
+            reason_to_restart(
+                record._replace(generation=None), new_record(self), advice, f"job {name!r} is {record.state}"
+            )
         self._directory.still_running(record, name, record.run)
         return True
 
@@ -74,11 +71,13 @@ class OnceLedger(StoreLedger):
                 return
             await self.fence.check(backend_of(txn))
             for part in await RESERVED.read_parts(snapshot_at(backend_of(txn), None), record.run):
-                slot = Slot(name, record.run, part.number)
-                await slot._replace(directory=self._directory).write(txn, await slot.read(txn))
+                checkpoint = Checkpoint(name, record.run, part.number)
+                await checkpoint._replace(directory=self._directory).write(txn, await checkpoint.read(txn))
             await write_all(txn, {self._directory.record_key(name): encode(record._replace(identity=self.identity))})
             await end_job(txn, RESERVED, record)
-            moved = record._replace(identity=MOVED, run=int(txn.start_ts), life=self.fence.life, is_cancelled=False)
+            moved = record._replace(
+                identity=MOVED, run=int(txn.start_ts), generation=self.fence.generation, is_cancelled=False
+            )
             await txn.put(RESERVED.record_key(name), encode(moved))
 
         await uncounted(change(self._db, move))
@@ -124,99 +123,3 @@ class CallLedger(StoreLedger):
 
     async def abandon(self) -> None:
         await run_detached(backend_of(self._db).rt, functools.partial(forget_job, self._db, self.label.name))
-
-
-# --- summary ----------------------------------------------------------------------------------------------------------
-# Show a job that keeps its positions elsewhere in the store's list of jobs.
-
-
-class Summary:
-    """Lists a job in the database although its positions are saved elsewhere, such as in a file.
-
-    One stored part stands for the whole job, so that other processes can list, limit and cancel it. `units` returns how
-    many of the `size` units are done; a `size` of 0 means unknown. The job does not depend on the summary: it continues
-    if the summary cannot be written, or if another caller deletes it.
-    """
-
-    def __init__(self, db: AsyncTransactionClient, label: Label, size: int, units: Callable[[], int]) -> None:
-        self._db = db
-        self._label = label
-        self._size = size
-        self._units = units
-        self._run: int | None = None
-
-    def _part(self) -> JobPart:
-        return JobPart(0, size=self._size, counts={self._label.unit: self._units()})
-
-    async def begin(self, rate: float | None) -> None:
-        """Store the summary, replacing that of an earlier call."""
-
-        async def store() -> None:
-            # The summary of an earlier call would give a wrong speed.
-            await forget_job(self._db, self._label.name)
-            ledger = StoreLedger(self._db, self._label, "", restart=Restart())
-            self._run = (await ledger.begin(State(Record(self._label, rate=rate), [self._part()]), None)).record.run
-
-        await _attempt(store())
-
-    async def poll(self, record: Record) -> Record:
-        """Store the progress, and return `record` with the current rate limit. Raises JobCancelled."""
-        name = self._label.name
-
-        async def update(txn: AsyncTransaction) -> None:
-            nonlocal record
-            stored = await RESERVED.read_record(txn, name)
-            if stored is None or stored.run != self._run:
-                return
-            record = record._replace(rate=stored.rate, is_cancelled=stored.is_cancelled)
-            if not stored.is_cancelled:
-                await Slot(name, stored.run, 0).write(txn, self._part())
-
-        if self._run is not None:
-            await _attempt(run_own(self._db, update, isolation="SI"))
-        return RESERVED.still_running(record, name, record.run)
-
-    async def forget_abandoned(self) -> None:
-        """Delete long-idle summaries of the same kind. If such a job is resumed later, it stores a new one."""
-        if self._run is not None:
-            await _attempt(forget_abandoned(self._db, self._label.kind))
-
-    async def withdraw(self) -> None:
-        """Delete the summary, unless another call has replaced it."""
-        if self._run is not None:
-            await _attempt(forget_job(self._db, self._label.name, self._run))
-
-
-async def _attempt(write: Awaitable[None]) -> None:
-    try:
-        with deadline(TIMEOUT_S):
-            await uncounted(write)
-    except Exception:
-        # An interceptor that forbids writes may raise any error.
-        pass_interrupt()
-
-
-class SummaryLedger(MemoryLedger):
-    """Adapts a `Summary` to the ledger interface for `Job.run_blocking`. Call `forget_summary` after the job."""
-
-    def __init__(self, db: TransactionClient, label: Label, size: int, units: Callable[[], int]) -> None:
-        super().__init__(label)
-        self._rt = runtime_of(db)
-        self._summary = Summary(core_of(db), label, size, units)
-
-    async def begin(self, state: State, found: State | None) -> State:
-        self._rt.run(self._summary.begin(state.record.rate))
-        return state
-
-    async def poll(self, record: Record) -> Record:
-        return self._rt.run(self._summary.poll(record))
-
-    def withdraw(self) -> None:
-        """Delete this call's own summary, because another call has taken the job over."""
-        self._rt.run(self._summary.withdraw())
-
-
-def forget_summary(db: TransactionClient, name: str) -> None:
-    """Delete the summary of a job, if there is one. Database errors are ignored."""
-    with contextlib.suppress(TikvError):
-        runtime_of(db).run(forget_job(core_of(db), name))

@@ -6,8 +6,8 @@ import dataclasses
 
 import pytest
 
+from pytikv.jobs.checkpoints import RESERVED, Checkpoint
 from pytikv.jobs.parts import JobPart
-from pytikv.jobs.slots import RESERVED, Slot
 from pytikv.jobs.stored import list_jobs
 from pytikv.model import Table
 from pytikv.model.storage.dispatch import in_client
@@ -32,15 +32,15 @@ def add_parts(db, ranges):
         snapshot = await core.snapshot()
         record = await RESERVED.read_record(snapshot, job.label.name)
         parts = await RESERVED.read_parts(snapshot, record.run)
-        slots = {}
+        checkpoints = {}
         for number, (stage, (start, end)) in enumerate(ranges.items(), len(parts)):
             part = JobPart(number, start, end, stage=stage)
-            slots[Slot(job.label.name, record.run, number, RESERVED).key] = RESERVED.encode_part(part)
-        return slots
+            checkpoints[Checkpoint(job.label.name, record.run, number, RESERVED).key] = RESERVED.encode_part(part)
+        return checkpoints
 
-    slots = in_client(db, add)
+    checkpoints = in_client(db, add)
     with db.begin() as txn:
-        for key, value in slots.items():
+        for key, value in checkpoints.items():
             txn.put(key, value)
 
 

@@ -19,16 +19,16 @@ from pytikv.backup.spans import Span
 from pytikv.backup.store.stores import Store
 from pytikv.backup.waves import waves
 from pytikv.jobs import engine
-from pytikv.jobs.crews import check_workers_blocking, shares_memory
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
 from pytikv.jobs.parts import JobPart, Label, Record
-from pytikv.jobs.turns import Turn
+from pytikv.jobs.pools import check_workers_blocking, shares_memory
+from pytikv.jobs.slices import TimeSlice
 from pytikv.rt.clock import monotonic
 
 Steps = Generator[BlockOutcome, None, None]
 Pass = Callable[[Sequence[Store], Piece], Steps]
 
-_THREAD_TURN_S: Final = 0.25
+_THREAD_SLICE_S: Final = 0.25
 """With a rate, shorter turns would begin one after the other, and only one thread would work."""
 _TURNS_FOR_A_FILE: Final = 5
 """A worker that writes from files gets a turn this many times as long, so that it rarely has to hand a file on."""
@@ -68,43 +68,43 @@ class _Work:
     def __exit__(self, *_: object) -> None:
         self._stack.close()
 
-    def __call__(self, turn: Turn) -> None:
-        part = turn.part
+    def __call__(self, time_slice: TimeSlice) -> None:
+        part = time_slice.part
         steps = self._paused.pop(part.number, None)
         fetched = None if self._pauses else dict(part.notes.get("fetched") or {})
         if steps is None:
             piece = Piece(part.number, part.notes["span"], part.notes["detail"], part.counts.get("steps", 0), fetched)
-            steps = self._steps(self._connected(turn), piece)
+            steps = self._steps(self._connected(time_slice), piece)
         try:
-            self._take_steps(turn, steps, fetched)
+            self._take_steps(time_slice, steps, fetched)
         finally:
             if part.number not in self._paused:
                 steps.close()
 
-    def _connected(self, turn: Turn) -> Sequence[Store]:
+    def _connected(self, time_slice: TimeSlice) -> Sequence[Store]:
         with self._lock:
-            self._stores = self._stores or [Store(client, self._stack) for client in turn.clients]
+            self._stores = self._stores or [Store(client, self._stack) for client in time_slice.clients]
         return self._stores
 
-    def _take_steps(self, turn: Turn, steps: Steps, fetched: Fetched | None) -> None:
+    def _take_steps(self, time_slice: TimeSlice, steps: Steps, fetched: Fetched | None) -> None:
         due_at = monotonic()
         for step in steps:
-            part = turn.part
+            part = time_slice.part
             if step.rest is not None:
                 notes = {**part.notes, "span": step.rest, "fetched": fetched}
                 part = part.moved(step.rest.start, steps=1)._replace(notes=notes)
-            turn.advance(part, step.size, step)
+            time_slice.advance(part, step.size, step)
             # The caller's threads keep a half-built file between turns, so they can report each block at once.
-            if self._pauses and (turn.is_over or turn.allowance is None):
+            if self._pauses and (time_slice.is_over or time_slice.allowance is None):
                 self._paused[part.number] = steps
                 return
-            if turn.is_over and step.rest is not None:
+            if time_slice.is_over and step.rest is not None:
                 return
             # The allowance of a turn with a file covers seconds, and must not be spent at once.
-            if fetched and turn.rate and not turn.is_over:
-                due_at += step.size / turn.rate
+            if fetched and time_slice.rate and not time_slice.is_over:
+                due_at += step.size / time_slice.rate
                 time.sleep(max(due_at - monotonic(), 0))
-        turn.advance(turn.part._replace(is_done=True, notes={}), 0)
+        time_slice.advance(time_slice.part._replace(is_done=True, notes={}), 0)
 
     def drop_paused(self) -> None:
         """End the steps that an error has left between two turns."""
@@ -142,21 +142,21 @@ def run_pass(
     `job` counts each step, after `on_result` has got its result. `opened` lists what `steps` has open.
     """
     first = ledger or MemoryLedger(Label("backup", "backup", unit="bytes"))
-    turn_s = _turn_s(job, writes_files=writes and bool(opened))
+    slice_s = _slice_s(job, writes_files=writes and bool(opened))
     for number, wave in enumerate(waves(pieces)):
         work = _Work(steps, opened, stores, pauses=job.executor is None)
-        _run_wave(job, stores, work, wave, on_result, _LaterWave(first) if number else first, writes, turn_s)
+        _run_wave(job, stores, work, wave, on_result, _LaterWave(first) if number else first, writes, slice_s)
 
 
-def _turn_s(job: Job, *, writes_files: bool) -> float:
+def _slice_s(job: Job, *, writes_files: bool) -> float:
     if job.executor is None:
-        return _THREAD_TURN_S
+        return _THREAD_SLICE_S
     if not writes_files:
-        return engine.TURN_S
-    usual_s = engine.TURN_S * _TURNS_FOR_A_FILE
+        return engine.SLICE_S
+    usual_s = engine.SLICE_S * _TURNS_FOR_A_FILE
     if not job.rate or shares_memory(job.executor):
         return usual_s
-    return max(usual_s, min(2 * PART_BYTES / job.rate, engine.TURN_S * _MOST_TURNS_FOR_A_FILE))
+    return max(usual_s, min(2 * PART_BYTES / job.rate, engine.SLICE_S * _MOST_TURNS_FOR_A_FILE))
 
 
 def _run_wave(
@@ -167,7 +167,7 @@ def _run_wave(
     on_result: Callable[[Any], None] | None,
     ledger: Ledger,
     writes: bool,
-    turn_s: float,
+    slice_s: float,
 ) -> None:
     async def plan() -> list[JobPart]:
         return parts
@@ -188,7 +188,7 @@ def _run_wave(
             jobs=min(job.jobs, len(parts)),
             rate=job.rate,
             writes=writes,
-            turn_s=turn_s,
+            slice_s=slice_s,
             # A file that is unfinished at the end of a turn travels through the caller.
             least_units=2 * PART_BYTES if writes and work.opened and not shares_memory(job.executor) else 0,
             on_result=take,

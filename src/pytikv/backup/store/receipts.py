@@ -25,7 +25,7 @@ from pytikv.client.arguments import prefix_end
 from pytikv.client.handover import are_unchanged
 from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.client.txn.reads.unchanged import Seen
-from pytikv.jobs import slots
+from pytikv.jobs import checkpoints
 from pytikv.jobs.parts import JobPart
 
 DIGEST_RANGE: Final = 1 << 63
@@ -100,7 +100,7 @@ class Receipts(NamedTuple):
         span, counts = written.span, {"pairs": written.pairs, "bytes": written.size}
         notes = {"digest": written.digest, "commit_ts": written.commit_ts}
         part = JobPart(0, span.start, span.end, is_done=True, counts=counts, notes=notes)
-        return self._key(span.start), slots.encode(part)
+        return self._key(span.start), checkpoints.encode(part)
 
     def _key(self, start: bytes) -> bytes:
         return self.head + start[:_KEY_BYTES]
@@ -122,7 +122,7 @@ class Receipts(NamedTuple):
         while True:
             page = patiently(read_page)
             for key, value in page:
-                yield _written(slots.decode(key, value, JobPart.from_json))
+                yield _written(checkpoints.decode(key, value, JobPart.from_json))
             if len(page) < _PAGE:
                 return
             start = page[-1][0] + b"\0"

@@ -37,7 +37,7 @@ from pytikv.errors import (
     format_key,
 )
 from pytikv.jobs.parts import Label
-from pytikv.jobs.stored_kinds import SummaryLedger, forget_summary
+from pytikv.jobs.summary import SummaryLedger, forget_summary
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 

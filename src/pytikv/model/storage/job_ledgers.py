@@ -9,14 +9,15 @@ from typing import Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec.tuples import prefix_range
-from pytikv.jobs.continuing import Restart
-from pytikv.jobs.crews import shares_memory
-from pytikv.jobs.fence import Fence, Scope, begin_new_life, note_directory, read_fence
+from pytikv.jobs.checkpoints import RESERVED, Directory
+from pytikv.jobs.fence import Fence, Scope, begin_new_generation, read_fence
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, UnrepeatableLedger
 from pytikv.jobs.parts import Label
-from pytikv.jobs.slots import RESERVED, Directory
+from pytikv.jobs.pools import shares_memory
+from pytikv.jobs.resuming import Restart
 from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
 from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger
+from pytikv.jobs.table_notes import note_directory
 from pytikv.model.storage.place import Place
 
 _ALWAYS: Final = Restart()
@@ -60,12 +61,12 @@ async def fence_of(
 async def emptying(db: AsyncTransactionClient, place: Place) -> AsyncIterator[None]:
     """End the life of a table, whose rows the block deletes, and with it the table's unfinished jobs."""
     table, reason = table_label(place), "its table was truncated or dropped"
-    await begin_new_life(db, table)
+    await begin_new_generation(db, table)
     await cancel_jobs(db, directory_of(place), lambda _: True, reason)
     await cancel_jobs(db, RESERVED, lambda label: label.kind == "load" and label.table == table, reason)
     yield
     # A load may have begun meanwhile.
-    await begin_new_life(db, table)
+    await begin_new_generation(db, table)
     # A forgotten job counts as finished, and its name is free. That is right only when all its rows are gone.
     await forget_jobs(db, lambda label: label.kind in ("backfill", "delete", "check") and label.table == table)
 
@@ -75,9 +76,11 @@ async def stored_ledger(
 ) -> StoreLedger:
     """Return the ledger of a table's job. With `restart=None`, the job never starts again by itself."""
     fence = await read_fence(db, scope_of(place, has_files=label.kind == "load"))
-    assert fence.life is not None
+    assert fence.generation is not None
     # The records of pytikv 0.4 have no life. They have the last restore in their identity.
-    return StoreLedger(db, label, repr((place.is_text, fence.life.restored, identity)), fence=fence, restart=restart)
+    return StoreLedger(
+        db, label, repr((place.is_text, fence.generation.restored, identity)), fence=fence, restart=restart
+    )
 
 
 async def named_ledger(

@@ -12,13 +12,13 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.jobs.cutting import cut, refine
-from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.dispatch import CallProgress
 from pytikv.jobs.engine import Job
 from pytikv.jobs.ledgers import Ledger, MemoryLedger
 from pytikv.jobs.parts import JobPart, Label
+from pytikv.jobs.slices import Work
+from pytikv.jobs.splitting import refine, split_by_region
 from pytikv.jobs.stored_kinds import OnceLedger
-from pytikv.jobs.turns import Work
 from pytikv.model.storage.job_ledgers import call_ledger, fence_of, scope_of
 from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Repair, Stepping
 from pytikv.model.storage.place import Place
@@ -78,7 +78,7 @@ def _done_ranges(parts: Sequence[JobPart], repeated: Sequence[JobPart]) -> list[
     return ranges
 
 
-def _progress(tally: Tally, position: bytes | None) -> Progress:
+def _progress(tally: CallProgress, position: bytes | None) -> Progress:
     return Progress(tally.counts["counted"], tally.counts["changed"], position)
 
 
@@ -137,7 +137,7 @@ class Walk:
         The pass with `is_counted` begins after the key `after`, such as a position stored by pytikv 0.3.0.
         """
 
-        def report(tally: Tally) -> None:
+        def report(tally: CallProgress) -> None:
             if passes[tally.latest.stage].is_reported and tally.position is not None:
                 self._report(tally, tally.position)
 
@@ -176,7 +176,7 @@ class Walk:
     ) -> None:
         """Pass all pairs to `look` in batches, and its results to `on_result`. `on_position` gets `Tally.position`."""
         work = Looking(self._db, self._pace, [Inspection(spans, look, repair, self._calls_program)]).work
-        job = self._job(await self._unstored(), work, functools.partial(cut, self._db, spans), [spans])
+        job = self._job(await self._unstored(), work, functools.partial(split_by_region, self._db, spans), [spans])
         job.writes, job.on_result = repair is not None, on_result
         if on_position is not None:
             job.on_progress = lambda tally: on_position(tally.position)
@@ -187,7 +187,7 @@ class Walk:
         ledger: Ledger,
         passes: Sequence[Inspection],
         keep: Keep,
-        on_tally: Callable[[Tally], None],
+        on_tally: Callable[[CallProgress], None],
         finish: Callable[[Job, list[JobPart]], Awaitable[object]],
     ) -> None:
         """Like `look`, for several passes that continue after an interruption. `keep` stores the results.
@@ -232,11 +232,11 @@ class Walk:
     async def _cut(self, stages: Mapping[int, Spans]) -> list[JobPart]:
         parts: list[JobPart] = []
         for stage, spans in stages.items():
-            for part in await cut(self._db, spans):
+            for part in await split_by_region(self._db, spans):
                 parts.append(part._replace(number=len(parts), stage=stage))
         return parts
 
-    def _report(self, tally: Tally, position: bytes | None) -> Progress:
+    def _report(self, tally: CallProgress, position: bytes | None) -> Progress:
         progress = _progress(tally, position)
         if self._on_progress is not None:
             self._on_progress(progress)

@@ -17,11 +17,11 @@ from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TikvError
-from pytikv.jobs.cutting import Within
+from pytikv.jobs.checkpoints import Checkpoint
 from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import JobPart
-from pytikv.jobs.slots import Slot
-from pytikv.jobs.turns import Turn
+from pytikv.jobs.slices import TimeSlice
+from pytikv.jobs.splitting import Within
 from pytikv.model.storage.walk import Found, Pace, ReadStep, Spans, Steps, WalkStep, read_batch, repeatable
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
@@ -39,7 +39,7 @@ Look = Callable[[AsyncTransactionClient, AsyncSnapshot, list[Found]], Awaitable[
 Repair = Callable[[AsyncTransactionClient, FenceLease, Any], Awaitable[None]]
 """Acts on the result of a `Look`, and may change that result. The lease must cover each of its transactions."""
 
-Keep = Callable[[AsyncTransaction, Slot, Any], Awaitable[Mapping[str, int]]]
+Keep = Callable[[AsyncTransaction, Checkpoint, Any], Awaitable[Mapping[str, int]]]
 """Stores the result of a `Look` in the transaction that moves its part, and returns counts to add to that part."""
 
 
@@ -78,8 +78,10 @@ class Inspection(NamedTuple):
     calls_program: bool = False
 
 
-def _gated(turn: Turn, own: Pass | Inspection, *, takes_locks: bool) -> contextlib.AbstractAsyncContextManager[None]:
-    return turn.calling_program(takes_locks=takes_locks) if own.calls_program else contextlib.nullcontext()
+def _gated(
+    time_slice: TimeSlice, own: Pass | Inspection, *, takes_locks: bool
+) -> contextlib.AbstractAsyncContextManager[None]:
+    return time_slice.calling_program(takes_locks=takes_locks) if own.calls_program else contextlib.nullcontext()
 
 
 class _Stagger:
@@ -113,9 +115,9 @@ class _Work:
         takes_turns = pace.jobs > 1 and pace.executor is None
         self._stagger = _Stagger(backend_of(db).rt) if takes_turns else None
 
-    def _size(self, turn: Turn) -> int:
+    def _size(self, time_slice: TimeSlice) -> int:
         """Return the number of rows for a step, at the turn's rate, which another program may have changed."""
-        return dataclasses.replace(self._pace, rate=turn.rate).step_rows
+        return dataclasses.replace(self._pace, rate=time_slice.rate).step_rows
 
     async def _wait_for_others(self) -> None:
         if self._stagger is not None:
@@ -175,47 +177,49 @@ class Stepping(_Work):
         self._small = small
         self._steps: Steps | None = None
 
-    async def work(self, turn: Turn) -> None:
+    async def work(self, time_slice: TimeSlice) -> None:
         # The steps remember how many rows fit into a transaction.
-        steps = self._steps = self._steps or self._new_steps(turn)
-        size = self._size(turn)
-        while not turn.is_over:
-            turn.advance(*await steps.run(functools.partial(self._attempt, turn), size, self._pace.isolation))
+        steps = self._steps = self._steps or self._new_steps(time_slice)
+        size = self._size(time_slice)
+        while not time_slice.is_over:
+            time_slice.advance(
+                *await steps.run(functools.partial(self._attempt, time_slice), size, self._pace.isolation)
+            )
 
-    def _new_steps(self, turn: Turn) -> Steps:
+    def _new_steps(self, time_slice: TimeSlice) -> Steps:
         # A stored part tells a repeated step that its rows are done.
-        if self._is_repeatable or turn.slot is not None:
-            return Steps(turn.db, self._pace.batch, small=self._small)
+        if self._is_repeatable or time_slice.checkpoint is not None:
+            return Steps(time_slice.db, self._pace.batch, small=self._small)
         # The program sees one call, whose commits need no second timestamp.
-        return Steps(turn.db, self._pace.batch, causal=True, small=self._small, may_repeat=False)
+        return Steps(time_slice.db, self._pace.batch, causal=True, small=self._small, may_repeat=False)
 
-    async def _attempt(self, turn: Turn, txn: AsyncTransaction, size: int) -> tuple[JobPart, int]:
-        own, lease = self._passes[turn.part.stage], FenceLease(backend_of(txn), turn.fence)
+    async def _attempt(self, time_slice: TimeSlice, txn: AsyncTransaction, size: int) -> tuple[JobPart, int]:
+        own, lease = self._passes[time_slice.part.stage], FenceLease(backend_of(txn), time_slice.fence)
         # On a half-restored table, the step itself could fail, or store a description.
         check, rt = lease.check(txn.start_ts), backend_of(txn).rt
         began_at = rt.now()
         if txn.is_pessimistic:
             await check
             # A lane that has locks must not wait for another.
-            async with _gated(turn, own, takes_locks=True):
-                done = await self._step(turn, txn, await self._next_batch(turn, txn, size))
+            async with _gated(time_slice, own, takes_locks=True):
+                done = await self._step(time_slice, txn, await self._next_batch(time_slice, txn, size))
         else:
-            batch = await read_during(rt, check, self._next_batch(turn, txn, size))
-            async with _gated(turn, own, takes_locks=False):
-                done = await self._step(turn, txn, batch)
+            batch = await read_during(rt, check, self._next_batch(time_slice, txn, size))
+            async with _gated(time_slice, own, takes_locks=False):
+                done = await self._step(time_slice, txn, batch)
         if rt.now() - began_at >= _SLOW_STEP_S:
             await lease.check()
         await lease.cover(txn)
         return done
 
-    async def _next_batch(self, turn: Turn, txn: AsyncTransaction, size: int) -> _Batch:
-        part = turn.part if turn.slot is None else await turn.slot.read(txn)
+    async def _next_batch(self, time_slice: TimeSlice, txn: AsyncTransaction, size: int) -> _Batch:
+        part = time_slice.part if time_slice.checkpoint is None else await time_slice.checkpoint.read(txn)
         if part.is_done:
             return _Batch(part, [], None)
         found, position = await self._read(txn, Within(self._passes[part.stage].spans, *part.rest), size)
         return _Batch(part, found, position)
 
-    async def _step(self, turn: Turn, txn: AsyncTransaction, batch: _Batch) -> tuple[JobPart, int]:
+    async def _step(self, time_slice: TimeSlice, txn: AsyncTransaction, batch: _Batch) -> tuple[JobPart, int]:
         part, found, position = batch
         if part.is_done:
             return part, 0
@@ -224,8 +228,8 @@ class Stepping(_Work):
         changed = await own.step(txn, found, position)
         counted = len(found) if own.is_counted else 0
         part = _advanced(part, found, position, counted=counted, changed=changed if own.is_reported else 0)
-        if turn.slot is not None:
-            await turn.slot.write(txn, part)
+        if time_slice.checkpoint is not None:
+            await time_slice.checkpoint.write(txn, part)
         return part, len(found)
 
 
@@ -239,34 +243,39 @@ class Looking(_Work):
         self._passes = passes
         self._keep = keep
 
-    async def work(self, turn: Turn) -> None:
-        own = self._passes[turn.part.stage]
-        size = self._size(turn)
-        while not turn.is_over:
-            snapshot = await turn.db.snapshot()
-            check = turn.fence.check(backend_of(turn.db), snapshot.ts)
-            read = read_batch(snapshot, Within(own.spans, *turn.part.rest), None, size)
-            found = await read_during(backend_of(turn.db).rt, check, read)
+    async def work(self, time_slice: TimeSlice) -> None:
+        own = self._passes[time_slice.part.stage]
+        size = self._size(time_slice)
+        while not time_slice.is_over:
+            snapshot = await time_slice.db.snapshot()
+            check = time_slice.fence.check(backend_of(time_slice.db), snapshot.ts)
+            read = read_batch(snapshot, Within(own.spans, *time_slice.part.rest), None, size)
+            found = await read_during(backend_of(time_slice.db).rt, check, read)
             await self._wait_for_others()
-            async with _gated(turn, own, takes_locks=False):
-                result = await own.look(turn.db, snapshot, found)
+            async with _gated(time_slice, own, takes_locks=False):
+                result = await own.look(time_slice.db, snapshot, found)
             if own.repair is not None:
-                async with _gated(turn, own, takes_locks=True):
-                    await own.repair(turn.db, FenceLease(backend_of(turn.db), turn.fence), result)
+                async with _gated(time_slice, own, takes_locks=True):
+                    await own.repair(time_slice.db, FenceLease(backend_of(time_slice.db), time_slice.fence), result)
             position = found[-1][0] if len(found) == size else None
-            part = _advanced(turn.part, found, position)
-            if turn.slot is None:
-                turn.advance(part, len(found), result)
+            part = _advanced(time_slice.part, found, position)
+            if time_slice.checkpoint is None:
+                time_slice.advance(part, len(found), result)
             else:
-                turn.advance(await repeatable(turn.db, self._store, turn.slot, turn.part, part, result), len(found))
+                time_slice.advance(
+                    await repeatable(time_slice.db, self._store, time_slice.checkpoint, time_slice.part, part, result),
+                    len(found),
+                )
 
-    async def _store(self, txn: AsyncTransaction, slot: Slot, before: JobPart, after: JobPart, result: Any) -> JobPart:
+    async def _store(
+        self, txn: AsyncTransaction, checkpoint: Checkpoint, before: JobPart, after: JobPart, result: Any
+    ) -> JobPart:
         """Move a stored part from `before` to `after`, and keep the result. Return the part as it is stored then."""
         assert self._keep is not None
-        stored = await slot.read(txn)
+        stored = await checkpoint.read(txn)
         # Another worker, or an attempt whose response was lost, may have counted these pairs already.
         if (stored.rest, stored.is_done) != (before.rest, before.is_done):
             return stored
-        part = after.moved(after.position, is_done=after.is_done, **await self._keep(txn, slot, result))
-        await slot.write(txn, part)
+        part = after.moved(after.position, is_done=after.is_done, **await self._keep(txn, checkpoint, result))
+        await checkpoint.write(txn, part)
         return part

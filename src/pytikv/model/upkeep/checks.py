@@ -31,12 +31,12 @@ from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument, WrongType
-from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.checkpoints import Checkpoint
+from pytikv.jobs.dispatch import CallProgress
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import JobPart, totals
-from pytikv.jobs.slots import Slot
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes, time_of
@@ -485,20 +485,20 @@ class NamedCheck(Check):
             raise JobCancelled(f"another program has finished the job {label.name!r}, and has got its report")
         return self._report
 
-    async def _keep(self, txn: AsyncTransaction, slot: Slot, findings: Findings) -> dict[str, int]:
+    async def _keep(self, txn: AsyncTransaction, checkpoint: Checkpoint, findings: Findings) -> dict[str, int]:
         problems = findings.problems
         if problems:
-            listed = (await slot.read_notes(txn)).get("problems", [])
+            listed = (await checkpoint.read_notes(txn)).get("problems", [])
             if not self._repairs:
                 # A wrong entry that names another row is dangling too, but it is one problem.
                 known = {one["key"] for one in listed}
                 problems = [one for one in problems if one.kind != "dangling" or one.key.hex() not in known]
             if (extended := _extended(listed, problems)) != listed:
-                await slot.write_notes(txn, {"problems": extended})
+                await checkpoint.write_notes(txn, {"problems": extended})
         counts = {"counted": findings.rows, "entries": findings.entries}
         return counts | {"found": len(problems), "repaired": findings.repaired}
 
-    def _tell_tally(self, tally: Tally) -> None:
+    def _tell_tally(self, tally: CallProgress) -> None:
         # The empty position is that of the start, so it is safe as the `after` of another check.
         if self._on_progress is not None:
             self._on_progress(Progress(tally.counts["counted"], tally.counts["repaired"], b""))

@@ -10,10 +10,10 @@ from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import Desc, decode, prefix_range
-from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import Fence
 from pytikv.jobs.parts import JobPart, Label
+from pytikv.jobs.splitting import Within
 from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows

@@ -43,7 +43,7 @@ from pytikv.client.txn.reads.restores import last_restore
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
-from pytikv.jobs.fence import change_note, read_note
+from pytikv.jobs.table_notes import change_note, read_note
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
 from pytikv.model.rows.participants import read_to_write

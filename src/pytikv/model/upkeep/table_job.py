@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Final
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, conditions_of
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.jobs.crews import check_workers
+from pytikv.jobs.pools import check_workers
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog.leases import RowCondition
 from pytikv.model.schema.catalog.row import CatalogRow

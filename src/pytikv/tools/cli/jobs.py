@@ -18,7 +18,7 @@ from pytikv.tools.cli.session import admin_client
 
 if TYPE_CHECKING:
     from pytikv import TransactionClient
-    from pytikv.jobs.slots import Directory
+    from pytikv.jobs.checkpoints import Directory
     from pytikv.jobs.status import JobStatus
 
 T = TypeVar("T")

@@ -16,7 +16,7 @@ from pytikv.errors import StorageError, format_key
 
 RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
 TABLE_NOTE_PREFIX: Final = RECORD_PREFIX + b"~table/"
-"""The keys of `jobs.fence`. They sort after the records, and scans hide them likewise."""
+"""The keys of `jobs.table_notes`. They sort after the records, and scans hide them likewise."""
 
 
 def hides_records(start: bytes, end: bytes) -> bool:

@@ -27,8 +27,8 @@ from typing import Any, Final
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import BadRow, Note
 from pytikv.files.row_digest import RowDigest
-from pytikv.jobs.cutting import MAX_PARTS
 from pytikv.jobs.parts import JobPart
+from pytikv.jobs.splitting import MAX_PARTS
 from pytikv.model.formats.conversion.columns import Keyless
 from pytikv.model.formats.conversion.field_mapping import FieldMapping
 from pytikv.model.formats.conversion.time_zones import zoned_rows

@@ -18,8 +18,8 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
 from pytikv.errors import InvalidArgument, WrongType
+from pytikv.jobs.checkpoints import Checkpoint, Directory
 from pytikv.jobs.parts import totals
-from pytikv.jobs.slots import Directory, Slot
 from pytikv.jobs.stored import cancel_job, free_name
 from pytikv.model.errors import RowError
 from pytikv.model.migrations.runner import records
@@ -196,8 +196,8 @@ class BackfillJob:
             if record.state != "unfinished" or totals(parts)["changed"]:
                 return False
             # This conflicts with a step that another program commits meanwhile.
-            slots = [Slot(self._name, record.run, part.number, directory) for part in parts]
-            await txn.batch_delete([directory.record_key(self._name), *(slot.key for slot in slots)])
+            checkpoints = [Checkpoint(self._name, record.run, part.number, directory) for part in parts]
+            await txn.batch_delete([directory.record_key(self._name), *(checkpoint.key for checkpoint in checkpoints)])
             return True
 
         directory = self._directory

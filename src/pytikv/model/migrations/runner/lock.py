@@ -15,8 +15,8 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, own_store, run_alone
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, TikvError
+from pytikv.jobs.checkpoints import RESERVED, decode, value_of
 from pytikv.jobs.detached import run_detached
-from pytikv.jobs.slots import RESERVED, decode, value_of
 from pytikv.model.schema.catalog import leases
 from pytikv.model.storage.walk import until_determined
 from pytikv.observe.telemetry import forget_record

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import TikvError, TransactionTooLarge, WrongType
-from pytikv.jobs.crews import check_workers
 from pytikv.jobs.errors import JobCancelled
+from pytikv.jobs.pools import check_workers
 from pytikv.model.binding.binding import program_tables
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.migrations.principles import APPLY_STOPPED, Principle

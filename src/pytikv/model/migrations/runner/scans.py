@@ -12,9 +12,9 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, write_all
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.jobs.cutting import Within
 from pytikv.jobs.engine import Job
 from pytikv.jobs.parts import JobPart, Label
+from pytikv.jobs.splitting import Within
 from pytikv.model.binding.binding import shared_rows
 from pytikv.model.binding.message_merging import Purger
 from pytikv.model.errors import RowError, SchemaError, shown

@@ -28,13 +28,13 @@ from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.errors import InvalidArgument, SnapshotTooOld, TikvError
 from pytikv.files.csv_rows import QuotedText
 from pytikv.files.csv_writer import CsvWriter
-from pytikv.jobs.continuing import Restart
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.fence import Fence, read_fence
 from pytikv.jobs.ledgers import FileLedger, State
 from pytikv.jobs.parts import JobPart, Label, Record, totals
-from pytikv.jobs.stored_kinds import Summary
-from pytikv.jobs.turns import Turn
+from pytikv.jobs.resuming import Restart
+from pytikv.jobs.slices import TimeSlice
+from pytikv.jobs.summary import Summary
 from pytikv.model.formats.conversion.json_objects import ObjectReader
 from pytikv.model.formats.conversion.record_converter import RecordConverter
 from pytikv.model.formats.conversion.round_trip import RoundTripCheck
@@ -99,29 +99,29 @@ class ExportSteps:
     def _files(self) -> FileWriter:
         return self.form.files(self.table.rows)
 
-    async def work(self, turn: Turn) -> None:
+    async def work(self, time_slice: TimeSlice) -> None:
         """Write the next piece of a part, and advance its position. Implements `Work`.
 
         Each call takes only one step, because the ledger learns of a worker's progress only when the call returns.
         """
-        assert turn.ts is not None
-        files = self.folder.of_part(turn.ts, turn.part.number)
+        assert time_slice.ts is not None
+        files = self.folder.of_part(time_slice.ts, time_slice.part.number)
         if not self.folder.path.is_dir():
             raise InvalidArgument(
                 f"a worker cannot see {self.folder.path}: export to a file system that all workers share"
             )
         files.folder.mkdir(exist_ok=True)
-        rows, written = await self._write_piece(turn, files)
+        rows, written = await self._write_piece(time_slice, files)
         is_done = written.last_key is None
-        position = written.last_key or turn.part.end
-        part = turn.part.moved(position, is_done=is_done, rows=rows, formulas=written.formulas)
+        position = written.last_key or time_slice.part.end
+        part = time_slice.part.moved(position, is_done=is_done, rows=rows, formulas=written.formulas)
         if is_done and self.completes:
             self._complete(part, files)
-        turn.advance(part, rows)
+        time_slice.advance(part, rows)
 
-    async def _write_piece(self, turn: Turn, files: PartFiles) -> tuple[int, Written]:
-        first, rows = turn.part.counts.get("rows", 0), 0
-        most_rows = min(PIECE_ROWS, turn.allowance or PIECE_ROWS)
+    async def _write_piece(self, time_slice: TimeSlice, files: PartFiles) -> tuple[int, Written]:
+        first, rows = time_slice.part.counts.get("rows", 0), 0
+        most_rows = min(PIECE_ROWS, time_slice.allowance or PIECE_ROWS)
 
         def goes_on(count: int) -> bool:
             nonlocal rows
@@ -132,9 +132,9 @@ class ExportSteps:
             if rows:
                 temporary.replace(files.piece(first, first + rows))
 
-        plan = rest_of(self.table, turn.part)
+        plan = rest_of(self.table, time_slice.part)
         with replace_atomically(files.folder / "piece", publish) as out:
-            written = await self._files.write(turn.db.snapshot(turn.ts, cache=False), plan, out, goes_on)
+            written = await self._files.write(time_slice.db.snapshot(time_slice.ts, cache=False), plan, out, goes_on)
         return rows, written
 
     def _complete(self, part: JobPart, files: PartFiles) -> None:
@@ -365,7 +365,7 @@ class ExportLedger(FileLedger):
                 await self.refuse_range_delete(record.ts)
                 # The table may have been restored or truncated since. Read which incarnation of it existed at the
                 # export's timestamp, because the files of pytikv 0.4 do not record that.
-                record = record._replace(life=(await read_fence(self._db, self._scope, record.ts)).life)
+                record = record._replace(generation=(await read_fence(self._db, self._scope, record.ts)).generation)
             except (InvalidArgument, SnapshotTooOld, RestoreUnfinished):
                 # The old timestamp can no longer be read, so that export can never finish. Start anew.
                 return None

@@ -16,11 +16,11 @@ from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.client.txn.for_tables.barrier import AsyncHeldBarrier
 from pytikv.errors import InvalidArgument
 from pytikv.files.raw_export import check_target, exported_file, standard_output
-from pytikv.jobs.cutting import refine
-from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.dispatch import CallProgress
 from pytikv.jobs.engine import Job
 from pytikv.jobs.fence import read_fence
 from pytikv.jobs.parts import JobPart, totals
+from pytikv.jobs.splitting import refine
 from pytikv.model.errors import RowError
 from pytikv.model.regions import TablePart, table_parts
 from pytikv.model.rows.by_key import Rows
@@ -167,7 +167,7 @@ class FileExport:
             self._count(job.record.ts, parts)
             self._report.files = self._publish(job.record.ts, sorted(parts, key=operator.attrgetter("start")))
 
-        def tell(tally: Tally) -> None:
+        def tell(tally: CallProgress) -> None:
             assert job.record.ts is not None
             if self._on_progress is not None:
                 self._count(job.record.ts, tally.parts)

@@ -21,8 +21,8 @@ from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import BadRow
+from pytikv.jobs.checkpoints import Checkpoint, read_attachments
 from pytikv.jobs.parts import JobPart, totals
-from pytikv.jobs.slots import Slot, read_attachments
 from pytikv.model.formats.conversion.columns import Keyless, Numbered
 from pytikv.model.formats.sources.file_sets import PartReader, extent_of, left_out_of, rows_of
 from pytikv.model.rows.by_key import Rows
@@ -147,11 +147,11 @@ class KeyLogFile:
         self._path.unlink(missing_ok=True)
 
 
-async def store_keys(txn: AsyncTransaction, slot: Slot, step: StepKeys) -> None:
+async def store_keys(txn: AsyncTransaction, checkpoint: Checkpoint, step: StepKeys) -> None:
     """Store a key log entry in the database, as attachments of the job's part."""
     data = step.encode()
     for at in range(0, len(data), CHUNK_BYTES):
-        await slot.attach(txn, b"%016x-%016x/%08x" % (step.first, step.end, at), data[at : at + CHUNK_BYTES])
+        await checkpoint.attach(txn, b"%016x-%016x/%08x" % (step.first, step.end, at), data[at : at + CHUNK_BYTES])
 
 
 async def stored_keys(txn: Reader, run: int) -> AsyncIterator[StepKeys]:

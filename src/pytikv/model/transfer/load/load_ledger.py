@@ -16,10 +16,10 @@ from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.errors import InvalidArgument
 from pytikv.files.raw_export import Checkpoint
 from pytikv.files.row_digest import changed_input
-from pytikv.jobs.continuing import Restart, changed_life
 from pytikv.jobs.fence import Fence
-from pytikv.jobs.ledgers import FileLedger, State, terms_of
+from pytikv.jobs.ledgers import FileLedger, State, new_record
 from pytikv.jobs.parts import JobPart, Label, Record, totals
+from pytikv.jobs.resuming import Restart, describe_new_generation
 from pytikv.model.formats.sources.file_sets import (
     FileSet,
     PartReader,
@@ -95,7 +95,7 @@ class LoadLedger(FileLedger):
     @property
     def record(self) -> Record:
         """The job record that this run writes to the file."""
-        return terms_of(self)._replace(notes={"began_ts": self._conditions.began_ts(self.earlier)})
+        return new_record(self)._replace(notes={"began_ts": self._conditions.began_ts(self.earlier)})
 
     async def find(self, new: list[JobPart], *, by_number: bool = False) -> list[JobPart] | None:
         """Return the parts with the positions of the earlier run, or None if there was none. Raises InvalidArgument.
@@ -286,7 +286,11 @@ class ResumeConditions(NamedTuple):
         `reader` is None if the source can be read only once. Raises InvalidArgument if a reload would give rows other
         keys, and so leave the old rows behind. `how` completes that error's advice on how to discard the progress.
         """
-        if record.is_cancelled or changed_life(record.life, self.fence.life) or not any(map(rows_of, rows.parts)):
+        if (
+            record.is_cancelled
+            or describe_new_generation(record.generation, self.fence.generation)
+            or not any(map(rows_of, rows.parts))
+        ):
             return ResumeDecision(Restart())
         advice = (
             "the rows that it has written may have other keys now, and would stay. Repeat it with the earlier options "
@@ -310,7 +314,9 @@ class ResumeConditions(NamedTuple):
 
     def began_ts(self, earlier: Record | None) -> int:
         """Return the start timestamp of this load's first run in this database, or 0 if that is unknown."""
-        if earlier is None or (earlier.life and self.fence.life and earlier.life.store != self.fence.life.store):
+        if earlier is None or (
+            earlier.generation and self.fence.generation and earlier.generation.store != self.fence.generation.store
+        ):
             return self.ts
         return int(earlier.notes.get("began_ts", 0))
 

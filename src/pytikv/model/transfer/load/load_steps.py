@@ -19,11 +19,11 @@ from pytikv.client.txn.for_tables.access import backend_of, run_own
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import CommitUndetermined
 from pytikv.files.csv_rows import BadRow
-from pytikv.jobs.engine import TURN_S
+from pytikv.jobs.checkpoints import Checkpoint
+from pytikv.jobs.engine import SLICE_S
 from pytikv.jobs.fence import FenceLease
 from pytikv.jobs.parts import JobPart
-from pytikv.jobs.slots import Slot
-from pytikv.jobs.turns import Turn
+from pytikv.jobs.slices import TimeSlice
 from pytikv.model.formats.sources.file_sets import FileSet, PartReader, advanced, rows_of, with_left_out
 from pytikv.model.formats.sources.row_source import Numbered, OpenedRows, RowStream
 from pytikv.model.table import Table
@@ -91,11 +91,16 @@ class _StepRows:
     """
 
     def __init__(
-        self, reader: PartReader, turn: Turn, stop: int | None, most_rows: int, is_full: Callable[[], bool] = bool
+        self,
+        reader: PartReader,
+        time_slice: TimeSlice,
+        stop: int | None,
+        most_rows: int,
+        is_full: Callable[[], bool] = bool,
     ) -> None:
         self._reader = reader
-        self._turn = turn
-        self._now: Callable[[], float] = backend_of(turn.db).rt.now
+        self._time_slice = time_slice
+        self._now: Callable[[], float] = backend_of(time_slice.db).rt.now
         self._stop = stop
         self._most_rows = most_rows
         self._is_full = is_full
@@ -104,7 +109,7 @@ class _StepRows:
 
     @contextlib.contextmanager
     def open(self) -> Iterator[OpenedRows]:
-        began_at, part = self._now(), self._turn.part
+        began_at, part = self._now(), self._time_slice.part
         with self._reader.open(part, rows_of(part), self._stop) as self.opened:
             rows = itertools.chain.from_iterable(self._looks(self.opened.rows, began_at))
             yield self.opened._replace(rows=rows)
@@ -113,7 +118,7 @@ class _StepRows:
         """Yield the rows in small groups, and check the limits of the step between the groups."""
         first = next(rows, None)
         work_s = min(_WORK_PER_SEARCH * (self._now() - began_at), LONGEST_STEP_S)
-        ends_at = max(self._now() + work_s, began_at + TURN_S)
+        ends_at = max(self._now() + work_s, began_at + SLICE_S)
         left = self._rows_for(work_s)
         while first is not None:
             count = min(_ROWS_PER_LOOK, left)
@@ -128,7 +133,7 @@ class _StepRows:
 
     def _rows_for(self, work_s: float) -> int:
         """Return the row limit of a step. Under a rate limit, it allows at least `work_s` seconds' worth of rows."""
-        allowance, rate = self._turn.allowance, self._turn.rate
+        allowance, rate = self._time_slice.allowance, self._time_slice.rate
         if allowance is None or rate is None:
             return self._most_rows
         return min(max(allowance, int(rate * work_s)), self._most_rows)
@@ -148,18 +153,22 @@ class LoadSteps:
     most_rows: int
     began_ts: int
 
-    def _load(self, turn: Turn) -> LoadContext:
+    def _load(self, time_slice: TimeSlice) -> LoadContext:
         # Collect warnings without logging them. The caller logs them, so that each appears once.
         report = LoadReport()
-        return LoadContext(turn.db, self.table, self.options, report, report.tell)
+        return LoadContext(time_slice.db, self.table, self.options, report, report.tell)
 
-    async def write(self, turn: Turn) -> None:
+    async def write(self, time_slice: TimeSlice) -> None:
         """Load the next rows of a part. Implements `Work`. If the load must stop, the step's report says why."""
-        load, part, progress = self._load(turn), turn.part, _StepProgress(turn.part, self.is_resumed, self.began_ts)
+        load, part, progress = (
+            self._load(time_slice),
+            time_slice.part,
+            _StepProgress(time_slice.part, self.is_resumed, self.began_ts),
+        )
         reader = PartReader(self.files, load.field_mapping)
-        rows = _StepRows(reader, turn, None, self.most_rows, lambda: progress.key_bytes > _STEP_KEY_BYTES)
+        rows = _StepRows(reader, time_slice, None, self.most_rows, lambda: progress.key_bytes > _STEP_KEY_BYTES)
         source = RowStream(self.files.name, rows.open, self.files.locator([part]))
-        report = await Loader(load, source, progress, fence=turn.fence).write_all()
+        report = await Loader(load, source, progress, fence=time_slice.fence).write_all()
 
         is_done = report.is_complete and rows.is_last
         read = part.notes["bytes"] if is_done else report.done_bytes
@@ -169,37 +178,37 @@ class LoadSteps:
         part = with_left_out(part, load.field_mapping.left_out)
         step = LoadStep(progress.step_keys(), report, load.finisher.advice, load.loss_guard.kept_times)
         # Report to the caller first, so that it learns of the written rows even if the position cannot be stored.
-        turn.advance(part, count, step)
-        if turn.slot is not None and report.error is None:
-            await _store(turn, turn.slot, part, step.keys)
+        time_slice.advance(part, count, step)
+        if time_slice.checkpoint is not None and report.error is None:
+            await _store(time_slice, time_slice.checkpoint, part, step.keys)
 
-    async def recall(self, turn: Turn) -> None:
+    async def recall(self, time_slice: TimeSlice) -> None:
         """Read the keys of rows that earlier runs have written, and write nothing. Implements `Work`.
 
         In the part's notes, "acknowledged" is the row at which to stop, and "number" is the part's number in the load.
         """
-        part, reader = turn.part, PartReader(self.files, self._load(turn).field_mapping)
-        rows = _StepRows(reader, turn, part.notes["acknowledged"], self.most_rows)
+        part, reader = time_slice.part, PartReader(self.files, self._load(time_slice).field_mapping)
+        rows = _StepRows(reader, time_slice, part.notes["acknowledged"], self.most_rows)
         with rows.open() as opened:
             keys = keys_of(self.table.rows, part.notes["number"], rows_of(part), opened.rows)
         count = keys.end - keys.first
-        turn.advance(advanced(part, opened, count, is_done=rows.is_last), count, LoadStep(keys))
+        time_slice.advance(advanced(part, opened, count, is_done=rows.is_last), count, LoadStep(keys))
 
 
-async def _store(turn: Turn, slot: Slot, part: JobPart, keys: StepKeys) -> None:
+async def _store(time_slice: TimeSlice, checkpoint: Checkpoint, part: JobPart, keys: StepKeys) -> None:
     """Store a part's position and keys in the database, unless a duplicate of this step has come further.
 
     Raises JobCancelled.
     """
 
     async def write(txn: AsyncTransaction) -> None:
-        await FenceLease(backend_of(txn), turn.fence).cover(txn)
-        stored = await slot.read(txn)
+        await FenceLease(backend_of(txn), time_slice.fence).cover(txn)
+        stored = await checkpoint.read(txn)
         if (stored.is_done, rows_of(stored)) < (part.is_done, rows_of(part)):
-            await slot.write(txn, part)
-            await store_keys(txn, slot, keys)
+            await checkpoint.write(txn, part)
+            await store_keys(txn, checkpoint, keys)
 
     try:
-        await run_own(turn.db, write, isolation="SI")
+        await run_own(time_slice.db, write, isolation="SI")
     except CommitUndetermined:
-        await run_own(turn.db, write, isolation="SI")
+        await run_own(time_slice.db, write, isolation="SI")

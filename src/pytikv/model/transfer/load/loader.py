@@ -124,7 +124,7 @@ class Loader:
         self._duplicates = 0
         self._is_resumed = state is not None and state.is_resumed
         self._limiter = RateLimiter(backend_of(self._db).rt, rate)
-        # Turn off the writer's own size limits. The loader ends each wave itself, to know the line of each rejected
+        # TimeSlice off the writer's own size limits. The loader ends each wave itself, to know the line of each rejected
         # row.
         self._writer = _Writer(
             self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
@@ -215,10 +215,10 @@ class Loader:
             elif self._waiting.count:
                 self._note(f"rows that were not written because their parents had not come: {self._waiting.count:,}")
         if more is _ALL and not self._has_failed:
-            yield self._confirm_life()
+            yield self._confirm_generation()
         self._end(more)
 
-    async def _confirm_life(self) -> None:
+    async def _confirm_generation(self) -> None:
         """Fail the load if the table was restored or truncated during the last wave."""
         try:
             await self._lease.check()

@@ -17,16 +17,16 @@ from pytikv.calls.outcome import settle
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.client.unfinished import RestoreUnfinished
 from pytikv.errors import InvalidArgument, TikvError
-from pytikv.jobs.continuing import Restart
-from pytikv.jobs.crews import check_workers
-from pytikv.jobs.dispatch import Tally
+from pytikv.jobs.checkpoints import RESERVED
+from pytikv.jobs.dispatch import CallProgress
 from pytikv.jobs.engine import Job
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.ledgers import Ledger, MemoryLedger, State
 from pytikv.jobs.parts import JobPart, totals
-from pytikv.jobs.slots import RESERVED
+from pytikv.jobs.pools import check_workers
+from pytikv.jobs.resuming import Restart
+from pytikv.jobs.slices import TimeSlice
 from pytikv.jobs.stored import StoreLedger, forget_job
-from pytikv.jobs.turns import Turn
 from pytikv.model.errors import shown
 from pytikv.model.formats.sources.file_sets import FileSet, PartReader, acknowledged_rows, rows_of
 from pytikv.model.formats.sources.folder_prescan import DialectComparison, FileScan
@@ -263,7 +263,7 @@ class ParallelLoad:
             plan,
             executor=self._executor,
             rate=self._rate,
-            turn_s=LONGEST_STEP_S,
+            slice_s=LONGEST_STEP_S,
             notes={"began_ts": steps.began_ts},
         )
         job.on_result, job.on_progress = self._take, self._tell
@@ -317,14 +317,14 @@ class ParallelLoad:
             self._load.note(f"this run continues the unfinished job {self._label.name!r}, and skips its rows")
         self._bad_before = sums["bad"]
 
-    def _count(self, tally: Tally) -> None:
+    def _count(self, tally: CallProgress) -> None:
         report = self._report
         report.seconds = backend_of(self._db).rt.now() - self._began_s
         if tally.parts:
             report.acknowledged = acknowledged_rows(tally.parts)
             report.done_bytes = sum(_bytes_read(part) for part in tally.parts)
 
-    def _tell(self, tally: Tally) -> None:
+    def _tell(self, tally: CallProgress) -> None:
         if self._on_progress is not None:
             self._count(tally)
             self._on_progress(self._report)
@@ -372,10 +372,10 @@ class _PrescanSteps:
     table: Table[Any]
     files: FileSet
 
-    def take(self, turn: Turn) -> None:
+    def take(self, time_slice: TimeSlice) -> None:
         """Run the scan that is stored in the part's notes, and report its result. Implements `Work`."""
-        reader, part = PartReader(self.files, field_mapping_of(self.table, lambda _: None)), turn.part
-        turn.advance(part._replace(is_done=True), 0, (part.name, reader.take(part.notes["look"])))
+        reader, part = PartReader(self.files, field_mapping_of(self.table, lambda _: None)), time_slice.part
+        time_slice.advance(part._replace(is_done=True), 0, (part.name, reader.take(part.notes["look"])))
 
 
 async def prescan_on_workers(
@@ -385,16 +385,16 @@ async def prescan_on_workers(
     reader = PartReader(files, load.field_mapping)
     if sum(part.notes["bytes"] for part in parts) <= _CALLER_BYTES or not reader.must_prescan(parts, earlier):
         return reader.prescanned(parts, earlier)
-    turn_s = max(part.notes["bytes"] for part in parts) / _SLOWEST_BYTES_PER_S
+    slice_s = max(part.notes["bytes"] for part in parts) / _SLOWEST_BYTES_PER_S
     prescan = reader.prescan(parts, load.note)
-    prescan.decide_dialects(await _take(load, files, prescan.dialect_scans(), executor, turn_s))
-    prescan.decide_forms(await _take(load, files, prescan.format_scans(), executor, turn_s))
-    prescan.refuse_changes(await _take(load, files, prescan.comparisons, executor, turn_s))
+    prescan.decide_dialects(await _take(load, files, prescan.dialect_scans(), executor, slice_s))
+    prescan.decide_forms(await _take(load, files, prescan.format_scans(), executor, slice_s))
+    prescan.refuse_changes(await _take(load, files, prescan.comparisons, executor, slice_s))
     return reader.with_facts(parts, prescan.facts)
 
 
 async def _take(
-    load: LoadContext, files: FileSet, looks: Sequence[FileScan | DialectComparison], executor: Executor, turn_s: float
+    load: LoadContext, files: FileSet, looks: Sequence[FileScan | DialectComparison], executor: Executor, slice_s: float
 ) -> list[Any]:
     async def plan() -> list[JobPart]:
         return [JobPart(number, name=look.name, notes={"look": look}) for number, look in enumerate(looks)]
@@ -406,7 +406,7 @@ async def _take(
             _PrescanSteps(load.table, files).take,
         )
         job = Job(
-            [load.db], ledger, work, plan, executor=executor, writes=False, turn_s=turn_s, on_result=results.append
+            [load.db], ledger, work, plan, executor=executor, writes=False, slice_s=slice_s, on_result=results.append
         )
         await job.run()
     by_name = dict(results)

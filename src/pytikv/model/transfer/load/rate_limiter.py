@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pytikv.jobs.dispatch import Budget
+from pytikv.jobs.dispatch import TokenBucket
 from pytikv.rt.interface import Runtime
 
 
@@ -11,17 +11,17 @@ class RateLimiter:
 
     def __init__(self, rt: Runtime, rate: float | None) -> None:
         self._rt = rt
-        self._budget = Budget(rate, rt.now())
+        self._bucket = TokenBucket(rate, rt.now())
         self.is_limited = rate is not None
         self.allowance: int | None = None
         """How many rows the current step may process, or None if there is no limit."""
 
     async def wait(self) -> None:
         """Wait until the next step may begin."""
-        if (seconds := self._budget.free_at - self._rt.now()) > 0:
+        if (seconds := self._bucket.free_at - self._rt.now()) > 0:
             await self._rt.sleep(seconds)
-        self.allowance = self._budget.grant(self._rt.now())
+        self.allowance = self._bucket.grant(self._rt.now())
 
     def spend(self, rows: int) -> None:
         """Charge the `rows` that the step has processed against the rate."""
-        self._budget.settle(self.allowance, rows)
+        self._bucket.settle(self.allowance, rows)

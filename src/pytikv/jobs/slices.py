@@ -8,17 +8,17 @@ from typing import Any, NamedTuple
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import core_of
+from pytikv.jobs.checkpoints import Checkpoint
 from pytikv.jobs.fence import NO_FENCE, Fence
 from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import JobPart
-from pytikv.jobs.slots import Slot
 
 
-class Order(NamedTuple):
+class SliceRequest(NamedTuple):
     """The request to run one slice, which the caller sends to a worker. `TimeSlice` describes the fields."""
 
     part: JobPart
-    slot: Slot | None
+    checkpoint: Checkpoint | None
     ts: int | None
     allowance: int | None
     seconds: float
@@ -28,7 +28,7 @@ class Order(NamedTuple):
     """The workers' warnings that the caller has already logged."""
 
 
-class Ended(NamedTuple):
+class SliceResult(NamedTuple):
     """The result of one slice, which a worker returns to the caller. `worker` identifies the process and thread."""
 
     part: JobPart
@@ -40,7 +40,7 @@ class Ended(NamedTuple):
     """Warnings that the caller must log before this worker takes a step. If there are any, the slice did no work."""
 
 
-class Turn:
+class TimeSlice:
     """A period of work on one part. The work function takes steps until `is_over`, and calls `advance` after each.
 
     Attributes:
@@ -55,22 +55,22 @@ class Turn:
 
     def __init__(
         self,
-        order: Order,
+        request: SliceRequest,
         clients: Sequence[Any],
         now: Callable[[], float],
         on_step: Callable[[JobPart, Sequence[Any]], bool] | None = None,
         gate: Gate | None = None,
     ) -> None:
         self.clients = clients
-        self.part = order.part
-        self.slot = order.slot
-        self.ts = order.ts
-        self.allowance = order.allowance
-        self.rate = order.rate
-        self.fence = order.fence
+        self.part = request.part
+        self.checkpoint = request.checkpoint
+        self.ts = request.ts
+        self.allowance = request.allowance
+        self.rate = request.rate
+        self.fence = request.fence
         self._gate = gate
         self._now = now
-        self._ends_at = now() + order.seconds
+        self._ends_at = now() + request.seconds
         self._on_step = on_step
         self._is_over = False
         self._units = 0
@@ -107,12 +107,12 @@ class Turn:
         elif not self._on_step(part, results):
             self._is_over = True
 
-    def ended(self, error: BaseException | None = None, worker: str = "") -> Ended:
+    def ended(self, error: BaseException | None = None, worker: str = "") -> SliceResult:
         """Return the result of the slice for the caller. Work functions do not call this."""
-        return Ended(self.part, self._units, self._results, error, worker)
+        return SliceResult(self.part, self._units, self._results, error, worker)
 
 
-Work = Callable[[Turn], Awaitable[None] | None]
+Work = Callable[[TimeSlice], Awaitable[None] | None]
 """The work function of a job: a coroutine function or a blocking callable, such as a bound method.
 
 For other processes it must be picklable, and must not hold a client. A worker unpickles it once, and the worker's

@@ -29,7 +29,7 @@ from pytikv.jobs import detached, fence, worker
 from pytikv.jobs.errors import WorkerFailed
 from pytikv.jobs.gate import Gate
 from pytikv.jobs.parts import JobPart
-from pytikv.jobs.turns import Ended, Order, Turn, Work
+from pytikv.jobs.slices import SliceRequest, SliceResult, TimeSlice, Work
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
@@ -44,27 +44,27 @@ SILENCE_S: Final = 900.0
 """How long to wait for any task to finish, beyond the length of a slice. An executor may have to start machines."""
 _STOP_S: Final = 30.0
 _DELIVERY_S: Final = 0.1
-_LANES: Final = 1024
-_FIRST_WIDTH: Final = 32
-_FIRST_WIDTH_WITHOUT_CANCEL: Final = 4
+_MAX_CONCURRENCY: Final = 1024
+_INITIAL_CONCURRENCY: Final = 32
+_INITIAL_CONCURRENCY_WITHOUT_CANCEL: Final = 4
 
 
-class Crew(Protocol):
+class WorkerPool(Protocol):
     """Runs the time slices of a job, either in the caller or on an executor."""
 
     gate: Gate
 
     @property
-    def lanes(self) -> int:
+    def max_concurrency(self) -> int:
         """The upper limit of `concurrency`."""
         ...
 
     @property
-    def width(self) -> int:
+    def concurrency(self) -> int:
         """How many slices may be running or queued at present."""
         ...
 
-    async def run(self, order: Order, report: Report) -> int:
+    async def run(self, request: SliceRequest, report: Report) -> int:
         """Run a slice and return the units of work done, or raise its error. Progress is reported in both cases."""
         ...
 
@@ -73,7 +73,7 @@ class Crew(Protocol):
         ...
 
 
-class _Caller:
+class _InlinePool:
     """Runs slices in the caller: several coroutines at once, or one blocking function."""
 
     def __init__(self, rt: Runtime, clients: Sequence[Any], work: Work, jobs: int, reports: bool) -> None:
@@ -82,26 +82,28 @@ class _Caller:
         self._rt = rt
         self._clients = clients
         self._work = work
-        self.lanes = self.width = jobs
+        self.max_concurrency = self.concurrency = jobs
 
-    async def run(self, order: Order, report: Report) -> int:
+    async def run(self, request: SliceRequest, report: Report) -> int:
         # The gate is for threads that share a blocking client. With asyncio, user code blocks the whole loop anyway.
-        if self.lanes == 1 or not self._rt.exclusive_connections:
-            return (await self._take(Turn(order, self._clients, self._rt.now, report))).units
+        if self.max_concurrency == 1 or not self._rt.exclusive_connections:
+            return (await self._run_slice(TimeSlice(request, self._clients, self._rt.now, report))).units
         async with self.gate.shared():
             if not self._reports:
-                return (await self._take(Turn(order, self._clients, self._rt.now, report, self.gate))).units
+                return (await self._run_slice(TimeSlice(request, self._clients, self._rt.now, report, self.gate))).units
             # The progress callback is user code, so it must wait for the gate. `TimeSlice.advance` cannot wait, so the
             # slice gets a single step and is reported afterwards.
-            ended = await self._take(Turn(order._replace(seconds=0), self._clients, self._rt.now, gate=self.gate))
+            ended = await self._run_slice(
+                TimeSlice(request._replace(seconds=0), self._clients, self._rt.now, gate=self.gate)
+            )
             async with self.gate.alone():
                 report(ended.part, ended.results)
             return ended.units
 
-    async def _take(self, turn: Turn) -> Ended:
-        if (running := self._work(turn)) is not None:
+    async def _run_slice(self, time_slice: TimeSlice) -> SliceResult:
+        if (running := self._work(time_slice)) is not None:
             await running
-        return turn.ended()
+        return time_slice.ended()
 
     def stop(self) -> None:
         pass
@@ -115,17 +117,17 @@ def _is_from_executor(error: BaseException | None) -> bool:
     return isinstance(error, Exception) and not isinstance(error, (TikvError, OSError))
 
 
-class _Pool(ABC):
+class _ExecutorPool(ABC):
     """Submits each slice to an executor as one task."""
 
-    def __init__(self, rt: Runtime, executor: Executor, writes: bool, lanes: int = _LANES) -> None:
+    def __init__(self, rt: Runtime, executor: Executor, writes: bool, max_concurrency: int = _MAX_CONCURRENCY) -> None:
         self.gate = Gate(rt)
         # Dask's futures never count as running, so `cancel` succeeds although the task goes on.
         self._can_cancel = isinstance(executor, (ThreadPoolExecutor, ProcessPoolExecutor))
         self._call = uuid.uuid4().hex
         self._fence = fence.NO_FENCE
         self._has_lost_task = False
-        self.lanes = lanes
+        self.max_concurrency = max_concurrency
         self._rt = rt
         self._executor = executor
         self._writes = writes
@@ -136,20 +138,20 @@ class _Pool(ABC):
         self._heard_at = rt.now()
 
     @property
-    def width(self) -> int:
+    def concurrency(self) -> int:
         # An executor does not reveal its size. Allow one running and one queued slice for each worker seen so far, and
         # a few more to reach further workers. Keep those few if tasks cannot be cancelled, because a failed call must
         # wait for all of them.
-        first = _FIRST_WIDTH if self._can_cancel else _FIRST_WIDTH_WITHOUT_CANCEL
+        first = _INITIAL_CONCURRENCY if self._can_cancel else _INITIAL_CONCURRENCY_WITHOUT_CANCEL
         return first + 2 * len(self._workers)
 
-    async def run(self, order: Order, report: Report) -> int:
+    async def run(self, request: SliceRequest, report: Report) -> int:
         if self._writes:
             count_writes()
-            self._fence = order.fence._replace(call=self._call)
-            order = order._replace(fence=self._fence)
-        order = order._replace(warned=frozenset(self._warnings))
-        ended = await self._take_turn(order)
+            self._fence = request.fence._replace(call=self._call)
+            request = request._replace(fence=self._fence)
+        request = request._replace(warned=frozenset(self._warnings))
+        ended = await self._submit_slice(request)
         if ended is None:
             return 0
         if ended.warnings:
@@ -163,7 +165,7 @@ class _Pool(ABC):
         return ended.units
 
     @abstractmethod
-    async def _take_turn(self, order: Order) -> Ended | None:
+    async def _submit_slice(self, request: SliceRequest) -> SliceResult | None:
         """Run a slice in the executor. Return None if the worker could not begin it."""
 
     def _warn_of(self, warnings: Sequence[str]) -> None:
@@ -231,7 +233,7 @@ class _Pool(ABC):
             revoked = threading.Event()
             detached.start_detached(self._rt, functools.partial(self._fence.revoke, db), revoked.set)
         # After Ctrl-C, a blocking call has only a second left for its awaits, so this must be the last await.
-        await self._rt.run_blocking(self._outwait, running, revoked)
+        await self._rt.run_blocking(self._wait_for_tasks, running, revoked)
 
     def _may_be_running(self, future: Future[Any]) -> bool:
         """Return False if the task has certainly ended or never begun."""
@@ -241,7 +243,7 @@ class _Pool(ABC):
             return not self._can_cancel
         return _is_from_executor(future.exception())
 
-    def _outwait(self, running: list[Future[Any]], revoked: threading.Event | None) -> None:
+    def _wait_for_tasks(self, running: list[Future[Any]], revoked: threading.Event | None) -> None:
         _, left = concurrent.futures.wait(running, _STOP_S)
         if revoked is not None:
             revoked.wait(2 * detached.TIMEOUT_S)
@@ -252,22 +254,24 @@ class _Pool(ABC):
             future.cancel()
 
 
-class _ThreadPool(_Pool):
+class _ThreadPool(_ExecutorPool):
     """Runs slices in threads, which share the clients and the work function with the caller."""
 
     def __init__(
-        self, rt: Runtime, executor: Executor, clients: Sequence[Any], work: Work, writes: bool, lanes: int
+        self, rt: Runtime, executor: Executor, clients: Sequence[Any], work: Work, writes: bool, max_concurrency: int
     ) -> None:
-        super().__init__(rt, executor, writes, lanes)
-        self._run_turn = functools.partial(worker.run_turn, clients, work)
+        super().__init__(rt, executor, writes, max_concurrency)
+        self._run_slice = functools.partial(worker.run_slice, clients, work)
 
-    async def _take_turn(self, order: Order) -> Ended:
+    async def _submit_slice(self, request: SliceRequest) -> SliceResult:
         # The copied context carries the caller's deadline into the threads.
         variables = contextvars.copy_context()
-        return await self.result(lambda: self._executor.submit(variables.run, self._run_turn, order), order.seconds)
+        return await self.result(
+            lambda: self._executor.submit(variables.run, self._run_slice, request), request.seconds
+        )
 
 
-class _ProcessPool(_Pool):
+class _ProcessPool(_ExecutorPool):
     """Runs slices in other processes, and sends the parcel only when a process reports that it lacks it.
 
     The executor chooses the worker for a task, so the parcel may reach the wrong process. If a process still lacks it
@@ -285,15 +289,15 @@ class _ProcessPool(_Pool):
         """Raise InvalidArgument if a worker cannot load the work function, or cannot connect."""
         await self.result(lambda: self._executor.submit(worker.try_parcel, self._parcel), 0)
 
-    async def _take_turn(self, order: Order) -> Ended | None:
+    async def _submit_slice(self, request: SliceRequest) -> SliceResult | None:
         if self._lacking:
             self._due_at[self._lacking.pop()] = self._rt.now() + _DELIVERY_S
-            return await self._send(self._parcel, order)
-        return await self._send(worker.emptied(self._parcel), order)
+            return await self._send(self._parcel, request)
+        return await self._send(worker.emptied(self._parcel), request)
 
-    async def _send(self, parcel: worker.Parcel, order: Order) -> Ended | None:
-        sealed, sent_at = worker.Sealed(order, self._context), self._rt.now()
-        ended = await self.result(lambda: self._executor.submit(worker.pytikv_turn, parcel, sealed), order.seconds)
+    async def _send(self, parcel: worker.Parcel, request: SliceRequest) -> SliceResult | None:
+        sealed, sent_at = worker.Sealed(request, self._context), self._rt.now()
+        ended = await self.result(lambda: self._executor.submit(worker.pytikv_slice, parcel, sealed), request.seconds)
         if not isinstance(ended, worker.Missing):
             return ended
         if sent_at < self._due_at.get(ended.process, sent_at):
@@ -312,7 +316,7 @@ def shares_memory(executor: Executor | None) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def hired(
+async def open_pool(
     rt: Runtime,
     clients: Sequence[Any],
     work: Work,
@@ -321,23 +325,23 @@ async def hired(
     *,
     writes: bool,
     reports: bool = False,
-) -> AsyncIterator[Crew]:
+) -> AsyncIterator[WorkerPool]:
     """Provide the `WorkerPool` for a job. After the block, none of its slices can write any more.
 
     Pass `reports` if progress reports call user code. Raises InvalidArgument if the workers cannot load the work
     function or cannot connect.
     """
     if executor is None and (jobs == 1 or inspect.iscoroutinefunction(work)):
-        yield _Caller(rt, clients, work, jobs, reports)
+        yield _InlinePool(rt, clients, work, jobs, reports)
         return
     async with contextlib.AsyncExitStack() as stack:
-        lanes = _LANES
+        max_concurrency = _MAX_CONCURRENCY
         if executor is None:
-            lanes = jobs
+            max_concurrency = jobs
             executor = stack.enter_context(ThreadPoolExecutor(jobs, "pytikv-job"))
         if shares_memory(executor):
             shared = [await rt.run_blocking(stack.enter_context, blocking_client(one)) for one in clients]
-            threads = _ThreadPool(rt, executor, shared, work, writes, lanes)
+            threads = _ThreadPool(rt, executor, shared, work, writes, max_concurrency)
             stack.push_async_callback(threads.end, clients[0])
             yield threads
         else:
@@ -355,7 +359,7 @@ async def check_workers(rt: Runtime, clients: Sequence[Any], executor: Executor 
     Each job makes this check when it begins. Call this function only if you must write something before that.
     """
     if executor is not None:
-        async with hired(rt, clients, needed, executor, 1, writes=False):
+        async with open_pool(rt, clients, needed, executor, 1, writes=False):
             pass
 
 

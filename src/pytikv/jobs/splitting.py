@@ -60,7 +60,7 @@ def parts_between(borders: Sequence[bytes]) -> list[JobPart]:
     return [JobPart(number, start, end) for number, (start, end) in enumerate(zip(starts, ends, strict=False))]
 
 
-async def cut(db: AsyncTransactionClient, spans: Spans) -> list[JobPart]:
+async def split_by_region(db: AsyncTransactionClient, spans: Spans) -> list[JobPart]:
     """Return one part for each region that the spans touch. Use `Within` to get the spans of a part."""
     if not spans:
         return []

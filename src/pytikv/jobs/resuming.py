@@ -9,7 +9,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from pytikv.errors import InvalidArgument
-from pytikv.jobs.parts import Life, Record
+from pytikv.jobs.parts import Generation, Record
 
 
 class Restart(NamedTuple):
@@ -23,12 +23,12 @@ class Restart(NamedTuple):
     """
 
     advice: str = ""
-    in_new_life: bool = True
+    in_new_generation: bool = True
     with_other_identity: bool = True
     fixed_options: Collection[str] = ()
 
 
-def changed_life(then: Life | None, now: Life | None) -> str:
+def describe_new_generation(then: Generation | None, now: Generation | None) -> str:
     """Return a phrase that says what happened to the table between two generations, or "" if they are equal.
 
     A job that pytikv 0.4 stored has no generation (None), and matches any.
@@ -49,8 +49,8 @@ def reason_to_restart(stored: Record, wanted: Record, restart: Restart, what: st
     """
     is_other = (stored.label.kind, stored.identity) != (wanted.label.kind, wanted.identity)
     may_replace = restart.with_other_identity or not is_other
-    if reason := changed_life(stored.life, wanted.life):
-        is_allowed = restart.in_new_life
+    if reason := describe_new_generation(stored.generation, wanted.generation):
+        is_allowed = restart.in_new_generation
     elif options := _changed_options(stored, wanted):
         reason = " and ".join(options.values())
         is_allowed = options.keys().isdisjoint(restart.fixed_options)

@@ -185,7 +185,7 @@ async def read_attachments(txn: Reader, run: int) -> AsyncIterator[bytes]:
         yield decode(key, value, lambda held: base64.b64decode(held["data"]))
 
 
-class Slot(NamedTuple):
+class Checkpoint(NamedTuple):
     """The stored progress of one part. A step calls `read` first and `write` last, in the transaction of its work.
 
     In a blocking transaction, use `runtime_of(txn).run(checkpoint.read(core_of(txn)))`.
