@@ -1,8 +1,9 @@
-"""Collect evidence from the data: locks and the sizes of values. Reads only a part and writes nothing.
+"""Collect evidence about locks and the sizes of values, from a sample of the data. Writes nothing.
 
-Limits: locks of `_LOCK_REGIONS` regions, one page in each; `_SAMPLE_VALUES` values or `_SAMPLE_BYTES` of each kind of
-data. Transactional values are taken from the start of regions all over the cluster, raw values from the start and the
-end of the data. Reading stops a second before the check's deadline, so that its results can still be reported.
+Locks are read from `_LOCK_REGIONS` regions, one page in each. Raw and transactional data are each sampled up to
+`_SAMPLE_VALUES` values or `_SAMPLE_BYTES`. Transactional values come from the start of regions all over the cluster,
+and raw values from the start and the end of the data. Reading stops a second before the check's deadline, so that the
+results can still be reported.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def _lock(lock: LockInfo) -> ev.Lock:
 
 
 def _shown(key: bytes) -> str:
-    """Return a key as text, shortened if it is long."""
+    """Return a key as an escaped string for the report, shortened if it is long."""
     return escape(key[:_KEY_BYTES]) + ("..." if len(key) > _KEY_BYTES else "")
 
 
@@ -85,7 +86,7 @@ async def values(site: Site, deadline: float) -> ev.Values:
 
 
 async def has_transactional_data(site: Site, deadline: float) -> bool:
-    """Return whether a sample of the regions has transactional data. Regions that cannot be read count as empty."""
+    """Return True if a sample of the regions has transactional data. Regions that cannot be read count as empty."""
     sample = _Sample(site, deadline - _SPARE_S)
     with contextlib.suppress(TikvError):
         await _sample_txn(sample, site.need_txn())
@@ -102,7 +103,9 @@ class _Sample:
         self._site = site
 
     def wants_more(self, kind: str, part: float = 1.0) -> bool:
-        """Tell whether fewer values of a kind were sampled than `part` of the limit."""
+        """Return True if there is time left, and the values of this kind fill less than the fraction `part` of the
+        limits.
+        """
         sizes = [value.size for value in self.found if value.kind == kind]
         in_time = self._site.rt.now() < self.deadline - _SPARE_S
         return in_time and len(sizes) < part * _SAMPLE_VALUES and sum(sizes) < part * _SAMPLE_BYTES
@@ -139,5 +142,5 @@ async def _sample_raw(sample: _Sample, raw: RawBackend) -> None:
             ]
             span = page.rest
         if span is None:
-            # All data was read.
+            # The forward scan has read all the data, so a reverse scan would only repeat it.
             break

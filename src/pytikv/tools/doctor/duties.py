@@ -1,7 +1,7 @@
-"""Turn the evidence about forgotten duties into findings. No I/O.
+"""Evaluate the evidence about maintenance tasks, and return findings. No I/O.
 
-A finding that needs action has a `Kind`, and its advice has the command that cures it. `doctor` prints these findings,
-and `maintain` exports them. All thresholds are here: the alert rules only require a finding to last a while.
+A finding that needs action has a `Kind`, and its advice names the command to run. `doctor` prints these findings, and
+`maintain` exports them. All thresholds are here: the alert rules only require a finding to last a while.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ _ASK_TIDB: Final = "TiDB collects the garbage of this cluster: check that it run
 
 
 def collection(found: ev.Collection) -> list[Finding]:
-    """Garbage collection must keep up, and no barrier may keep it more than a day behind the life time."""
+    """Report garbage collection that is late, and barriers that hold it back by over a day beyond the life time."""
     forgotten = [one for one in found.barriers if one.age_s > found.life_time_s + DAY_S]
     if forgotten:
-        # These explain an old safe point, and collecting more often would not help.
+        # These barriers explain the old safe point, so advice to collect more often would not help.
         return [_forgotten(barrier, found) for barrier in forgotten]
     advice = _ASK_TIDB if found.has_tidb else _START_MAINTAIN
     if not found.gc_safe_point:
@@ -94,11 +94,11 @@ def _command(*words: str) -> str:
 
 
 def tables(found: ev.Tables) -> list[Finding]:
-    """Indexes and references must be ready, and expired rows must be swept."""
+    """Report indexes and references that are not ready, unfinished migrations, and expired rows that pile up."""
     findings = []
     for table in found.tables:
         for finding in _of_table(table, found.module if table.is_declared else "MODULE"):
-            # A restore or a copy fails if another program writes to its range.
+            # A restore or a copy fails if another process writes to its range.
             advice = f"{_WAIT_FOR_RESTORE}{finding.advice}" if table.is_written else finding.advice
             findings.append(dataclasses.replace(finding, advice=advice))
     findings = findings or [Finding(OK, f"{many(len(found.tables), 'table')}, nothing to do")]
@@ -148,7 +148,7 @@ def _of_index(table: ev.TableState, index: ev.Unready, module: str) -> Finding:
     what, shown = f"index {index.name!r} of table {table.label!r}", (index.reason,)
     drop = _command("table", "drop-index", table.name, index.name, "--tables", module)
     if index.state == "undeclared":
-        # This is normal while two releases run, and only costs writes.
+        # This is normal while two releases run, and only makes writes more expensive.
         return Finding(INFO, f"{what} is not declared", (), f"when no release uses it, run {drop}")
     if table.is_owned:
         advice = f"unless a migration is running, run {_command('schema', 'status')}, which says what is due"
@@ -164,7 +164,7 @@ def _of_index(table: ev.TableState, index: ev.Unready, module: str) -> Finding:
 
 
 def followers(found: Sequence[ev.Follower]) -> list[Finding]:
-    """The logs and copies that follow this keyspace must keep up."""
+    """Report the log backups and standby copies of this keyspace that lag behind it."""
     findings = []
     for name, barrier, is_starting in found:
         what = f"the follower {name or barrier.name!r}"
@@ -182,7 +182,7 @@ def followers(found: Sequence[ev.Follower]) -> list[Finding]:
 
 
 def jobs(found: Sequence[ev.Job]) -> list[Finding]:
-    """Jobs must go on until they finish, or be cancelled."""
+    """Report the unfinished jobs that have made no progress for `_STALLED_S`."""
     findings = []
     for job in found:
         if job.idle_s > _STALLED_S:
@@ -195,7 +195,7 @@ def jobs(found: Sequence[ev.Job]) -> list[Finding]:
 
 
 def restores(found: Sequence[ev.Restore]) -> list[Finding]:
-    """Restores and copies into this keyspace must go on until they finish."""
+    """Report the unfinished restores and copies into this keyspace, with a warning if one has stalled."""
     return [_of_restore(one) for one in found] or [Finding(OK, "none is unfinished")]
 
 
@@ -230,7 +230,7 @@ def _of_standby(one: ev.Restore) -> Finding:
 
 
 def backups(found: ev.Backups) -> list[Finding]:
-    """A complete backup of the keyspace, or the end of its log, must be recent. So must the end of each series."""
+    """Report if the newest complete backup is too old, or if a backup schedule or a log backup has stopped."""
     if found.problem:
         title, advice = f"the backups in {found.root} cannot be listed", "correct --backups, or the access to it"
         return [Finding(WARNING, title, (found.problem,), advice, Kind.BACKUP_OLD, found.root)]

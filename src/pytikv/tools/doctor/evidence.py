@@ -1,4 +1,4 @@
-"""The evidence of the doctor, one type for each check. Times are in seconds unless the name says otherwise."""
+"""The data that each check collects. Times are in seconds unless the name says otherwise."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from pytikv.types import Timestamp
 
 
 class Endpoint(NamedTuple):
-    """An address that was tried.
+    """The result of contacting one server.
 
-    `role`: pd or store. `error`: why the server is not usable; empty if the server responded.
+    `role` is "pd" or "store". `error` says why the server is not usable, and is empty if it responded.
     """
 
     role: str
@@ -20,13 +20,13 @@ class Endpoint(NamedTuple):
     is_leader: bool = False
     store_id: int = 0
     reached_by: str = ""
-    """For a store with an error: another store that has forwarded a request to it."""
+    """If this store is unreachable from here: the address of another store that could forward a request to it."""
     leader: str = ""
-    """For a PD that responded: the address of the leader that it names."""
+    """If this PD member responded: the address of the member that it reports as the leader."""
 
 
 class Endpoints(NamedTuple):
-    """The given endpoints, those that PD knows, and the stores. `connect_error`: why no client can connect."""
+    """The PD endpoints of the URL, the other PD members, and the stores. `connect_error` says why connecting failed."""
 
     endpoints: tuple[Endpoint, ...]
     connect_error: str = ""
@@ -54,7 +54,7 @@ class Certificates(NamedTuple):
 
 
 class Versions(NamedTuple):
-    """The versions of the servers, for stores by address. `api_version` is the version that the client uses."""
+    """The versions of the client, of PD, and of each store by its address. `api_version` is the one the client uses."""
 
     client: str
     pd: str
@@ -62,21 +62,21 @@ class Versions(NamedTuple):
     api_version: int
     keyspace: str
     unwatchable: tuple[str, ...] = ()
-    """The stores that a watch can crash, each with the version to use instead."""
+    """One line for each store that a watch can crash, with the version to upgrade to."""
     is_assumed: bool = False
-    """Whether no store has confirmed `api_version`."""
+    """True if no store has confirmed `api_version`."""
     untested: tuple[str, ...] = ()
-    """The stores that are older than all tested versions, each with the version to use instead."""
+    """One line for each store that is older than all tested versions, with the version to upgrade to."""
 
 
 class ClockSample(NamedTuple):
-    """A timestamp of PD, and this machine's clock before and after, in Unix milliseconds."""
+    """A timestamp from PD, with this machine's clock before and after the request, all in Unix milliseconds."""
 
     before_ms: float
     oracle_ms: float
     after_ms: float
     lead_ms: float = 0
-    """How far the timestamp may be ahead although the clock is right."""
+    """How far PD's timestamp may be ahead of a correct clock. Only an embedded store has such a lead."""
 
 
 class StoreLatency(NamedTuple):
@@ -94,7 +94,7 @@ class StoreLatency(NamedTuple):
 
 
 class StoreState(NamedTuple):
-    """A store as PD sees it. Sizes are bytes, 0 if unknown. `silent_s`: since its last heartbeat, or -1."""
+    """A store as PD reports it. Sizes are in bytes, or 0 if unknown. `silent_s` is its heartbeat's age, or -1."""
 
     store_id: int
     address: str
@@ -104,13 +104,13 @@ class StoreState(NamedTuple):
     available: int = 0
     slow_score: float = 0.0
     responds: bool = False
-    """Whether a store that PD calls disconnected has passed a health check."""
+    """True if PD reports the store as disconnected, but it has passed a health check."""
     reserve_space: int | None = 0
     """The store's `storage.reserve-space`, or None if its status port does not respond."""
 
 
 class Balance(NamedTuple):
-    """Leaders and peers by store id. `complete`: whether all regions were counted."""
+    """The number of leaders and of peers by store id. `complete` is False if only some regions were counted."""
 
     leaders: dict[int, int]
     peers: dict[int, int]
@@ -123,20 +123,20 @@ class Balance(NamedTuple):
 
 
 class HotRegion(NamedTuple):
-    """A region with much traffic, per second. `kind`: read or write. `share`: part of the traffic of hot regions."""
+    """A region's traffic per second. `kind` is "read" or "write", and `share` its fraction of all hot traffic."""
 
     kind: str
     region_id: int
     store_id: int
     bytes_rate: float
     query_rate: float
-    """0 if it is unknown."""
+    """Requests per second, or 0 if that is unknown."""
     share: float
     is_only_store: bool = False
 
 
 class Lock(NamedTuple):
-    """A lock. Keys are escaped text."""
+    """A lock that was found in the data. Its keys are escaped strings."""
 
     key: str
     primary: str
@@ -146,7 +146,7 @@ class Lock(NamedTuple):
 
 
 class Locks(NamedTuple):
-    """The locks found at PD's time `now`. `complete`: whether all regions were read."""
+    """The locks found in `regions` regions at PD's time `now`. `complete` is False if some regions were not read."""
 
     now: Timestamp
     locks: tuple[Lock, ...]
@@ -155,7 +155,7 @@ class Locks(NamedTuple):
 
 
 class Value(NamedTuple):
-    """The size of a value. `kind`: raw or txn."""
+    """The size of a sampled value in bytes. `kind` is "raw" or "txn"."""
 
     kind: str
     key: str
@@ -180,12 +180,12 @@ class Barrier(NamedTuple):
 
 
 class Collection(NamedTuple):
-    """The safe points of garbage collection. They are 0 if garbage collection never ran.
+    """The state of garbage collection. The safe points are 0 if it has never run.
 
     Attributes:
-        barriers: The barriers, oldest first.
-        cluster_age_s: Seconds since the cluster was created; 0 if unknown.
-        keeps_versions: Whether old versions pile up: the stores have API v2, or transactional data.
+        barriers: The GC barriers, oldest first.
+        cluster_age_s: Seconds since the cluster was created, or 0 if that is unknown.
+        keeps_versions: Whether old versions accumulate, because the stores have API v2 or transactional data.
     """
 
     now: Timestamp
@@ -199,7 +199,7 @@ class Collection(NamedTuple):
 
 
 class Unready(NamedTuple):
-    """An index or a reference that cannot be relied on. `state` is that of an `IndexStatus`, or "leaving"."""
+    """An index, a reference or a migration that is not ready. An index's `state` is its status, or "leaving"."""
 
     name: str
     state: str
@@ -210,14 +210,14 @@ class TableState(NamedTuple):
     """The maintenance that a table needs.
 
     Attributes:
-        label: The name, with the prefix if that is needed to tell tables apart.
-        mismatch: Why the declaration does not fit the schema or the rows.
-        expired: The least number of expired rows, if they pile up. Otherwise 0.
+        label: The table's name, with its key prefix if that is needed to tell tables apart.
+        mismatch: Why the declaration does not match the stored schema or rows, or "".
+        expired: A lower bound for the number of expired rows if they pile up, and otherwise 0.
         unswept_s: Seconds since the last sweep that has stored its position, or None.
-        is_written: Whether the table is in the range of an unfinished restore or copy.
-        ranges: Where its keys are.
+        is_written: Whether an unfinished restore or copy is writing to the table.
+        ranges: The key ranges of the table.
         is_owned: Whether a migration has created or adopted the table.
-        migrations: What is left of each migration file, with the command for it as its state.
+        migrations: The unfinished migrations. The `state` of each is the command that continues it.
     """
 
     label: str
@@ -235,7 +235,7 @@ class TableState(NamedTuple):
 
 
 class Tables(NamedTuple):
-    """The tables, and the module that declares them. `is_complete`: whether all tables were found."""
+    """The tables, and the module that declares them. `is_complete` is False if the search stopped at its limit."""
 
     tables: tuple[TableState, ...]
     module: str
@@ -243,7 +243,10 @@ class Tables(NamedTuple):
 
 
 class Follower(NamedTuple):
-    """A log or a copy that follows the store. Only a log has a name. `is_starting`: it still copies all data."""
+    """A log backup or a standby copy that follows this database.
+
+    Only a log backup has a name. `is_starting` is True during the initial full copy.
+    """
 
     name: str
     barrier: Barrier
@@ -251,7 +254,7 @@ class Follower(NamedTuple):
 
 
 class Job(NamedTuple):
-    """An unfinished job, such as an index build. `idle_s`: since its last step."""
+    """An unfinished job, such as an index build. `idle_s` is the time since its last step."""
 
     name: str
     operation: str
@@ -260,13 +263,13 @@ class Job(NamedTuple):
 
 
 class Restore(NamedTuple):
-    """An unfinished restore or copy into the store.
+    """An unfinished restore or copy into this database.
 
     Attributes:
-        idle_s: Seconds since its last progress, or for a follower its lag.
-        is_following: Whether it has all data as of a position.
-        will_follow: Whether it still writes the full copy after which it follows.
-        ended: Why no follower can continue it.
+        idle_s: Seconds since its last progress, or the replication lag of a standby.
+        is_following: Whether this is a standby whose initial copy is complete.
+        will_follow: Whether this is a standby whose initial copy is incomplete.
+        ended: Why the standby cannot be continued, or "".
     """
 
     operation: str
@@ -281,7 +284,7 @@ class Restore(NamedTuple):
 
 
 class SeriesEnd(NamedTuple):
-    """The last backup of a series. `ended`: why its log cannot be continued."""
+    """The latest backup of a series (see `operations.series_ends`). `ended` says why its log cannot be continued."""
 
     folder: str
     age_s: float
@@ -290,11 +293,12 @@ class SeriesEnd(NamedTuple):
 
 
 class Backups(NamedTuple):
-    """What a folder holds.
+    """The backups in the folder `root`.
 
     Attributes:
-        newest: The newest complete backup of the whole keyspace. If there is none, `others` counts what else is there.
-        problem: Why the folder could not be listed.
+        newest: The folder of the newest complete backup of the whole keyspace, or "".
+        others: The number of all backups in the folder. It is shown if none qualifies as `newest`.
+        problem: Why the folder could not be listed, or "".
     """
 
     root: str
@@ -310,8 +314,8 @@ class Process(NamedTuple):
     """The state of this process.
 
     Attributes:
-        delays_s: How late a thread woke up after sleeping for a millisecond.
-        busy: CPU time of the process in these seconds, divided by them.
+        delays_s: How late a thread woke up after each of some sleeps of a millisecond.
+        busy: The share of one CPU that the process used meanwhile.
     """
 
     delays_s: tuple[float, ...]
@@ -324,7 +328,7 @@ class Process(NamedTuple):
 
 
 class Groups(NamedTuple):
-    """Resource groups: name to (request units per second, whether it may burst). `wanted`: the client's group."""
+    """Maps each resource group to its request units per second and whether it may burst. `wanted` is the client's."""
 
     groups: dict[str, tuple[int, bool]]
     wanted: str = ""

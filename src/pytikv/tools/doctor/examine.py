@@ -29,14 +29,14 @@ _CONNECT_SHARE: Final = 0.3
 
 
 class Check(NamedTuple):
-    """A check, with the functions that collect and judge its evidence."""
+    """A check, with the functions that collect and evaluate its evidence."""
 
     name: str
     title: str
     gather: Callable[[Site, float], Coroutine[Any, Any, Any]]
     judge: Callable[[Any], list[Finding]]
     finds_duties: bool = False
-    """Whether its findings can have a `Kind`. `maintain` repeats these checks."""
+    """True for the checks of maintenance tasks, which `maintain` repeats. Their findings can have a `Kind`."""
 
 
 CHECKS: Final[tuple[Check, ...]] = (
@@ -94,7 +94,7 @@ async def examine(
 
 
 async def run_check(check: Check, site: Site, deadline: float) -> CheckResult:
-    """Collect and judge the evidence of one check. Problems of the cluster are reported, not raised."""
+    """Collect and evaluate the evidence of one check. Problems of the cluster are reported, not raised."""
     rt, began = site.rt, site.rt.now()
     findings: list[Finding] = []
     could_not = ""

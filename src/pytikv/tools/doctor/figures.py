@@ -25,23 +25,23 @@ def percentile(numbers: Sequence[float], percent: float) -> float:
 
 
 def many(number: int, what: str) -> str:
-    """Return a number with its unit: `no rows`, `1 row`, `2,000 rows`."""
+    """Return a count with its noun, such as `no rows`, `1 row` or `2,000 rows`."""
     return f"1 {what}" if number == 1 else f"{format(number, ',') if number else 'no'} {what}s"
 
 
 def milliseconds(seconds: float) -> str:
-    """Format a short time."""
+    """Format a duration in milliseconds, with decimals if it is short."""
     ms = seconds * 1000
     return f"{ms:,.0f} ms" if ms >= 10 else f"{ms:.2f} ms"
 
 
 def seconds_between(earlier: int, later: int) -> float:
-    """Return the time from one timestamp to another."""
+    """Return the seconds between two PD timestamps."""
     return (Timestamp(later).physical_ms - Timestamp(earlier).physical_ms) / 1000
 
 
 def duration(seconds: float) -> str:
-    """Format a time in a unit that fits."""
+    """Format a duration in days, hours, minutes or seconds, whichever suits its length."""
     for unit, size in (("days", DAY_S), ("h", 3600.0), ("min", 60.0)):
         if seconds >= 2 * size:
             return f"{seconds / size:,.0f} {unit}"
@@ -49,6 +49,6 @@ def duration(seconds: float) -> str:
 
 
 def some_ids(ids: Sequence[int]) -> str:
-    """List the first ids, and count the others."""
+    """Format the first `SHOWN` ids, followed by the number of the others."""
     more = f" and {len(ids) - SHOWN} more" if len(ids) > SHOWN else ""
     return ", ".join(map(str, ids[:SHOWN])) + more

@@ -25,7 +25,7 @@ class Severity(enum.IntEnum):
 
 
 class Kind(enum.StrEnum):
-    """The duties that can be forgotten. The values are labels of the metrics of `maintain`, so they must not change."""
+    """The kinds of overdue maintenance. The values are metric labels of `maintain`, so they must not change."""
 
     GC_BEHIND = "gc_behind"
     GC_BARRIER = "gc_barrier"
@@ -43,9 +43,10 @@ class Kind(enum.StrEnum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Finding:
-    """One finding. `evidence`: lines that support the finding. `advice`: what to do; may be empty.
+    """One result of a check. `evidence` has the lines that support it, and `advice` says what to do, if anything.
 
-    A forgotten duty has a `kind`, and a `subject` that stays the same while it lasts, such as the name of a table.
+    A finding about overdue maintenance has a `kind`, and a `subject` that identifies it across runs, such as the name
+    of a table.
     """
 
     severity: Severity
@@ -61,7 +62,7 @@ class Finding:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class CheckResult:
-    """The result of one check. `could_not`: why the check could not run; empty if the check ran."""
+    """The result of one check. `could_not` says why the check could not run, and is empty if it ran."""
 
     name: str
     title: str

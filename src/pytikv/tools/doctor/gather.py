@@ -1,4 +1,4 @@
-"""Collect evidence from PD, the stores and this process, one coroutine for each check. Judging is done in `judges`.
+"""Collect evidence from PD, the stores and this process, with one coroutine for each check.
 
 To keep the load on a large cluster low, at most `_REGION_PAGES` pages of regions are read, and each store gets
 `_PROBES` reads of one key. The evidence says if it is incomplete.
@@ -61,7 +61,7 @@ _DELAYS: Final = 100
 _TICK_S: Final = 0.001
 _DELAYS_S: Final = 0.5  # enough to find contention, on a slow machine too
 _UNITS: Final = {unit: 1 << (10 * power) for power, unit in enumerate(("B", "KiB", "MiB", "GiB", "TiB", "PiB"))}
-# An embedded store begins at the limit that it has last saved, which `server.pd.state.tso` keeps this far ahead.
+# An embedded store resumes its timestamps at the limit that it saved last, which is up to this far in the future.
 _LEAD_AT_OPENING_MS: Final = 3_000
 _HEALTH_CHECK_S: Final = 1.0
 _STATES: Final = {0: "Up", 1: "Offline", 2: "Tombstone"}
@@ -87,7 +87,7 @@ async def endpoints(site: Site, deadline: float) -> ev.Endpoints:
 
 
 async def _endpoints_alone(site: Site, deadline: float) -> ev.Endpoints:
-    """Ask only the given PDs, because no client could connect."""
+    """Contact only the PD endpoints of the URL. This is the fallback if no client could connect."""
     tls = site.config.tls
     context = None if tls is None else load_client_tls(tls, server_name=site.config.tls_server_name)
     pool = ConnectionPool(with_addresses(site.rt, site.config.addresses), tls=context)
@@ -237,7 +237,7 @@ async def stores(site: Site, deadline: float) -> list[ev.StoreState]:
         metas = await cluster.pd.get_all_stores(deadline)
         return [ev.StoreState(meta.id, meta.address, _STATES.get(meta.state, "?")) for meta in metas]
 
-    # A PD that has just started calls every store disconnected until the store's next heartbeat.
+    # A PD that has just started reports every store as disconnected until that store's next heartbeat.
     async def tried(store: ev.StoreState) -> ev.StoreState:
         if store.state != "Disconnected":
             return store
@@ -251,7 +251,7 @@ async def stores(site: Site, deadline: float) -> list[ev.StoreState]:
 
 
 async def _with_reserve(site: Site, store: ev.StoreState, meta: Store | None, deadline: float) -> ev.StoreState:
-    """Add the reserve on the store's disk, which only its status port tells."""
+    """Return `store` with its `storage.reserve-space`, which is available only from its status port."""
     if meta is None or not store.capacity or not meta.status_address or is_tiflash(meta.labels):
         return store
     now = site.rt.now()
@@ -306,9 +306,10 @@ async def balance(site: Site, deadline: float) -> ev.Balance:
 
 
 async def hotspots(site: Site, deadline: float) -> list[ev.HotRegion]:
-    """Read PD's hot regions. An empty list proves nothing, so the regions' last reports are then read instead.
+    """Return the hot regions, hottest first. If PD lists none, use the traffic in the regions' last heartbeats.
 
-    The list takes some minutes to fill, and with TiKV 8.5.7 that of reads has stayed empty under heavy batch gets.
+    PD's list takes some minutes to fill, and with TiKV 8.5.7 the list for reads has stayed empty under heavy batch
+    gets.
     """
     metas = await site.need_cluster().pd.get_all_stores(deadline)
     found: list[ev.HotRegion] = []
@@ -333,7 +334,7 @@ def _store_rates(page: dict[str, Any]) -> dict[int, float]:
 def _busy_regions(kind: str, page: dict[str, Any], interval_s: float, by_store: dict[int, float]) -> list[ev.HotRegion]:
     """Return the regions that had traffic in their last heartbeat.
 
-    An idle region stops reporting and keeps its last figure, so none counts for more than its whole store has now.
+    An idle region stops reporting and keeps its last figure, so each rate is capped at its store's current rate.
     """
     busy = []
     for region in page["regions"] or ():
@@ -410,7 +411,7 @@ _RESPONSE_S: Final = 1.5
 
 
 async def with_forwarder(site: Site, store: ev.Endpoint, others: Sequence[str], deadline: float) -> ev.Endpoint:
-    """Return the endpoint of a store, with `reached_by` if it has an error and one of `others` reaches it."""
+    """If `store` is unreachable, try to reach it through the `others`, and set `reached_by` to one that succeeds."""
     if not store.error:
         return store
     pool, until = site.need_cluster().pool, min(deadline, site.rt.now() + _RESPONSE_S)
@@ -423,7 +424,7 @@ async def with_forwarder(site: Site, store: ev.Endpoint, others: Sequence[str], 
 
 
 # --- leaders ----------------------------------------------------------------------------------------------------------
-# Tries the regions whose leader PD does not know. For a minute after PD's restart, healthy regions are among them.
+# For a minute after a restart, PD does not know the leaders of some healthy regions.
 
 _AT_ONCE: Final = 128
 _PROBE_S: Final = 2.0
@@ -432,7 +433,10 @@ _PROBE_S: Final = 2.0
 async def find_leaders(
     site: Site, stores: Sequence[Store], regions: Sequence[Region], deadline: float
 ) -> tuple[list[Region], set[int]]:
-    """Return `regions` with the leaders that served a read, and the ids of the regions that were not tried in time."""
+    """Probe the regions whose leader PD does not know, by sending a read to their peers.
+
+    Return `regions` with the leaders that responded, and the ids of the regions that were not probed in time.
+    """
     rt, pool = site.rt, site.need_cluster().pool
     addresses = {store.id: store.address for store in stores}
     found = {region.id: region for region in regions}
@@ -487,7 +491,7 @@ async def certificates(site: Site, deadline: float) -> ev.Certificates:
 
 
 def expiry_of(content: bytes) -> float | None:
-    """Return when the first certificate in a PEM file expires, which the ssl module tells only of a peer."""
+    """Return when the first certificate in a PEM file expires. The ssl module reports that only for a peer."""
     pem = _PEM.search(content)
     validity = None if pem is None else _VALIDITY.search(base64.b64decode(pem[1]))
     if validity is None:

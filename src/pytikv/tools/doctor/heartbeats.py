@@ -1,4 +1,4 @@
-"""How often stores report their regions. PD shows the traffic of the last report, but not the time that it covers."""
+"""Find the interval of region heartbeats. PD reports a region's traffic for each heartbeat, not for each second."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _TIMEOUT_S: Final = 1.5
 
 
 async def heartbeat_s(cluster: Cluster, config: ClientConfig, stores: Sequence[Store]) -> float | None:
-    """Return the interval that a store's status port shows, or None if the first stores do not respond."""
+    """Return the heartbeat interval from a store's status port, or None if the first `_ASKED` stores do not respond."""
     asked = [store for store in stores if store.state == 0 and store.status_address and not is_tiflash(store.labels)]
     for store in asked[:_ASKED]:
         deadline = cluster.rt.now() + _TIMEOUT_S

@@ -1,6 +1,6 @@
-"""Turn the evidence of each check into findings. No I/O.
+"""Evaluate the evidence about the cluster and this process, and return findings. No I/O.
 
-Every finding includes the figures on which it is based, so that readers can judge for themselves.
+Every finding includes the figures on which it is based, so that readers can verify it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _BUSY: Final = 0.25  # share of one CPU
 
 
 def endpoints(found: ev.Endpoints) -> list[Finding]:
-    """PD must respond and have a leader. Every store must respond."""
+    """Report PD members and stores that do not respond, and a PD without a leader."""
     pds = [one for one in found.endpoints if one.role == "pd"]
     stores = [one for one in found.endpoints if one.role == "store"]
     dead_pds = [one for one in pds if one.error]
@@ -84,7 +84,7 @@ def _errors(found: Sequence[ev.Endpoint]) -> tuple[str, ...]:
 
 
 def certificates(found: ev.Certificates) -> list[Finding]:
-    """Certificates must match the name and be valid for some time."""
+    """Report unencrypted connections, and certificates that are rejected or expire soon."""
     if not found.uses_tls:
         if found.plaintext_hosts:
             hosts = ", ".join(found.plaintext_hosts[:SHOWN])
@@ -124,7 +124,7 @@ _RENEW: Final = "renew it; pytikv clients and servers load the new files without
 
 
 def versions(found: ev.Versions) -> list[Finding]:
-    """All stores should have the same tested version, and the same major version as PD."""
+    """Report stores with mixed, untested or unsafe versions, and a PD with another major version."""
     by_version = Counter(found.stores.values())
     shown = (
         f"client: pytikv {found.client}, API v{found.api_version}"
@@ -281,7 +281,7 @@ _DISK: Final = (
 
 
 def balance(found: ev.Balance) -> list[Finding]:
-    """Leaders and peers should be distributed evenly. Every region needs a leader."""
+    """Report regions without a leader or with replicas down, and stores with far more than their share."""
     findings: list[Finding] = []
     if found.without_leader:
         which = (f"regions {some_ids(found.without_leader)}",)
@@ -311,7 +311,7 @@ def balance(found: ev.Balance) -> list[Finding]:
 
 
 def hotspots(found: Sequence[ev.HotRegion]) -> list[Finding]:
-    """A region with most of the traffic is a bottleneck, if there are other stores that could take some."""
+    """Report a region that has most of the traffic. It is a warning only if other stores could share the load."""
     findings = []
     for one in found[:3]:
         is_much = one.bytes_rate > (1 << 20) or one.query_rate > 1_000
@@ -368,7 +368,7 @@ def _lock_lines(chosen: Sequence[ev.Lock], found: ev.Locks) -> tuple[str, ...]:
 
 
 def values(found: ev.Values) -> list[Finding]:
-    """Values above 1 MiB delay other requests on the connection, and the log of their region."""
+    """Report values above 1 MiB, which delay other requests on their connection and in their region's Raft log."""
     huge = [one for one in found.largest if one.size > 6 << 20]
     large = [one for one in found.largest if one.size > 1 << 20]
     lines = tuple(f"{one.kind} {one.key}: {size_text(one.size)}" for one in large[:SHOWN])

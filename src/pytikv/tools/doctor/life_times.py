@@ -1,8 +1,8 @@
-"""The GC barrier with which `maintain` protects a life time that is longer than the default.
+"""The GC barrier with which `maintain` keeps old versions for longer than the default GC life time.
 
 All keyspaces share one safe point, so without the barrier, the shortest life time would apply to all of them. The
-barrier's name depends only on the life time. A restarted `maintain` thus moves the barrier of its predecessor, a copy
-with a shorter life time cannot replace it, and `doctor` can tell it from a forgotten barrier.
+barrier's name depends only on the life time. So a restarted `maintain` moves the barrier of its predecessor, a
+`maintain` with a shorter life time cannot replace it, and `doctor` can distinguish it from a forgotten barrier.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ def barrier_name(life_time_s: float) -> str:
 
 
 def protected_life_times(barriers: Iterable[GcBarrier]) -> list[float]:
-    """Return the life times that some of these barriers protect, in seconds."""
+    """Return the life times in seconds that are encoded in the names of the barriers which `maintain` has set."""
     return [float(found[1]) for one in barriers if (found := _NAME.fullmatch(one.name))]
 
 
 async def protect(backend: TxnBackend, life_time_s: float) -> None:
-    """Set the barrier to the present minus the life time, or to the safe point if that is later."""
+    """Move the barrier to the current time minus the life time, or to the safe point if that is later."""
     for attempts_left in reversed(range(_ATTEMPTS)):
         deadline = backend.call().backoffer.deadline
         now = await backend.timestamp(deadline)

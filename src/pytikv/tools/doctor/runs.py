@@ -1,6 +1,6 @@
-"""Collect evidence about what runs beside a store: garbage collection, followers, jobs and restores.
+"""Collect evidence about background operations: garbage collection, followers, jobs, restores and backups.
 
-All of it comes from PD and from a few reserved keys. Nothing is written.
+It comes from PD, from a few reserved keys and from the folder of the backups. Nothing is written.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ async def collection(site: Site, deadline: float) -> ev.Collection:
         now,
         Timestamp(safe_points.txn_safe_point),
         Timestamp(safe_points.gc_safe_point),
-        # A barrier in the future keeps nothing.
+        # A barrier in the future holds nothing back.
         tuple(_barrier(one, now) for one in sorted(barriers, key=lambda one: one.ts) if one.ts <= now),
         life_time_s=max([site.scope.life_time_s, *protected_life_times(barriers)]),
         has_tidb=await has_tidb(site, deadline),
@@ -62,7 +62,7 @@ def _barrier(barrier: GcBarrier, now: int) -> ev.Barrier:
 
 
 async def followers(site: Site, deadline: float) -> list[ev.Follower]:
-    """Find the followers of this keyspace by their notes, and their positions by their barriers."""
+    """Return the followers of this keyspace. Each has a reserved key, and a GC barrier at its current position."""
     db, txn = site.need_db(), site.need_txn()
     snapshot = await db.snapshot()
     notes = {
@@ -75,7 +75,7 @@ async def followers(site: Site, deadline: float) -> list[ev.Follower]:
     being_read = {one.ts for name, one in barriers.items() if not name.startswith(BARRIER_PREFIX)}
     found = []
     for follower_id, note in notes.items():
-        # A note outlasts its follower. Without a barrier, the follower has been given up.
+        # The key outlives its follower. Without a barrier, the follower has been abandoned.
         if barrier := barriers.get(BARRIER_PREFIX + follower_id.decode(errors="replace")):
             # The full backup or copy at the start has a second barrier, at the same timestamp.
             is_starting = barrier.ts == note.since and barrier.ts in being_read
@@ -84,10 +84,10 @@ async def followers(site: Site, deadline: float) -> list[ev.Follower]:
 
 
 async def jobs(site: Site, deadline: float) -> list[ev.Job]:
-    """List the unfinished jobs of the keyspace. Restores and copies are left to `restores`, which knows their cure."""
+    """Return the unfinished jobs of the keyspace, except restores and copies, which `restores` reports."""
     db = site.need_db()
     marked = {marker.operation for marker in await markers(db)}
-    # No call continues a job without a name.
+    # An unnamed job cannot be resumed, so there would be nothing to advise.
     found = [one for one in await list_jobs(db) if one.label.kind not in {*marked, UNNAMED}]
     return [ev.Job(one.label.name, one.label.kind, one.label.subject, one.idle) for one in found]
 
@@ -110,7 +110,7 @@ def _decode_marker(key: bytes, value: bytes) -> Unfinished:
 
 
 async def restores(site: Site, deadline: float) -> list[ev.Restore]:
-    """Read the markers of restores and copies, and when each was last written."""
+    """Return the unfinished restores and copies, each with the time since its last progress."""
     db = site.need_db()
     found = []
     for marker in await markers(db):
@@ -142,17 +142,13 @@ def _restore(marker: Unfinished, idle_s: float) -> ev.Restore:
 
 
 # --- backups ----------------------------------------------------------------------------------------------------------
-# Collect evidence about the backups in a folder. Only those of the examined store and keyspace count.
-#
-# A *series* is a group of backups with the same kinds of data and the same range, which all have a log or all have
-# none. Their folders do not matter, because many schedules begin a new parent folder each month.
 
 _OWN_KEYS: Final = b"\xff\xffpytikv/"
 _SPARE_S: Final = 0.25
 
 
 async def backups(site: Site, deadline: float) -> ev.Backups:
-    """Find the newest complete backup of the whole keyspace, and the end of each series."""
+    """Find the newest complete backup of the whole keyspace, and the latest backup of each series."""
     folder = site.scope.backups
     if folder is None:
         raise CannotCheck("name their folder with --backups")
@@ -191,7 +187,11 @@ async def _has_transactional_key(site: Site) -> bool:
 
 
 def series_ends(own: Sequence[BackupInfo], now: float) -> list[ev.SeriesEnd]:
-    """Return the last backup of each series that no later backup replaces. No I/O."""
+    """Return the latest backup of each series, unless a later backup covers the same data. No I/O.
+
+    A *series* is a group of backups with the same kinds of data and the same range, which all have a log or all have
+    none. Their folders do not matter, because many schedules begin a new parent folder each month.
+    """
     series: dict[object, list[BackupInfo]] = collections.defaultdict(list)
     for info in own:
         if info.state == "complete" or _has_log(info):

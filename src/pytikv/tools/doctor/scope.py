@@ -1,4 +1,4 @@
-"""What the user says about a store, beyond its URL. The checks of duties judge the store by it."""
+"""What the user expects of a database, given as options. The checks of maintenance tasks compare against it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class BackupFolder:
-    """A folder in which a complete backup should be younger than `max_age_s`. Raises ConfigError without the extra."""
+    """A folder that should have a complete backup younger than `max_age_s`. Raises ConfigError without the extra."""
 
     def __init__(self, root: str, max_age_s: float) -> None:
         # The import is here because backups need an extra.
@@ -30,10 +30,10 @@ class BackupFolder:
         self._listing: SharedFuture[Survey] | None = None
 
     async def backups(self, rt: Runtime) -> Survey:
-        """List the backups. If an earlier caller has given up waiting, this one gets the result of that listing."""
+        """List the backups. If an earlier call timed out, wait for its listing instead of starting another."""
         if self._listing is None:
             self._listing = SharedFuture()
-            # A folder that hangs must not keep the process from ending, as a thread of the runtime would.
+            # Use a daemon thread, so that a folder that hangs cannot keep the process from exiting.
             threading.Thread(target=self._settle, args=(self._listing,), name="list backups", daemon=True).start()
         listing = self._listing
         try:
@@ -51,12 +51,12 @@ class BackupFolder:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Scope:
-    """What is expected of a store.
+    """What the user expects of a database.
 
     Attributes:
-        tables: The declared tables by their labels. None stands for those that the store describes.
-        module: Where they are declared, as `--tables` takes it.
-        backups: Where the backups are, if they are to be checked.
+        tables: The declared tables by their labels. With None, only the stored schemas are examined.
+        module: The module that declares them, as `--tables` takes it.
+        backups: The folder of the backups, or None if they are not to be checked.
         life_time_s: How long garbage collection keeps old versions.
     """
 

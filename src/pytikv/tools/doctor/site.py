@@ -35,13 +35,13 @@ class CannotCheck(Exception):
 
 @dataclasses.dataclass(slots=True)
 class Site:
-    """The examined target."""
+    """The examined database, with its connections. If one failed, `txn_error` or `raw_error` says why."""
 
     rt: Runtime
     target: Target
     config: ClientConfig
     locate: Locate
-    """Where to open sockets that do not come from a client."""
+    """Maps a server's address to the one that a plain socket must connect to, such as a forwarded port."""
     scope: Scope
     db: AsyncTransactionClient | None = None
     raw: RawBackend | None = None
@@ -58,7 +58,7 @@ class Site:
 
     @property
     def cluster(self) -> Cluster | None:
-        """None for an embedded store, and if no connection was possible."""
+        """The client's view of the cluster. None for an embedded store, or if no connection was possible."""
         backend: object = self.txn or self.raw
         return backend._cluster if isinstance(backend, RemoteTxn | RemoteRaw) else None
 
@@ -92,7 +92,7 @@ async def open_db(rt: Runtime, target: Target, config: ClientConfig) -> AsyncTra
 async def open_site(
     rt: Runtime, target: Target, config: ClientConfig, locate: Locate, scope: Scope | None = None
 ) -> Site:
-    """Connect as far as possible. Problems of the servers are not raised."""
+    """Open the raw and the transactional connection. Their errors are kept in the `Site`, not raised."""
     site = Site(rt, target, config, locate, scope or Scope())
     site.raw, site.raw_error = await _tried(open_backend(rt, target, config))
     if site.raw is None and not site.is_embedded:
@@ -104,7 +104,7 @@ async def open_site(
 
 
 async def _tried(connecting: Awaitable[T]) -> tuple[T | None, str]:
-    """Return a backend, or why connecting has failed."""
+    """Return the connection and "", or None and the reason why connecting has failed."""
     try:
         return await connecting, ""
     except (TikvError, OSError) as error:

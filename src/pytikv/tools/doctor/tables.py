@@ -1,7 +1,7 @@
 """Collect evidence about tables: unready indexes, references and migrations, and expired rows. Writes nothing.
 
-A table costs some reads of single keys, and at most `PILE` entries of its expiry index. No more than a few rows are
-read. The tables that are not declared are searched for, and judged by their stored schemas.
+Each table costs some point reads, and a scan of at most `PILE` entries of its expiry index. No more than a few rows are
+read. Tables that the user has not declared are found by a search, and examined with their stored schemas.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from pytikv.tools.doctor.figures import seconds_between
 from pytikv.tools.doctor.site import Site
 
 PILE: Final = 1000
-"""The number of overdue rows that becomes a finding. Counting stops there."""
+"""This many overdue expired rows are a finding. Counting stops there."""
 _GRACE_S: Final = 3600.0
 _OTHER_KEYS: Final = 1000
 """A search for tables ends after this many keys that belong to no table.
@@ -47,7 +47,7 @@ _UNBUILT: Final = ("unbuilt", "it was never built, or a program could not mainta
 
 
 async def tables(site: Site, deadline: float) -> ev.Tables:
-    """Examine the declared tables, and the others that the store has."""
+    """Examine the declared tables, and all other tables that are found in the database."""
     db, declared = site.need_db(), site.scope.tables or {}
     states = [await _declared(db, label, table) for label, table in declared.items()]
     known = [keys for state in states for keys in state.ranges]
@@ -63,9 +63,9 @@ async def tables(site: Site, deadline: float) -> ev.Tables:
 async def _search(
     db: AsyncTransactionClient, prefixes: Iterable[bytes], known: Iterable[tuple[bytes, bytes]], limit: int | None
 ) -> tuple[list[StoredTable], bool]:
-    """Return the tables outside the `known` ranges, and whether these are all."""
-    # Other data cannot hide the tables that have one of the prefixes, because their keys are searched first. The last
-    # search then jumps over the rows with text keys, which do not show their table.
+    """Search for tables outside the `known` ranges. Return them, and whether the search covered all keys."""
+    # Search the known prefixes first, so that unrelated data cannot use up the limit before their tables are found. The
+    # final search can then skip the rows with text keys, whose table cannot be told from the key.
     heads = [prefix + head for prefix in sorted(prefixes) for head in (_TUPLE_HEADS, TEXT_CATALOGS)]
     found: list[StoredTable] = []
     skipped = list(known)
@@ -99,7 +99,7 @@ async def _declared(db: AsyncTransactionClient, label: str, table: Table[Any]) -
 
 
 def _unready(report: Mapping[str, IndexStatus]) -> tuple[Unready, ...]:
-    # The table's mismatch has the advice for the indexes that await an upgrade.
+    # Skip the indexes that await a migration, because `TableState.mismatch` has the advice for them.
     statuses = {name: status for name, status in report.items() if status.state not in ("ready", "unmigrated")}
     return tuple(Unready(name, *status) for name, status in statuses.items())
 
@@ -145,10 +145,10 @@ async def _with_expired_rows(db: AsyncTransactionClient, state: ev.TableState, t
 
 
 async def unfinished_migrations(snapshot: AsyncSnapshot, place: Place) -> tuple[Unready, ...]:
-    """Return what is left of each file. `state` is the command that does it. Raises SchemaError."""
+    """Return a table's unfinished migrations, each with "apply" or "finish" as its `state`. Raises SchemaError."""
     value = await snapshot.get(place.migrations_key)
     record = None if value is None else decode(value, TableRecord.from_json, place.name)
-    # No migration runs on a copy under another name.
+    # A copy of a table under another name has the original's record, but no migration applies to it.
     if record is None or record.table != place.name:
         return ()
     value = await snapshot.get(folder_key(record.folder, place.prefix))
