@@ -29,7 +29,7 @@ from pytikv.backup.follow import following, log_writer, mirror, steps
 from pytikv.client.regions.features import Feature
 from pytikv.client.txn.admin.followers import NOTE_PREFIX
 from pytikv.client.watch import spill
-from pytikv.tools.doctor import duties, runs
+from pytikv.tools.doctor import maintenance_rules, operations
 from tests.backup.following import at_once, restored, running, unwitnessed
 from tests.backup.running import command
 from tests.support.cases import only
@@ -192,7 +192,7 @@ def test_a_range_delete_stops_the_follower(data, either, how):
     else:
         [marker] = unfinished(either.target)
         assert ("a range delete" in marker.ended, "--start-over" in marker.advice) == (True, True)
-        [finding] = duties.restores([runs._restore(marker, 1)])
+        [finding] = maintenance_rules.restores([operations._restore(marker, 1)])
         assert (finding.kind, "--follow --start-over`" in finding.advice) == ("follower_behind", True)
     either.begin_anew(source, lost.value)
     assert either.pairs() == data.txn(source)

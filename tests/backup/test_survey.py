@@ -10,7 +10,7 @@ from fsspec.implementations.local import LocalFileSystem
 from pytikv.backup import backup, list_backups
 from pytikv.backup.commands import listing
 from pytikv.backup.commands.listing import survey_backups
-from pytikv.tools.doctor.runs import series_ends
+from pytikv.tools.doctor.operations import series_ends
 from tests.backup.following import at_once
 
 pytestmark = pytest.mark.usefixtures("small_parts", "no_waits")

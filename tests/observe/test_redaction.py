@@ -29,7 +29,7 @@ from pytikv.model import Migrations, Ref, RowError, Table, UniqueViolation, bulk
 from pytikv.observe import slow_log
 from pytikv.observe.redaction import redacted_error, without_keys
 from pytikv.observe.slow_log import RateLimit
-from pytikv.tools.doctor.runs import NOTE_PREFIX
+from pytikv.tools.doctor.operations import NOTE_PREFIX
 from tests.observe.exporters import exporter, provider
 from tests.support.command_line import run, url
 from tests.support.crowds import in_simulation, sim

@@ -1,4 +1,4 @@
-# Collects garbage, sweeps the tables, and reports forgotten duties. One pod works, and the other stands by.
+# Collects garbage, sweeps the tables, and reports overdue maintenance. One pod works, and the other stands by.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

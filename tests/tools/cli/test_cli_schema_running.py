@@ -80,7 +80,7 @@ def test_doctor_names_an_unfinished_migration(run, folder, db, module, monkeypat
         checks = run("doctor", "--json", *words).json()["checks"]
         return [one for check in checks for one in check["findings"] if one["subject"].startswith("user")]
 
-    monkeypatch.setattr(examine, "CHECKS", [check for check in examine.CHECKS if check.finds_duties])
+    monkeypatch.setattr(examine, "CHECKS", [check for check in examine.CHECKS if check.is_maintenance])
     folder.apply(db)
     folder.write(2, "", BACKFILL, RAISE).apply(db)
     (found,) = findings()

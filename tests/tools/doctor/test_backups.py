@@ -6,9 +6,9 @@ import datetime
 import pytest
 
 from pytikv.backup import BackupInfo
-from pytikv.tools.doctor import duties
 from pytikv.tools.doctor import evidence as ev
-from pytikv.tools.doctor.runs import series_ends
+from pytikv.tools.doctor import maintenance_rules
+from pytikv.tools.doctor.operations import series_ends
 
 NOW = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
 BOTH = ("txn", "raw")
@@ -40,10 +40,10 @@ def log(days, **facts):
 )
 def test_a_recent_backup_does_not_hide_another_series(listed, reported):
     found = ev.Backups("f", 86_400, "f/0", series=tuple(series_ends(listed, NOW.timestamp())))
-    assert [finding.subject for finding in duties.backups(found) if finding.kind] == reported
+    assert [finding.subject for finding in maintenance_rules.backups(found) if finding.kind] == reported
 
 
 @pytest.mark.parametrize("state", [{"is_following": True}, {"will_follow": True}])
 def test_the_advice_for_a_late_standby_keeps_it_following(state):
-    [finding] = duties.restores([ev.Restore("copy", "u", "a copy", "finish it with Ctrl-C", 900, **state)])
+    [finding] = maintenance_rules.restores([ev.Restore("copy", "u", "a copy", "finish it with Ctrl-C", 900, **state)])
     assert ("`pytikv copy u URL --follow`" in finding.advice, "Ctrl-C" in finding.advice) == (True, False)

@@ -9,8 +9,8 @@ from typer.testing import CliRunner
 
 from pytikv.cluster import LocalCluster
 from pytikv.tools.cli.app import app
+from pytikv.tools.doctor import cluster_rules, examine
 from pytikv.tools.doctor import evidence as ev
-from pytikv.tools.doctor import examine, judges
 
 
 def test_only_a_store_that_no_other_store_reaches_counts_as_down():
@@ -19,7 +19,7 @@ def test_only_a_store_that_no_other_store_reaches_counts_as_down():
         ev.Endpoint("store", "b:1", error="refused"),
         ev.Endpoint("store", "c:1", error="refused", reached_by="a:1"),
     )
-    down, cut_off = judges.endpoints(ev.Endpoints(stores))
+    down, cut_off = cluster_rules.endpoints(ev.Endpoints(stores))
     assert (down.title, down.evidence) == ("1 of 3 stores do not answer", ("store b:1: refused",))
     assert cut_off.title == "the cluster can reach store c:1, but this machine cannot"
     assert "forwarding=True" in cut_off.advice
@@ -28,7 +28,7 @@ def test_only_a_store_that_no_other_store_reaches_counts_as_down():
 @pytest.mark.parametrize(("leader", "advice"), [("b:1", "forwarding=True"), ("a:1", "start them")])
 def test_a_silent_pd_that_the_others_follow_is_not_taken_for_dead(leader, advice):
     pds = ev.Endpoint("pd", "a:1", is_leader=True, leader=leader), ev.Endpoint("pd", "b:1", error="no answer")
-    (finding,) = judges.endpoints(ev.Endpoints(pds))
+    (finding,) = cluster_rules.endpoints(ev.Endpoints(pds))
     assert advice in finding.advice
 
 

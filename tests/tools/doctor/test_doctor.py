@@ -29,7 +29,7 @@ from pytikv.testing.server import ServerProcess
 from pytikv.testing.sim import Link
 from pytikv.tools.cli.app import app
 from pytikv.tools.cli.topology import find_stores
-from pytikv.tools.doctor import duties, gather, judges
+from pytikv.tools.doctor import cluster_rules, gather, maintenance_rules
 from pytikv.tools.doctor.evidence import StoreLatency
 from pytikv.tools.doctor.examine import CHECKS, examine
 from pytikv.tools.doctor.gather import expiry_of
@@ -97,11 +97,11 @@ def fast_store(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
         return one._replace(**{name: tuple(min(took, 0.001) for took in getattr(one, name)) for name in names})
 
     def judge(found: list[StoreLatency]) -> Any:
-        return judges.latencies([shortened(one) for one in found])
+        return cluster_rules.latencies([shortened(one) for one in found])
 
     monkeypatch.setattr(gather, "_PROBES", 5)
     if request.function is not test_a_distant_store:
-        checks = [check._replace(judge=judge) if check.name == "latency" else check for check in CHECKS]
+        checks = [check._replace(evaluate=judge) if check.name == "latency" else check for check in CHECKS]
         monkeypatch.setattr("pytikv.tools.doctor.examine.CHECKS", checks)
 
 
@@ -192,7 +192,7 @@ def test_garbage_collection(server: ServerProcess) -> None:
 def test_a_safe_point_that_has_never_moved(
     monkeypatch: pytest.MonkeyPatch, api_version: str, has_transactions: bool, severity: str
 ) -> None:
-    monkeypatch.setattr(duties, "_FIRST_GC_S", 0.0)
+    monkeypatch.setattr(maintenance_rules, "_FIRST_GC_S", 0.0)
     with Serving(api_version) as server:
         if has_transactions:
             with pytikv.TransactionClient.connect(server.url) as db:
@@ -410,7 +410,9 @@ def process_findings(url: str) -> str:
         rt = AioRuntime()
         site = await open_site(rt, *client_config(url, {}), locate=lambda host, port: (host, port))
         try:
-            return " ".join(finding.title for finding in judges.process(await gather.process(site, rt.now() + 10)))
+            return " ".join(
+                finding.title for finding in cluster_rules.process(await gather.process(site, rt.now() + 10))
+            )
         finally:
             await site.close()
             await rt.close()

@@ -22,7 +22,7 @@ from pytikv.jobs.stored import StoreLedger
 from pytikv.model import Table
 from pytikv.rt.aio import AioRuntime
 from pytikv.tools.cli.duty_flags import DutyFlags
-from pytikv.tools.doctor import duties, examine
+from pytikv.tools.doctor import examine, maintenance_rules
 from pytikv.tools.maintain.endpoints import Collector
 from pytikv.tools.maintain.maintainer import MaintenancePlan, TimeSlice, maintain_once
 from pytikv.tools.maintain.status import Status
@@ -81,7 +81,7 @@ class Store:
         """Return the forgotten duties that `doctor` prints. Its other checks are left out, to save time."""
         words = ["--tables", self.flags.tables] if declared else []
         words += ["--backups", self.flags.backups] if self.flags.backups else []
-        self.monkeypatch.setattr(examine, "CHECKS", [check for check in examine.CHECKS if check.finds_duties])
+        self.monkeypatch.setattr(examine, "CHECKS", [check for check in examine.CHECKS if check.is_maintenance])
         done = self.run("doctor", "--json", "--timeout", "300", *words)
         found = [finding for check in done.json()["checks"] for finding in check["findings"] if finding["kind"]]
         assert bool(done.code) == bool(found), done.out
@@ -193,7 +193,7 @@ def follow_all(store, advice):
 def stalled_job(store, label=BACKFILL):
     ledger = StoreLedger(core_of(store.db), label, "")
     runtime_of(store.db).run(ledger.begin(State(Record(label), [JobPart(0)]), None))
-    store.monkeypatch.setattr(duties, "_STALLED_S", -1.0)
+    store.monkeypatch.setattr(maintenance_rules, "_STALLED_S", -1.0)
 
 
 def stopped_restore(store):
@@ -214,7 +214,7 @@ def stopped_follower(store):
     options = backup.Follow()
     options.stop()
     backup.backup(store.server.url, store.folder / "log", kind="txn", follow=options)
-    store.monkeypatch.setattr(duties, "_LAG_S", -1.0)
+    store.monkeypatch.setattr(maintenance_rules, "_LAG_S", -1.0)
 
 
 def no_backup(store):

@@ -38,7 +38,7 @@ def doctor(
     timeout: Annotated[float, typer.Option(min=1.0, max=3600.0, help="Total time limit in seconds.")] = 30.0,
     as_json: JsonOption = False,
 ) -> None:
-    """Examine a cluster, this process, and the duties that are easy to forget.
+    """Examine a cluster, this process, and overdue maintenance.
 
     It checks endpoints, TLS, versions, the clock, latency, stores, balance, locks and values, and then garbage
     collection, tables, jobs, restores, followers and backups. Without --tables, it goes by what the store describes.

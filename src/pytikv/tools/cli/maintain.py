@@ -1,4 +1,4 @@
-"""`maintain`: collect garbage, sweep tables, and watch for forgotten duties."""
+"""`maintain`: collect garbage, sweep tables, and watch for overdue maintenance."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 )
 def maintain(
     flags: DutyFlags = DutyFlags(),
-    once: Annotated[bool, typer.Option("--once", help="Do each duty once and exit, as for cron.")] = False,
+    once: Annotated[bool, typer.Option("--once", help="Run each task once and exit, as for cron.")] = False,
     every: Annotated[float, typer.Option(min=0.1, max=3600, help="Pause between two sweeps or checks.")] = 60.0,
     gc_every: Annotated[float, typer.Option(min=1, max=43_200, help="Pause between two garbage collections.")] = 300.0,
     metrics: Annotated[
@@ -41,7 +41,7 @@ def maintain(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Keep a store healthy: collect garbage, sweep the tables of --tables, and report forgotten duties.
+    """Keep a store healthy: collect garbage, sweep the tables of --tables, and report overdue maintenance.
 
     The findings are those of `pytikv doctor`. Any number of copies may run, and one works at a time. Garbage collection
     is left to TiDB where TiDB runs. The command retries after errors, and ends with code 0 on Ctrl-C or SIGTERM.

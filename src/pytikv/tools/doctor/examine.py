@@ -17,7 +17,7 @@ from pytikv.rt.interface import Runtime
 from pytikv.rt.tls import load_client_tls
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor import data, duties, gather, judges, runs, tables
+from pytikv.tools.doctor import cluster_rules, data, gather, maintenance_rules, operations, tables
 from pytikv.tools.doctor.findings import CheckResult, Finding, Report
 from pytikv.tools.doctor.scope import Scope
 from pytikv.tools.doctor.site import CannotCheck, Site, open_site
@@ -34,30 +34,30 @@ class Check(NamedTuple):
     name: str
     title: str
     gather: Callable[[Site, float], Coroutine[Any, Any, Any]]
-    judge: Callable[[Any], list[Finding]]
-    finds_duties: bool = False
+    evaluate: Callable[[Any], list[Finding]]
+    is_maintenance: bool = False
     """True for the checks of maintenance tasks, which `maintain` repeats. Their findings can have a `Kind`."""
 
 
 CHECKS: Final[tuple[Check, ...]] = (
-    Check("endpoints", "Endpoints", gather.endpoints, judges.endpoints),
-    Check("tls", "TLS", gather.certificates, judges.certificates),
-    Check("versions", "Versions", gather.versions, judges.versions),
-    Check("clock", "Clock compared with PD", gather.clocks, judges.clocks),
-    Check("latency", "Latency by store", gather.latencies, judges.latencies),
-    Check("stores", "Stores", gather.stores, judges.stores, finds_duties=True),
-    Check("balance", "Leaders and regions", gather.balance, judges.balance),
-    Check("hotspots", "Hot regions", gather.hotspots, judges.hotspots),
-    Check("process", "This process", gather.process, judges.process),
-    Check("locks", "Locks", data.locks, judges.locks),
-    Check("values", "Sizes of values", data.values, judges.values),
-    Check("gc", "Garbage collection", runs.collection, duties.collection, finds_duties=True),
-    Check("groups", "Resource groups", gather.groups, judges.groups),
-    Check("tables", "Tables", tables.tables, duties.tables, finds_duties=True),
-    Check("jobs", "Jobs", runs.jobs, duties.jobs, finds_duties=True),
-    Check("restores", "Restores and copies", runs.restores, duties.restores, finds_duties=True),
-    Check("followers", "Followers", runs.followers, duties.followers, finds_duties=True),
-    Check("backups", "Backups", runs.backups, duties.backups, finds_duties=True),
+    Check("endpoints", "Endpoints", gather.endpoints, cluster_rules.endpoints),
+    Check("tls", "TLS", gather.certificates, cluster_rules.certificates),
+    Check("versions", "Versions", gather.versions, cluster_rules.versions),
+    Check("clock", "Clock compared with PD", gather.clocks, cluster_rules.clocks),
+    Check("latency", "Latency by store", gather.latencies, cluster_rules.latencies),
+    Check("stores", "Stores", gather.stores, cluster_rules.stores, is_maintenance=True),
+    Check("balance", "Leaders and regions", gather.balance, cluster_rules.balance),
+    Check("hotspots", "Hot regions", gather.hotspots, cluster_rules.hotspots),
+    Check("process", "This process", gather.process, cluster_rules.process),
+    Check("locks", "Locks", data.locks, cluster_rules.locks),
+    Check("values", "Sizes of values", data.values, cluster_rules.values),
+    Check("gc", "Garbage collection", operations.collection, maintenance_rules.collection, is_maintenance=True),
+    Check("groups", "Resource groups", gather.groups, cluster_rules.groups),
+    Check("tables", "Tables", tables.tables, maintenance_rules.tables, is_maintenance=True),
+    Check("jobs", "Jobs", operations.jobs, maintenance_rules.jobs, is_maintenance=True),
+    Check("restores", "Restores and copies", operations.restores, maintenance_rules.restores, is_maintenance=True),
+    Check("followers", "Followers", operations.followers, maintenance_rules.followers, is_maintenance=True),
+    Check("backups", "Backups", operations.backups, maintenance_rules.backups, is_maintenance=True),
 )
 
 
@@ -101,7 +101,7 @@ async def run_check(check: Check, site: Site, deadline: float) -> CheckResult:
     if began >= deadline:
         return CheckResult(check.name, check.title, could_not="there was no time left")
     try:
-        findings = check.judge(await rt.with_deadline(check.gather(site, deadline), deadline))
+        findings = check.evaluate(await rt.with_deadline(check.gather(site, deadline), deadline))
     except CannotCheck as error:
         could_not = str(error)
     except TimeoutError as error:

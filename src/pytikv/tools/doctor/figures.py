@@ -24,7 +24,7 @@ def percentile(numbers: Sequence[float], percent: float) -> float:
     return ranked[min(len(ranked) - 1, int(len(ranked) * percent / 100))] if ranked else 0.0
 
 
-def many(number: int, what: str) -> str:
+def plural(number: int, what: str) -> str:
     """Return a count with its noun, such as `no rows`, `1 row` or `2,000 rows`."""
     return f"1 {what}" if number == 1 else f"{format(number, ',') if number else 'no'} {what}s"
 

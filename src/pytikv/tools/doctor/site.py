@@ -94,16 +94,16 @@ async def open_site(
 ) -> Site:
     """Open the raw and the transactional connection. Their errors are kept in the `Site`, not raised."""
     site = Site(rt, target, config, locate, scope or Scope())
-    site.raw, site.raw_error = await _tried(open_backend(rt, target, config))
+    site.raw, site.raw_error = await _try_connect(open_backend(rt, target, config))
     if site.raw is None and not site.is_embedded:
         # Transactional data cannot be reached either: do not wait for another timeout.
         site.txn_error = site.raw_error
     else:
-        site.db, site.txn_error = await _tried(open_db(rt, target, config))
+        site.db, site.txn_error = await _try_connect(open_db(rt, target, config))
     return site
 
 
-async def _tried(connecting: Awaitable[T]) -> tuple[T | None, str]:
+async def _try_connect(connecting: Awaitable[T]) -> tuple[T | None, str]:
     """Return the connection and "", or None and the reason why connecting has failed."""
     try:
         return await connecting, ""

@@ -49,11 +49,11 @@ _UNBUILT: Final = ("unbuilt", "it was never built, or a program could not mainta
 async def tables(site: Site, deadline: float) -> ev.Tables:
     """Examine the declared tables, and all other tables that are found in the database."""
     db, declared = site.need_db(), site.scope.tables or {}
-    states = [await _declared(db, label, table) for label, table in declared.items()]
+    states = [await _declared_state(db, label, table) for label, table in declared.items()]
     known = [keys for state in states for keys in state.ranges]
     prefixes = {b"", *(table.schema.prefix for table in declared.values())}
     others, is_complete = await _search(db, prefixes, known, _OTHER_KEYS if declared else None)
-    states += [await _described(db, one) for one in others]
+    states += [await _stored_state(db, one) for one in others]
 
     snapshot = await db.snapshot()
     found = [state._replace(is_written=bool(await unfinished_run(snapshot, state.ranges))) for state in states]
@@ -77,11 +77,11 @@ async def _search(
     return found + rest, is_complete
 
 
-async def _declared(db: AsyncTransactionClient, label: str, table: Table[Any]) -> ev.TableState:
+async def _declared_state(db: AsyncTransactionClient, label: str, table: Table[Any]) -> ev.TableState:
     snapshot, place = await db.snapshot(), table.schema.place
     row = CatalogRow.decode(await snapshot.get(place.catalog_key))
     if row.schema:
-        state = await _described(db, StoredTable(place.name, place.prefix, place.keys, [], row.index_states))
+        state = await _stored_state(db, StoredTable(place.name, place.prefix, place.keys, [], row.index_states))
     else:
         ranges = tuple(place.ranges({*table.schema.indexes, *row.index_states}))
         state = ev.TableState(label, table.name, references=await _unchecked_links(snapshot, place), ranges=ranges)
@@ -104,7 +104,7 @@ def _unready(report: Mapping[str, IndexStatus]) -> tuple[Unready, ...]:
     return tuple(Unready(name, *status) for name, status in statuses.items())
 
 
-async def _described(db: AsyncTransactionClient, stored: StoredTable) -> ev.TableState:
+async def _stored_state(db: AsyncTransactionClient, stored: StoredTable) -> ev.TableState:
     indexes = [
         ev.Unready(name, *_STORED_STATES.get(state, _UNBUILT))
         for name, state in stored.indexes.items()

@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from pytikv.tools.doctor.figures import duration, many
+from pytikv.tools.doctor.figures import duration, plural
 from pytikv.tools.heat.atlas import Atlas, Label
 from pytikv.tools.heat.history import KINDS, Column, Kind, Span, add_up, choose_borders, widen
 from pytikv.tools.heat.recording import Recording
@@ -100,8 +100,8 @@ def summary(recording: Recording) -> str:
     """Say in one line what was sampled."""
     history = recording.history
     seconds = history.columns[-1].last_s - history.columns[0].first_s
-    regions = many(recording.regions, "region") + (" with buckets" if recording.has_buckets else "")
-    samples = many(history.samples, "sample") + (f" in {duration(seconds)}" if seconds else "")
+    regions = plural(recording.regions, "region") + (" with buckets" if recording.has_buckets else "")
+    samples = plural(history.samples, "sample") + (f" in {duration(seconds)}" if seconds else "")
     return f"{regions}, {samples}; stores report every {recording.heartbeat_s:g} s"
 
 

@@ -46,7 +46,7 @@ class Collector:
         yield self._gauge("failing", "1 if the last attempt of a task has failed.", ["task"], failing)
 
         levels = {(str(one.kind), one.subject): one.severity - Severity.INFO for one in findings}
-        yield self._gauge("finding", "A forgotten duty: 1 warning, 2 critical.", ["kind", "subject"], levels)
+        yield self._gauge("finding", "Overdue maintenance: 1 warning, 2 critical.", ["kind", "subject"], levels)
         counts = Counter(one.kind for one in findings)
         yield self._gauge(
             "findings", "The number of findings.", ["kind"], {(str(kind),): counts[kind] for kind in Kind}

@@ -1,4 +1,4 @@
-"""The duties of `maintain`, once or regularly.
+"""Run the maintenance tasks of `maintain`, once or regularly.
 
 Garbage collection, the sweep of each table and the checks are separate tasks, so a slow or failing one delays no other.
 Only the copy that has the turn collects and sweeps. Every copy runs the checks, which only read, so that the findings
@@ -27,7 +27,7 @@ from pytikv.observe.redaction import free_of_values, redacted_error, redacted_te
 from pytikv.rt.interface import Runtime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.settings.url import Target
-from pytikv.tools.doctor import life_times, runs
+from pytikv.tools.doctor import life_times, operations
 from pytikv.tools.doctor.examine import CHECKS, Check, run_check
 from pytikv.tools.doctor.scope import Scope
 from pytikv.tools.doctor.site import Site, open_db
@@ -61,7 +61,7 @@ class MaintenancePlan(NamedTuple):
 
 
 async def maintain_once(rt: Runtime, plan: MaintenancePlan, status: Status) -> None:
-    """Do each duty once, unless another copy works, and then run the checks. Only errors of connecting are raised."""
+    """Run each task once, unless another instance is active, and then the checks. Raises only connection errors."""
     async with _connected(rt, plan) as site:
         await Maintainer(site, plan.pauses, status).run_once()
 
@@ -120,19 +120,19 @@ class Maintainer:
         self._turn = Turn(site.need_txn(), map(site.need_txn().codec.encode_key, keys))
 
     async def run(self) -> None:
-        """Do the duties regularly, until the task is cancelled."""
-        duties = [self._work_whenever_possible(), self._examine_regularly()]
+        """Run the maintenance tasks regularly, until this coroutine is cancelled."""
+        tasks = [self._work_whenever_possible(), self._examine_regularly()]
         if self._has_long_life_time:
             # The barrier must not depend on the turn, or expire during a long pause between two collections.
-            duties.append(self._repeat("life time", self._protect_life_time, _PROTECT_EVERY_S))
-        await self._rt.gather(*duties)
+            tasks.append(self._repeat("life time", self._protect_life_time, _PROTECT_EVERY_S))
+        await self._rt.gather(*tasks)
 
     async def run_once(self) -> None:
-        """Do each duty once if no other copy works, and then run the checks."""
-        duties = {"gc": self._collect} | self._sweeps
+        """Run each task once, unless another instance is active, and then run the checks."""
+        tasks = {"gc": self._collect} | self._sweeps
 
         async def work() -> None:
-            await self._rt.gather(*(self._attempt(task, duty) for task, duty in duties.items()))
+            await self._rt.gather(*(self._attempt(task, work) for task, work in tasks.items()))
 
         if self._has_long_life_time:
             await self._attempt("life time", self._protect_life_time)
@@ -176,15 +176,15 @@ class Maintainer:
             await self._rt.sleep(RENEW_S)
             await self._attempt("turn", self._turn.renew)
 
-    # --- the duties ---------------------------------------------------------------------------------------------------
+    # --- the tasks ----------------------------------------------------------------------------------------------------
 
     async def _work_regularly(self) -> None:
         sweeps = (self._repeat(task, sweep, self._pauses.every_s) for task, sweep in self._sweeps.items())
         await self._rt.gather(self._repeat("gc", self._collect, self._pauses.gc_every_s), *sweeps)
 
-    async def _repeat(self, task: str, duty: Work, pause_s: float) -> None:
+    async def _repeat(self, task: str, work: Work, pause_s: float) -> None:
         while True:
-            is_done = await self._attempt(task, duty)
+            is_done = await self._attempt(task, work)
             await self._rt.sleep(pause_s if is_done else min(pause_s, self._pauses.every_s))
 
     async def _attempt(self, task: str, work: Work) -> bool:
@@ -201,7 +201,7 @@ class Maintainer:
         return True
 
     async def _has_tidb(self) -> bool:
-        return await runs.has_tidb(self._site, self._rt.now() + self._site.config.timeout)
+        return await operations.has_tidb(self._site, self._rt.now() + self._site.config.timeout)
 
     async def _protect_life_time(self) -> None:
         # A barrier would also hold back TiDB, whose own setting decides in its cluster.
@@ -252,7 +252,7 @@ class Maintainer:
             await self._rt.sleep(self._pauses.every_s)
 
     async def _examine(self) -> None:
-        checks = [check for check in CHECKS if check.finds_duties and self._applies(check)]
+        checks = [check for check in CHECKS if check.is_maintenance and self._applies(check)]
         await self._rt.gather(
             *(self._attempt(f"check {one.name}", functools.partial(self._check, one)) for one in checks)
         )

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from pytikv.client.txn.admin.gc import GcReport
 from pytikv.observe.redaction import redacted_text, without_keys
-from pytikv.tools.doctor.figures import many
+from pytikv.tools.doctor.figures import plural
 from pytikv.tools.doctor.findings import Finding, Kind
 
 
@@ -28,7 +28,7 @@ def _for_logs(one: Finding) -> Finding:
     return dataclasses.replace(one, title=title, advice=advice, evidence=tuple(evidence))
 
 
-def _duties(found: Sequence[Finding]) -> dict[tuple[Kind, str], Finding]:
+def _overdue_tasks(found: Sequence[Finding]) -> dict[tuple[Kind, str], Finding]:
     return {(one.kind, one.subject): one for one in found if one.kind is not None}
 
 
@@ -42,7 +42,7 @@ class Status:
         self.errors: dict[str, str] = {}
         """The error of the last attempt of each task, or an empty text if that has succeeded."""
         self.findings: dict[str, tuple[Finding, ...]] = {}
-        """The forgotten duties by check. They stay while the check fails, so that an outage ends no alert."""
+        """The findings of each check. They are kept while the check fails, so that an outage ends no alert."""
         self.swept_rows: dict[str, int] = {}
         self.safe_point_s: float | None = None
         """The Unix time of the GC safe point, if it has ever moved."""
@@ -82,7 +82,7 @@ class Status:
     def note_collection(self, report: GcReport) -> None:
         """Record a garbage collection."""
         text = f"safe point {report.safe_point.datetime:%Y-%m-%d %H:%M:%S} UTC"
-        text += f", {many(report.resolved_locks, 'lock')} resolved"
+        text += f", {plural(report.resolved_locks, 'lock')} resolved"
         if report.blocker:
             text += f"; held back by {report.blocker}"
         facts = {"safe_point": report.safe_point, "resolved_locks": report.resolved_locks, "blocker": report.blocker}
@@ -95,12 +95,12 @@ class Status:
     def note_sweep(self, table: str, rows: int) -> None:
         """Record a sweep that has ended."""
         if rows:
-            text = f"{many(rows, 'expired row')} deleted from table {table!r}"
+            text = f"{plural(rows, 'expired row')} deleted from table {table!r}"
             self._tell(Event("sweep", text, {"table": table, "deleted": rows}))
 
     def note_findings(self, check: str, found: Sequence[Finding]) -> None:
         """Record the result of a check, and report the findings that have begun or ended."""
-        before, now = _duties(self.findings.get(check, ())), _duties(list(map(_for_logs, found)))
+        before, now = _overdue_tasks(self.findings.get(check, ())), _overdue_tasks(list(map(_for_logs, found)))
         self.findings[check] = tuple(now.values())
         for key, one in now.items():
             if key not in before:

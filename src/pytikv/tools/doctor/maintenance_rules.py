@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pytikv.tools.doctor import evidence as ev
-from pytikv.tools.doctor.figures import DAY_S, SHOWN, duration, many, seconds_between
+from pytikv.tools.doctor.figures import DAY_S, SHOWN, duration, plural, seconds_between
 from pytikv.tools.doctor.findings import Finding, Kind, Severity
 
 OK, INFO, WARNING = Severity.OK, Severity.INFO, Severity.WARNING
@@ -97,29 +97,29 @@ def tables(found: ev.Tables) -> list[Finding]:
     """Report indexes and references that are not ready, unfinished migrations, and expired rows that pile up."""
     findings = []
     for table in found.tables:
-        for finding in _of_table(table, found.module if table.is_declared else "MODULE"):
+        for finding in _table_findings(table, found.module if table.is_declared else "MODULE"):
             # A restore or a copy fails if another process writes to its range.
             advice = f"{_WAIT_FOR_RESTORE}{finding.advice}" if table.is_written else finding.advice
             findings.append(dataclasses.replace(finding, advice=advice))
-    findings = findings or [Finding(OK, f"{many(len(found.tables), 'table')}, nothing to do")]
+    findings = findings or [Finding(OK, f"{plural(len(found.tables), 'table')}, nothing to do")]
     if not found.is_complete:
         advice = "name them all with --tables"
         findings.append(Finding(INFO, "the store has too many other keys to find all tables", (), advice))
     return findings
 
 
-def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
+def _table_findings(table: ev.TableState, module: str) -> Iterator[Finding]:
     label, apply = table.label, _command("schema", "apply")
     advice = f"{_command('schema', 'status')} lists the migrations that are due"
     if not table.is_owned:
         make = _command("schema", "make", "initial", "--from-store", "--tables", module)
         apply = f"{make}, then {apply} and {_command('schema', 'finish')}"
         advice = "if these are the tables of the newest release, follow the advice in the error"
-    yield from _of_migrations(table)
+    yield from _migration_findings(table)
     if table.mismatch:
         yield Finding(WARNING, f"table {label!r} cannot be used", (table.mismatch,), advice, Kind.TABLE_MISMATCH, label)
     for index in table.indexes:
-        yield _of_index(table, index, module)
+        yield _index_finding(table, index, module)
     for name, _, reason in table.references:
         title = f"the reference {name!r} of table {label!r} is not ready"
         yield Finding(WARNING, title, (reason,), f"run {apply}", Kind.REFERENCE_NOT_READY, f"{label}.{name}")
@@ -128,13 +128,13 @@ def _of_table(table: ev.TableState, module: str) -> Iterator[Finding]:
         swept = "no sweep is recorded"
         if table.unswept_s is not None:
             swept = f"the last recorded sweep was {duration(table.unswept_s)} ago"
-        shown = (f"at least {many(table.expired, 'row')}; {swept}",)
+        shown = (f"at least {plural(table.expired, 'row')}; {swept}",)
         sweep = _command("table", "sweep", table.name, "--tables", module)
         advice = f"run {sweep}, and give these tables to `pytikv maintain`"
         yield Finding(WARNING, title, shown, advice, Kind.EXPIRED_ROWS, label)
 
 
-def _of_migrations(table: ev.TableState) -> Iterator[Finding]:
+def _migration_findings(table: ev.TableState) -> Iterator[Finding]:
     for file, command in {one.name: one.state for one in table.migrations}.items():
         title = f"the migration {file} of table {table.label!r} is unfinished"
         shown = tuple(one.reason for one in table.migrations if one.name == file)[:SHOWN]
@@ -144,7 +144,7 @@ def _of_migrations(table: ev.TableState) -> Iterator[Finding]:
         yield Finding(WARNING, title, shown, advice, Kind.MIGRATION_UNFINISHED, f"{table.label}.{file}")
 
 
-def _of_index(table: ev.TableState, index: ev.Unready, module: str) -> Finding:
+def _index_finding(table: ev.TableState, index: ev.Unready, module: str) -> Finding:
     what, shown = f"index {index.name!r} of table {table.label!r}", (index.reason,)
     drop = _command("table", "drop-index", table.name, index.name, "--tables", module)
     if index.state == "undeclared":
@@ -178,7 +178,7 @@ def followers(found: Sequence[ev.Follower]) -> list[Finding]:
             title = f"{what} is {duration(barrier.age_s)} behind"
             shown = ("the commits since then would be lost with this store",)
             findings.append(Finding(WARNING, title, shown, advice, Kind.FOLLOWER_BEHIND, name or barrier.name))
-    return findings or [Finding(OK, f"{many(len(found), 'follower')}{', up to date' if found else ''}")]
+    return findings or [Finding(OK, f"{plural(len(found), 'follower')}{', up to date' if found else ''}")]
 
 
 def jobs(found: Sequence[ev.Job]) -> list[Finding]:
@@ -191,17 +191,17 @@ def jobs(found: Sequence[ev.Job]) -> list[Finding]:
             findings.append(
                 Finding(WARNING, f"job {job.name!r} has stalled", shown, advice, Kind.JOB_STALLED, job.name)
             )
-    return findings or [Finding(OK, f"{many(len(found), 'job')} running", tuple(job.name for job in found[:SHOWN]))]
+    return findings or [Finding(OK, f"{plural(len(found), 'job')} running", tuple(job.name for job in found[:SHOWN]))]
 
 
 def restores(found: Sequence[ev.Restore]) -> list[Finding]:
     """Report the unfinished restores and copies into this keyspace, with a warning if one has stalled."""
-    return [_of_restore(one) for one in found] or [Finding(OK, "none is unfinished")]
+    return [_restore_finding(one) for one in found] or [Finding(OK, "none is unfinished")]
 
 
-def _of_restore(one: ev.Restore) -> Finding:
+def _restore_finding(one: ev.Restore) -> Finding:
     if one.is_following:
-        return _of_standby(one)
+        return _standby_finding(one)
     if one.will_follow:
         advice = f"run its follower again: {_command('copy', one.source, 'URL', '--follow')}, with the same options"
     elif one.operation == "copy":
@@ -214,7 +214,7 @@ def _of_restore(one: ev.Restore) -> Finding:
     return Finding(INFO, f"there is {one.summary}", shown, f"if it has stopped, {advice}")
 
 
-def _of_standby(one: ev.Restore) -> Finding:
+def _standby_finding(one: ev.Restore) -> Finding:
     follow = ("copy", one.source, "URL", "--follow")
     title = f"this standby is {duration(max(0.0, one.idle_s))} behind {one.source}"
     if one.ended:
@@ -234,11 +234,11 @@ def backups(found: ev.Backups) -> list[Finding]:
     if found.problem:
         title, advice = f"the backups in {found.root} cannot be listed", "correct --backups, or the access to it"
         return [Finding(WARNING, title, (found.problem,), advice, Kind.BACKUP_OLD, found.root)]
-    findings = [_of_newest(found)]
+    findings = [_newest_backup_finding(found)]
     for last in found.series:
         is_old = last.age_s > found.max_age_s
         if last.has_log and (is_old or last.ended):
-            findings.append(_of_dead_log(last))
+            findings.append(_stopped_log_finding(last))
         elif is_old and last.folder != found.newest:
             title = f"no backup has replaced {last.folder}, which is {duration(last.age_s)} old"
             advice = f"find out why the scheduled backup of this data has failed. {_GIVE_UP}"
@@ -246,11 +246,13 @@ def backups(found: ev.Backups) -> list[Finding]:
     return findings
 
 
-def _of_newest(found: ev.Backups) -> Finding:
+def _newest_backup_finding(found: ev.Backups) -> Finding:
     command = _command("backup", f"{found.root.rstrip('/')}/NAME")
     advice = f"run {command}, and find out why the scheduled backup has failed"
     if not found.newest:
-        listed = f"{many(found.others, 'backup')}: empty, unfinished, damaged, partial, or of another store or keyspace"
+        listed = (
+            f"{plural(found.others, 'backup')}: empty, unfinished, damaged, partial, or of another store or keyspace"
+        )
         title = f"there is no complete backup of this keyspace in {found.root}"
         return Finding(WARNING, title, (listed,) if found.others else (), advice, Kind.BACKUP_OLD, found.root)
     title = f"the newest backup is {duration(max(0.0, found.age_s))} old"
@@ -260,7 +262,7 @@ def _of_newest(found: ev.Backups) -> Finding:
     return Finding(OK, title, (found.newest,))
 
 
-def _of_dead_log(last: ev.SeriesEnd) -> Finding:
+def _stopped_log_finding(last: ev.SeriesEnd) -> Finding:
     title = f"the log in {last.folder} ended {duration(max(0.0, last.age_s))} ago"
     if last.ended:
         parent = last.folder.rpartition("/")[0]

@@ -17,10 +17,10 @@ from pytikv.tools.doctor.figures import (
     DAY_S,
     SHOWN,
     duration,
-    many,
     median,
     milliseconds,
     percentile,
+    plural,
     some_ids,
 )
 from pytikv.tools.doctor.findings import Finding, Kind, Severity
@@ -57,7 +57,7 @@ def endpoints(found: ev.Endpoints) -> list[Finding]:
     if not findings:
         slowest = max(found.endpoints, key=lambda one: one.took_s, default=None)
         shown = (f"slowest: {slowest.role} {slowest.address}, {milliseconds(slowest.took_s)}",) if slowest else ()
-        findings.append(Finding(OK, f"{len(pds)} PD and {many(len(stores), 'store')} answer", shown))
+        findings.append(Finding(OK, f"{len(pds)} PD and {plural(len(stores), 'store')} answer", shown))
     return findings
 
 
@@ -104,7 +104,7 @@ def certificates(found: ev.Certificates) -> list[Finding]:
             findings.append(Finding(WARNING, f"the certificate of {one.address} expires soon", shown, _RENEW))
     if not findings:
         left = min((one.expires_at - found.now for one in found.certificates), default=0.0)
-        return [Finding(OK, f"{many(len(found.certificates), 'certificate')}, good for {duration(left)} at least")]
+        return [Finding(OK, f"{plural(len(found.certificates), 'certificate')}, good for {duration(left)} at least")]
     return findings
 
 
@@ -252,7 +252,7 @@ def stores(found: Sequence[ev.StoreState]) -> list[Finding]:
         if one.slow_score > 80:
             score = (f"PD's slow score: {one.slow_score:.0f} of 100",)
             findings.append(Finding(WARNING, f"{name} is slow according to PD", score, "check the latency of its disk"))
-    return findings or [Finding(OK, f"{many(len(found), 'store')}, all up")]
+    return findings or [Finding(OK, f"{plural(len(found), 'store')}, all up")]
 
 
 def _disk_space(store: ev.StoreState, name: str) -> list[Finding]:
@@ -285,16 +285,16 @@ def balance(found: ev.Balance) -> list[Finding]:
     findings: list[Finding] = []
     if found.without_leader:
         which = (f"regions {some_ids(found.without_leader)}",)
-        title = f"{many(len(found.without_leader), 'region')} without a leader"
+        title = f"{plural(len(found.without_leader), 'region')} without a leader"
         advice = "they cannot be read or written until a majority of their stores is up: see the check of stores"
         findings.append(Finding(CRITICAL, title, which, advice))
     if found.untried:
-        title = f"PD knows no leader of {many(len(found.untried), 'region')}, and there was no time to try them"
+        title = f"PD knows no leader of {plural(len(found.untried), 'region')}, and there was no time to try them"
         advice = "after a restart, PD learns the leaders of idle regions within a minute: check again then"
         findings.append(Finding(WARNING, title, (f"regions {some_ids(found.untried)}",), advice))
     if found.with_down_peers:
         which = (f"regions {some_ids(found.with_down_peers)}",)
-        title = f"{many(len(found.with_down_peers), 'region')} with replicas that are down"
+        title = f"{plural(len(found.with_down_peers), 'region')} with replicas that are down"
         findings.append(Finding(WARNING, title, which))
     # Leaders that were not counted would look like an imbalance.
     for what, counts in (("leaders", {} if found.untried else found.leaders), ("regions", found.peers)):
@@ -307,7 +307,7 @@ def balance(found: ev.Balance) -> list[Finding]:
             advice = "see PD's schedulers (balance-leader, balance-region) and store weights; evict-leader causes this"
             findings.append(Finding(WARNING, f"{what} are not balanced", shown[:SHOWN], advice))
     part = "" if found.complete else " (only some were counted)"
-    return findings or [Finding(OK, f"{many(found.regions, 'region')}, distributed evenly{part}")]
+    return findings or [Finding(OK, f"{plural(found.regions, 'region')}, distributed evenly{part}")]
 
 
 def hotspots(found: Sequence[ev.HotRegion]) -> list[Finding]:
@@ -334,23 +334,23 @@ def locks(found: ev.Locks) -> list[Finding]:
     long_held = [lock for lock in by_age if 10_000 < _lock_age_s(lock, found) * 1000 <= lock.ttl_ms]
     findings = []
     if left_over:
-        title = f"{many(len(left_over), 'lock')} outlived the transaction"
+        title = f"{plural(len(left_over), 'lock')} outlived the transaction"
         advice = (
             "their clients died or lost the connection. Readers resolve them one by one;"
             " client.resolve_locks() resolves all"
         )
         findings.append(Finding(WARNING, title, _lock_lines(left_over, found), advice))
     if long_held:
-        title = f"{many(len(long_held), 'lock')} held for more than 10 s"
+        title = f"{plural(len(long_held), 'lock')} held for more than 10 s"
         advice = (
             "find the transaction by its start_ts in the clients' logs: keep transactions short, and do nothing slow"
             " between the first lock and the commit"
         )
         findings.append(Finding(WARNING, title, _lock_lines(long_held, found), advice))
-    seen = f"{many(found.regions, 'region')} checked{'' if found.complete else ', not all'}"
+    seen = f"{plural(found.regions, 'region')} checked{'' if found.complete else ', not all'}"
     if findings:
         return findings
-    title = f"{many(len(by_age), 'lock')}{', none of them old' if by_age else ''}"
+    title = f"{plural(len(by_age), 'lock')}{', none of them old' if by_age else ''}"
     return [Finding(OK, title, (*_lock_lines(by_age[:3], found), seen))]
 
 
@@ -372,11 +372,11 @@ def values(found: ev.Values) -> list[Finding]:
     huge = [one for one in found.largest if one.size > 6 << 20]
     large = [one for one in found.largest if one.size > 1 << 20]
     lines = tuple(f"{one.kind} {one.key}: {size_text(one.size)}" for one in large[:SHOWN])
-    sample = f"{many(found.sampled, 'value')} sampled, {size_text(found.sampled_bytes)}"
+    sample = f"{plural(found.sampled, 'value')} sampled, {size_text(found.sampled_bytes)}"
     advice = "keep values below 1 MiB: split them, or store the large part elsewhere"
     if large:
         severity = CRITICAL if huge else WARNING
-        return [Finding(severity, f"{many(len(large), 'value')} larger than 1 MiB", (*lines, sample), advice)]
+        return [Finding(severity, f"{plural(len(large), 'value')} larger than 1 MiB", (*lines, sample), advice)]
     largest = f", the largest {size_text(found.largest[0].size)}" if found.largest else ""
     return [Finding(OK, f"no large values{largest}", (sample,))]
 
@@ -386,7 +386,7 @@ def process(found: ev.Process) -> list[Finding]:
     late, usual = percentile(found.delays_s, 95), median(found.delays_s)
     shown = (
         f"threads wake up {milliseconds(usual)} (P50), {milliseconds(late)} (P95) too late;"
-        f" {many(found.threads, 'thread')}, switch interval {milliseconds(found.switch_interval_s)}",
+        f" {plural(found.threads, 'thread')}, switch interval {milliseconds(found.switch_interval_s)}",
     )
     findings = []
     # An idle process cannot hold its own interpreter lock: then other processes have the CPU.
@@ -415,4 +415,4 @@ def groups(found: ev.Groups) -> list[Finding]:
     if found.wanted and found.wanted not in found.groups:
         title = f"there is no resource group {found.wanted!r}"
         return [Finding(WARNING, title, lines[:SHOWN], "create it, or change the option resource_group")]
-    return [Finding(OK, many(len(lines), "resource group"), lines[:SHOWN])]
+    return [Finding(OK, plural(len(lines), "resource group"), lines[:SHOWN])]
