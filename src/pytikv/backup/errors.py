@@ -1,4 +1,4 @@
-"""The errors of backups. Errors of the store are raised as the clients raise them."""
+"""The errors of backups. Database errors pass through unchanged."""
 
 from __future__ import annotations
 
@@ -9,24 +9,25 @@ from pytikv.errors import Outcome, TikvError
 
 
 class BackupError(TikvError):
-    """A folder or a store was refused, or a file could not be read or written."""
+    """A backup operation has refused its folder or database, or could not read or write a file."""
 
     _quotes_values = False
 
 
 class BackupDamaged(BackupError):
-    """A file of a backup is missing or is not what was written."""
+    """A file of a backup is missing or corrupt."""
 
 
 class PartsLost(BackupDamaged):
-    """A restore with `skip_damaged` has finished without some files.
+    """A restore with `skip_damaged` has finished, but has skipped some damaged files.
 
     Attributes:
-        lost: The ranges of damaged parts, each with `kind`, `start` and `end`. They got only the keys of the log.
+        lost: The ranges of the damaged parts, each with `kind`, `start` and `end`. In these ranges, only the changes
+            in the backup's log were restored.
         tables: The names of the tables that have lost keys.
-        prefixes: For each of these names, the prefixes of the tables.
+        prefixes: For each of these names, the key prefixes of the tables with that name.
         problems: What is wrong with each file.
-        pairs: The number of pairs that were restored.
+        pairs: The number of key-value pairs that were restored.
         unknown: What else the result may lack, because a manifest or a file of the log is damaged.
     """
 
@@ -52,23 +53,23 @@ class PartsLost(BackupDamaged):
 
 
 class ChangesLost(BackupError):
-    """A backup, copy or follower would have a gap, for example after a range delete. It must start over."""
+    """A backup or copy would miss some changes, for example after a range delete. It must be started again."""
 
 
 class Paused(BackupError):
-    """`Follow.pause` has ended a backup or a copy where it was. The same call with a new `Follow` continues."""
+    """`Follow.pause` has suspended a backup or a copy. To resume it, repeat the call with a new `Follow`."""
 
 
 class RangeChanged(BackupError):
-    """Another program has written into the range of an unfinished restore or copy."""
+    """Another process has written into the range of an unfinished restore or copy."""
 
 
 class TakenOver(BackupError):
-    """Another restore, copy or follower has taken over the range or the log, so this run has stopped."""
+    """Another restore, copy or follower has taken over the range or the log, so this call has stopped."""
 
 
 class VerifyFailed(BackupError):
-    """`verify` found damage or differences. `problems` describes the first 100, and `count` is the number of all."""
+    """`verify` found damage or differences. `problems` describes the first 100, and `count` is the total."""
 
     def __init__(self, message: str = "", *, problems: Sequence[str] = (), count: int = 0) -> None:
         super().__init__(message)

@@ -1,1 +1,1 @@
-"""One module for each public function. They join the steps, and decide nothing themselves."""
+"""One module for each public function. Each reads the facts, lets `plan` decide, and carries the decision out."""

@@ -1,4 +1,4 @@
-"""`copy`: from a store into an empty range of another store."""
+"""`copy`: copy a keyspace directly into an empty range of another database."""
 
 from __future__ import annotations
 
@@ -52,16 +52,16 @@ def copy(
     follow: bool | Follow = False,
     executor: Executor | None = None,
 ) -> Report:
-    """Copy a keyspace into another keyspace, like `backup` and `restore` without files.
+    """Copy a keyspace into another keyspace, like `backup` followed by `restore`, but without files.
 
-    `source` and `target` are URLs or open clients. The other arguments are those of `backup` and `restore`, and so are
-    the errors. The same call continues an interrupted copy, at the same timestamp. If that is more than an hour ago, it
-    needs `allow_old`, because the writes since then stay behind.
+    `source` and `target` are URLs or open clients. The other arguments and the errors are those of `backup` and
+    `restore`. Repeating the call resumes an interrupted copy, at its original timestamp. If that is more than an hour
+    ago, pass `allow_old` to accept that the writes since then are not copied.
 
-    Later writes are copied only with `follow`. The call then applies whole transactions in order, so that the target is
-    always a past state of the source. It returns after `Follow.stop`, when the target is ready for use. Raises
-    ChangesLost if it cannot go on without a gap, and RangeChanged if it finds writes of others in the target.
-    If it sees a commit in the source after the stop, it raises BackupError, and the same call continues the copy.
+    Later writes are copied only with `follow`. The call then applies whole transactions in commit order, so that the
+    target is always a past state of the source. It returns after `Follow.stop`, when the target is ready for use. It
+    raises ChangesLost if it cannot continue without a gap, and RangeChanged if another process has written to the
+    target. If it sees a commit in the source after the stop, it raises BackupError; repeat the call to resume the copy.
     """
     scope = Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs)
     options = follow_options(follow)
@@ -105,14 +105,14 @@ def _warn_of_sequences(origin: Store, spans: list[Span]) -> None:
 
 
 def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower | None, job: Job) -> Unfinished:
-    """Write the source's data at one timestamp, and return the marker."""
+    """Copy a snapshot of the source into the target, and return the target's updated marker."""
     try_workers(job, [store, origin])
     writer, spans = Writer(store, entry, job), entry.marker.spans
     tasks = [span for region in origin.regions(spans) for span in entry.left(region)]
     raw = of_kind("raw", tasks)
     if raw and origin.has_ttl():
         writer.refuse_expiry(block for span in raw for block in Reader(origin, raw, None, job).read(span))
-    # The marker goes last, because only the end of `copying` shows that garbage collection has removed nothing.
+    # Remove the marker last: only the exit of `copying` confirms that garbage collection has spared the snapshot.
     with writer.finishing(), copying(origin, spans, "copy", writer.marker.ts, job) as reader:
         name, ts = _follower_id(store, writer.marker), reader.ts or 0
         if follower and not follower.note.register(name, ts, is_new=not entry.continues):
@@ -133,7 +133,7 @@ def _copy_steps(ts: Timestamp | None, job: Job, blocks: BlockWriter, stores: Seq
 
 
 def _follower_id(store: Store, marker: Unfinished) -> str:
-    """Return an id that depends only on the target range, so that starting over reuses the note and the barrier."""
+    """Return the follower's id. It depends only on the target range, so a restart reuses its note and GC barrier."""
     return hashlib.sha256(store.origin.identity.encode() + marker.key).hexdigest()[:32]
 
 

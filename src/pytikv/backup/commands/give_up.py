@@ -1,4 +1,4 @@
-"""`restore --give-up`: ends unfinished restores and copies, and keeps what they have written."""
+"""`restore --give-up`: abandon unfinished restores and copies, and keep the data that they have written."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from pytikv.backup.store.writer import Writer
 
 
 def give_up(url: str, scope: Scope, tables: Sequence[str] = (), source: str | None = None) -> list[Unfinished]:
-    """End the runs that write to `scope` or to `tables`, and return their markers. Raises BackupError.
+    """Abandon the restores and copies into `scope` or `tables`, and return their markers. Raises BackupError.
 
-    With `source`, end only the restores from that folder.
+    With `source`, abandon only the restores from that folder.
     """
     markers = [marker for marker in unfinished(url, kind=scope.kind) if _is_selected(marker, scope, tables)]
     if not markers:

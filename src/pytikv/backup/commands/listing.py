@@ -1,4 +1,4 @@
-"""`list_backups` and `prune_backups`: the backups below a folder, and the deletion of those that have expired."""
+"""`list_backups` and `prune_backups`: find the backups below a folder, and delete those that have expired."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class _Found(NamedTuple):
     label: Label | None = None
     finished: str = ""
     is_followed: bool = False
-    """Whether a follower may still be running: the last one has not recorded a stop."""
+    """Whether a follower may still be writing the log, because none has recorded a stop."""
 
 
 def list_backups(root: Location, *, storage_options: Mapping[str, Any] | None = None) -> list[BackupInfo]:
@@ -131,7 +131,8 @@ def _without_volumes(entries: dict[str, Entry]) -> dict[str, Entry]:
 
 
 def _is_a_manifest(folder: Folder, names: Iterable[str]) -> bool:
-    """Many programs write a `manifest.json`. Ours has parts beside it, unless their deletion was interrupted."""
+    """Return True if `manifest.json` belongs to a backup. Many other programs write a file with that name."""
+    # Backup files beside it are proof enough. An interrupted deletion may have left only the manifest.
     if any(name != MANIFEST and is_backup_file(name) for name in names):
         return True
     try:
@@ -173,7 +174,7 @@ def _with_log(found: _Found, label: Label, sizes: Mapping[str, int]) -> _Found:
         log = Log(found.folder, sizes, label.id, label.ts or 0)
     except BackupDamaged as error:
         return found._replace(info=_with_end(info, label.ts or 0, str(error)), is_followed=True)
-    # A service's first backup may be empty, and have all data in its log.
+    # The first full backup of a new service may be empty, while its log has all the data.
     if info.state == "empty" and log.head.runs:
         info = dataclasses.replace(info, state="complete")
     info = dataclasses.replace(_with_end(info, log.end, log.problem), ended=log.head.ended or None)
@@ -185,7 +186,7 @@ def _with_end(info: BackupInfo, end: int, problem: str | None) -> BackupInfo:
 
 
 def _with_problem(info: BackupInfo, problem: str | None) -> BackupInfo:
-    """Any problem makes a backup damaged, and the first one is named."""
+    """Return `info` marked as damaged if there is a `problem`. An earlier problem is kept as the reason."""
     if problem is None:
         return info
     return dataclasses.replace(info, state="damaged", problem=info.problem or problem)
@@ -232,18 +233,18 @@ def _expired(found: list[_Found], keep: int) -> list[_Found]:
 
 
 def _changed(found: _Found) -> float:
-    # Object stores have no time for a subfolder, but a running backup keeps changing its ledger.
+    # Object stores report no modification time for a subfolder, but a running backup keeps updating its ledger.
     entries = _without_volumes(found.entries).values()
     return max((math.inf if entry.changed is None else entry.changed for entry in entries), default=0)
 
 
 def _delete(found: _Found) -> bool:
-    """Delete the files of a backup, unless they have changed since they were listed."""
+    """Delete the files of a backup and return True, unless they have changed since they were listed."""
     if found.folder.entries() != found.entries:
         return False
     names = [name for name, entry in found.entries.items() if is_backup_file(name) and not entry.is_folder]
     remove_volumes(found.folder, found.entries)
-    # What describes the backup goes last, so that the next run finds the rest of an interrupted deletion.
+    # Delete the plan and the manifest last, so that the next call recognizes a partly deleted backup.
     for name in sorted(names, key=lambda name: (name == MANIFEST, name == PLAN, name.endswith(".json"))):
         found.folder.remove(name)
     found.folder.remove_if_empty()
@@ -254,14 +255,15 @@ def _delete(found: _Found) -> bool:
 # What `doctor` and `maintain` need to know, at a cost that does not grow with the size of the backups.
 
 MAX_CHECKED_PARTS: Final = 1000
-"""One request lists so many files on S3."""
+"""S3 lists this many files in one request."""
 _AT_ONCE: Final = 8
 
 
 class Survey(NamedTuple):
-    """The number of all backups below a folder, and the `latest` ones, whose `pairs` and `stored_bytes` may be missing.
+    """The result of `survey_backups`: the `total` number of backups, and details of the `latest` ones.
 
-    Those are the backups with a log, and the two newest complete ones of each store, kind and range.
+    Those are all backups with a log, and the two newest complete ones of each database, kind and range. Their `pairs`
+    and `stored_bytes` may be missing.
     """
 
     total: int
@@ -269,7 +271,7 @@ class Survey(NamedTuple):
 
 
 def survey_backups(root: Location, *, storage_options: Mapping[str, Any] | None = None) -> Survey:
-    """Search like `list_backups`, but notice a missing part only in a backup of at most `MAX_CHECKED_PARTS` parts."""
+    """A cheaper `list_backups`, which checks for missing parts only in backups of up to `MAX_CHECKED_PARTS` parts."""
     with Folder(root, storage_options) as folder:
         folder.check_name()
         found = _skim_all(folder)
@@ -301,12 +303,12 @@ def _skim_child(folder: Folder) -> tuple[_Found | None, list[Folder]]:
 
 
 def _skim(folder: Folder) -> tuple[_Found | None, list[Folder]]:
-    """Return the backup in `folder` as its plan describes it, if there is one, and the subfolders to search."""
+    """Return the backup in `folder` as its plan describes it, or None, and the subfolders to search."""
     entries = folder.entries_without_parts()
     if not _is_backup(folder, entries):
         return None, _children(folder, entries)
     found = _Found(BackupInfo(folder.name, "unfinished"), folder, entries)
-    # The manifest stands in for a lost plan, but it is much larger.
+    # Read only the plan here. If it is lost, the much larger manifest is read later.
     with contextlib.suppress(BackupError, ValueError):
         label = _label_of_plan(folder)
         found = _Found(_labelled(found.info, label), folder, entries, label)
@@ -314,7 +316,7 @@ def _skim(folder: Folder) -> tuple[_Found | None, list[Folder]]:
 
 
 def _examine_newest(newest_first: list[_Found]) -> list[BackupInfo]:
-    """Examine backups until two are complete, which shows that they are made regularly."""
+    """Examine backups until two complete ones are found, which is enough to show that they follow a schedule."""
     infos: list[BackupInfo] = []
     for found in newest_first:
         infos.append(_examine_briefly(found).info)

@@ -1,4 +1,4 @@
-"""`restore`: from a folder into an empty range of a store. It observes, lets `plan/` decide, and then writes."""
+"""`restore`: write a backup into an empty range of a database. The decisions are made in `plan`."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _FOR_CUT_TABLE: Final = (
     "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --tables MODULE --repair`"
 )
 _STRIPES: Final = 64
-"""An executor's workers write at this many places of the key range at once, to spread the load over all stores."""
+"""An executor's workers write to this many separate key ranges at once, to spread the load over all stores."""
 _FOR_HEAD: Final = f"{FOR_DAMAGE}. --to backup restores the full backup without its log"
 _FOR_SEGMENT: Final = "add --skip-damaged to restore the later changes without those of this file"
 
@@ -122,7 +122,7 @@ def restore(
 
 
 def run_restore(request: RestoreRequest, on_progress: OnProgress | None, executor: Executor | None = None) -> Report:
-    """Carry out a request of `restore` or of the command line."""
+    """Run a restore and return its report. Both `restore` and the command line call this."""
     job = Job(request.scope.jobs, request.scope.rate, on_progress, executor)
     with Folder(request.source, request.storage_options) as folder:
         return _restore_from(folder, request, job)
@@ -167,7 +167,7 @@ def _advising_on_damage(request: RestoreRequest, advice: str = FOR_DAMAGE) -> It
 
 
 def _select(request: RestoreRequest, source: Source) -> tuple[BackupFacts, Selection]:
-    """Return the backup at the requested moment, and what the request takes from it."""
+    """Return the facts about the backup at the requested moment, and the ranges or tables to restore from it."""
     log, moment = None, Choice()
     markers = unfinished(request.store, kind="txn") if source.has_log and looks_for_begun(request) else []
     if not restore_plan.leaves_out_log(request, source.plan.id, markers):
@@ -187,7 +187,7 @@ def _select(request: RestoreRequest, source: Source) -> tuple[BackupFacts, Selec
 
 
 def _find_table(source: Source, name: str, prefix: bytes | None) -> Footprint:
-    # Only a search among all tables shows that a name alone is unambiguous.
+    # Without a prefix, search all tables, to be sure that no other table has the same name.
     catalogs = source.all_catalogs() if prefix is None else source.catalogs
     return with_jobs(source.scan_sound, find_table(source.scan_sound, catalogs, name, prefix))
 
@@ -209,7 +209,7 @@ def _go_to_moment(request: RestoreRequest, source: Source, log: LogFacts | None,
 
 
 def _fit(selection: Selection, store: Store, source: Source) -> Selection:
-    """Drop the routes that this store does not take: with API v1, it holds only one kind. Raises BackupError."""
+    """Restrict the selection to the kinds of data that the target accepts: only one with API v1. Raises BackupError."""
     if selection.moves:
         store.spans_to_write(selection.spans[:1], bool)
         return selection
@@ -217,14 +217,14 @@ def _fit(selection: Selection, store: Store, source: Source) -> Selection:
 
 
 def _with_small_shares(plan: RestorePlan, source: Source) -> RestorePlan:
-    # Both are divided at the same keys, so a damaged part is skipped in the same spans by either pass.
+    # Divide the checks and the writes at the same keys, so that both skip the same spans of a damaged part.
     checks = reiterable(lambda: source.divided(plan.checks))
     tasks = reiterable(lambda: source.divided(plan.tasks))
     return plan._replace(checks=checks, tasks=tasks)
 
 
 def _check(plan: RestorePlan, source: Source, store: Store, writer: Writer, job: Job) -> None:
-    """Do the checks that need the contents of parts."""
+    """Run the checks that must read the backup's parts, before anything is written."""
     writer.refuse_expiry(block for task in plan.tasks if task.part.expiring for block in source.read_task(task))
     writer.refuse_changes((task.span, source.read_task(task)) for task in plan.tasks)
     if plan.has_large_values:
@@ -238,13 +238,13 @@ def _check(plan: RestorePlan, source: Source, store: Store, writer: Writer, job:
 
 def _check_steps(source: Source, stores: Sequence[Store], piece: Piece) -> Steps:
     task: Task = piece.detail
-    # A part is checked as a whole before its first block.
+    # Reading the first block verifies the whole part.
     next(source.read_task(task), None)
     yield BlockOutcome(task.span.kind, task.part.pairs, 0, result=_skipped(source, task))
 
 
 def _skipped(source: Source, task: Task) -> dict[Task, str] | None:
-    """Return what the caller must add to its own `skipped`, which a worker does not share."""
+    """Return the task with its reason if it was skipped as damaged, so that a worker can report it to the caller."""
     return {task: source.skipped[task]} if task in source.skipped else None
 
 
@@ -256,7 +256,7 @@ def _saved_tables(source: Source, selection: Selection) -> Iterator[Footprint]:
 
 def _warn_of_sequences(selection: Selection, source: Source) -> None:
     held = source.manifest.plan.spans
-    # A table brings the sequences that the backup has.
+    # A restore of single tables includes every sequence of theirs that is anywhere in the backup.
     taken = held if selection.moves else selection.spans
     catalogs = [move.saved.place.catalog_key for move in selection.moves] or source.catalogs
     warn(*lost_sequences(source.scan, catalogs, taken, held))
@@ -273,7 +273,7 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, references: Refere
     writer.begin(plan.ts, plan.borders)
     warn(*lost_indexes(plan.moves))
     raise_sequences(writer, plan.moves, source.scan_sound)
-    # The parts do not tell how much a log adds.
+    # With a log, the sizes of the parts would give a wrong total for the progress.
     if not has_log:
         job.expect((task.part, task.source) for task in plan.tasks)
     stripes = job.jobs if job.executor is None else _STRIPES
@@ -298,7 +298,7 @@ def _write_steps(source: Source, blocks: BlockWriter, stores: Sequence[Store], p
 
 
 def _skipped_writes(plan: RestorePlan, source: Source) -> list[Task]:
-    """Return the skipped tasks of the plan. If a worker found the damage half-way, return only the rest of its task."""
+    """Return the write tasks that were skipped as damaged. A task that failed half-way has only its remaining span."""
     damaged = {task.part for task in source.skipped}
     if not damaged:
         return []
@@ -316,7 +316,7 @@ def _lost_tables(plan: RestorePlan, source: Source) -> list[Place]:
 
 
 def _result(plan: RestorePlan, source: Source, job: Job) -> Report:
-    """Return the report. Raises PartsLost."""
+    """Return the final report, or raise PartsLost if damaged files were skipped."""
     report = job.finish()
     if not source.skipped and not source.unknown:
         return report

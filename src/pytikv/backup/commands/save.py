@@ -1,6 +1,6 @@
-"""`backup`: from a store into a folder.
+"""`backup`: save a keyspace into a folder.
 
-The plan is written first and fixes the timestamp and the regions. Each region becomes a chain of parts, and the
+The plan is written first and fixes the timestamp and the regions. Each region is saved as a sequence of parts, and the
 manifest is written last.
 """
 
@@ -122,7 +122,7 @@ def backup(
 
 
 def _checked_scope(source: Store, scope: Scope, *, is_auto: bool, is_present: bool) -> Scope:
-    """Return the scope with the kind that "auto" stands for. Raises BackupError if it would leave out raw keys."""
+    """Return the scope with the kind "auto" resolved. Raises BackupError if raw keys would be left out unnoticed."""
     if is_auto:
         scope = dataclasses.replace(scope, kind=source.apparent_kind(scope.keys))
     if is_present:
@@ -131,7 +131,7 @@ def _checked_scope(source: Store, scope: Scope, *, is_auto: bool, is_present: bo
 
 
 def _save(run: _Run, at: Timestamp | None, *, start_over: bool) -> None:
-    """Make the full backup, and warn of what it lacks."""
+    """Make the full backup, and log a warning if it is empty or lacks indexes or sequences of its tables."""
     try_workers(run.job, [run.source], [run.folder])
     _warn_of_cut_tables(run.source, run.spans)
     run.save(at, start_over=start_over)
@@ -144,7 +144,7 @@ def _save(run: _Run, at: Timestamp | None, *, start_over: bool) -> None:
 def _follow(
     folder: Folder, sizes: Mapping[str, int], source: Store, follower: Follower, recipients: Recipients | None, job: Job
 ) -> None:
-    """Write the log of the complete backup in `folder`."""
+    """Keep appending commits to the log of the complete backup in `folder`, until the follower is stopped."""
     outline = read_outline(folder)
     label = outline.label
     start = log_start(str(folder), label, source.origin, follower.span, recipients.texts if recipients else [])
@@ -164,7 +164,10 @@ def _follow(
 
 
 def _hand_over(log: LogWriter, follower: Follower) -> None:
-    """End a stopped log for good if a newer one runs beside it, so that garbage collection can go on."""
+    """Close a stopped log permanently if a newer backup in the same parent folder replaces it.
+
+    That releases the log's GC barrier, so that garbage collection can advance.
+    """
     successor = next(filter(log.is_replaced_by, follower.note.successors()), None)
     if successor is not None:
         log.save("a newer backup beside it has taken over")
@@ -204,7 +207,7 @@ def _save_steps(chains: Chains, ts: int | None, job: Job, stores: Sequence[Store
 
 @dataclasses.dataclass
 class _Run:
-    """One run of a backup. Raises BackupError if the folder cannot take it."""
+    """One attempt to write a full backup. Raises BackupError if the folder holds other files or a complete backup."""
 
     folder: Folder
     source: Store
@@ -218,7 +221,7 @@ class _Run:
         self.catalogs: list[bytes] = []
 
     def save(self, at: Timestamp | None, *, start_over: bool) -> None:
-        """Complete the backup."""
+        """Begin or resume the full backup, and write it up to its manifest."""
         plan = self._to_continue(at) if self._claim.is_used and not start_over else None
         self.job.report.continued = plan is not None
         owner = new_owner(at) if plan is None else plan.barrier or ""
@@ -239,12 +242,13 @@ class _Run:
         try:
             self._claim.finish(manifest, parts)
         finally:
-            # If the folder is not as this run has written it, the next run must check every file.
+            # Remove the ledger even on failure: the folder may have been changed, so the next call must check every
+            # file.
             ledger.remove()
         self.job.describe(plan.ts, parts)
 
     def _complete(self, plan: BackupPlan, ledger: FolderLedger) -> tuple[bytes, Sequence[BackupPart | File]]:
-        """Write what the folder does not hold yet. Return the manifest's file, and all parts in order."""
+        """Write the parts that the folder still lacks. Return the content of the manifest, and all parts in order."""
         if self.job.report.continued:
             ledger.take_over()
         manifest = ManifestWriter(self.folder, plan, self.recipients)
@@ -257,7 +261,7 @@ class _Run:
     def _complete_volume(self, plan: BackupPlan, ledger: FolderLedger, volume: Volume) -> list[BackupPart]:
         entries = {}
         if volume.number:
-            # The backup's own folder decides whether the group has access.
+            # Let the group in here, because the permissions of the backup's top folder decide who has access.
             volume.within(self.folder).create(0o770)
             entries = volume.entries(self.folder)
         ledger.open_volume(volume, entries)
@@ -291,7 +295,7 @@ class _Run:
         run_pass(job, [self.source], steps, pieces, add, opened=[self.folder], ledger=ledger)
 
     def _to_continue(self, at: Timestamp | None) -> BackupPlan | None:
-        """Return the plan of the unfinished backup, or None if it must begin again. Raises BackupError."""
+        """Return the plan of the unfinished backup in the folder, or None if it must restart. Raises BackupError."""
         earlier, is_encrypted = self._claim.earlier_plan(), self.recipients is not None
         origin, folder = self.source.origin, str(self.folder)
         plan = plan_to_continue(folder, earlier, origin, self.spans, at, is_encrypted=is_encrypted)

@@ -1,4 +1,4 @@
-"""`verify`: checks every file of a backup, and compares its pairs with those of a store."""
+"""`verify`: check every file of a backup, and optionally compare its data with a database."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def _verify_contents(
         ts = moment.ts
     spans = selected(str(archive.folder), archive.plan, scope)
     with contextlib.ExitStack() as stack:
-        # The barrier comes first, because reading the log may take longer than garbage collection waits.
+        # Set the GC barrier first, because reading the log may take longer than the GC life time.
         if against is not None:
             store = stack.enter_context(open_store(against, must_exist=True))
             if same_ts and store.origin.identity != archive.plan.origin.identity:
@@ -173,14 +173,14 @@ def _compare_stores(
 
 
 class _Check:
-    """Collects the problems of all tasks. `sides` names what is read, and what it is compared with."""
+    """Collects the problems that the tasks of one `verify` find. `sides` names the two compared things in messages."""
 
     def __init__(
         self, subject: str, job: Job, on_problem: OnProblem | None, sides: tuple[str, str] = ("backup", "store")
     ) -> None:
         self.readers: dict[Kind, Reader] = {}
         self.advice = ""
-        """A harmless cause that the problems may have."""
+        """A note for the error, which names a harmless cause that the problems may have."""
         self._subject = subject
         self._sides = sides
         self.job = job

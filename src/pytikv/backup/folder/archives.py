@@ -1,4 +1,4 @@
-"""A complete backup, opened to be read, and what a restore takes from it, with or without damaged parts."""
+"""Read a complete backup, optionally with its log applied or with damaged files skipped."""
 
 from __future__ import annotations
 
@@ -52,14 +52,14 @@ from pytikv.client.pages import Pair
 
 
 class Archive:
-    """The manifest of a folder, and its parts. `identity` is needed if they are encrypted.
+    """A complete backup, opened for reading. `identity` is the secret key of an encrypted backup.
 
-    Raises BackupError if the folder holds no complete backup, or if the identity does not open it. After
-    `move_to`, the pairs are those of a later moment, and the archive must be closed.
+    Raises BackupError if the folder holds no complete backup, or if the identity does not decrypt it. After `move_to`,
+    reads return the data of a later moment, and the archive must be closed.
 
-    With `skip_damaged`, it does without a damaged manifest, head or segment. `problems` then names the files, and
-    `unknown` says what the result may lack. With `is_checked`, another process has read all pages of the manifest, so
-    they are read only as needed, and `catalogs` stays empty.
+    With `skip_damaged`, a damaged manifest, log head or log segment is tolerated. `problems` then names the files, and
+    `unknown` says what the result may lack. `is_checked` means that another process has validated the manifest, so its
+    pages are read only as needed, and `catalogs` stays empty.
     """
 
     def __init__(
@@ -93,11 +93,11 @@ class Archive:
         self.plan = self.manifest.plan
         self.parts = self.manifest.parts
         self.ts: int | None = self.plan.ts
-        """The timestamp of the transactional pairs."""
+        """The timestamp as of which transactional data is read."""
         self.overlay: Overlay | None = None
 
     def close(self) -> None:
-        """Delete the temporary file."""
+        """Delete the temporary file in which `move_to` has collected the log's changes."""
         if self.overlay is not None:
             self.overlay.close()
 
@@ -116,7 +116,7 @@ class Archive:
         return Log(self.folder, self._sizes, self.plan.id, self.plan.ts or 0, may_guess=self.skip_damaged)
 
     def log_facts(self) -> LogFacts | None:
-        """Return what the choice of a moment depends on. Raises BackupDamaged."""
+        """Return the time span and the state of the log, or None if there is no log. Raises BackupDamaged."""
         if (log := self.log) is None:
             return None
         head = log.head
@@ -125,11 +125,11 @@ class Archive:
         )
 
     def count_changes(self, segment: Extent, data: bytes) -> int:
-        """Check a segment, as `OnSegment`."""
+        """Decode a log segment to verify it, and return the number of its changes."""
         return len(logs.unpack(self.plan.id, segment, data, self._decrypt))
 
     def move_to(self, ts: int) -> None:
-        """Read the log up to a moment that it covers. Raises BackupDamaged."""
+        """Apply the log up to `ts`, so that later reads return the data as of that moment. Raises BackupDamaged."""
         assert self.log is not None
         self.overlay = overlay = Overlay()
 
@@ -187,11 +187,11 @@ class Archive:
             raise BackupDamaged(f"{self.folder.path(MANIFEST)} is damaged: {gap}")
 
     def damage(self, part: BackupPart) -> str | None:
-        """Return what the listing shows to be wrong with a part. The part is not read."""
+        """Return the problem if the listing shows a part to be missing or of the wrong size. It is not read."""
         return self._lost.get(part) or size_problem(self.folder, self._part_sizes, part)
 
     def has_data(self, span: Span) -> bool:
-        """Return whether there are pairs in `span`. A damaged part counts as having some."""
+        """Return True if the backup has keys in `span`. A damaged part counts as having some."""
         parts = list(itertools.islice((part for part in self.parts if part.pairs and part.span.overlaps(span)), 3))
         try:
             # Only the first and the last part can reach beyond the span.
@@ -200,7 +200,7 @@ class Archive:
             return True
 
     def read(self, part: BackupPart, span: Span, fetched: Fetched | None = None) -> Iterator[Block]:
-        """Check a whole part, then iterate over its blocks, cut to `span`. Raises BackupDamaged."""
+        """Verify a whole part, then yield its blocks within `span`, with the log applied. Raises BackupDamaged."""
         saved = self._read_saved(part, span, fetched)
         return saved if self.overlay is None else self.overlay.blocks(span, saved)
 
@@ -234,7 +234,7 @@ def _catalogs_in(manifest: Manifest) -> list[bytes]:
 
 
 def _unsealed(folder: Folder, name: str, outline: Manifest | Outline, secret: Identity | None) -> Manifest:
-    """Return the manifest that the file `name` has, decrypted if necessary. Raises BackupError."""
+    """Return the manifest that was read from the file `name`, decrypted if necessary. Raises BackupError."""
     if not isinstance(outline, Outline):
         return outline
     recipients, where = outline.label.recipients, folder.path(name)
@@ -255,7 +255,7 @@ def _unsealed(folder: Folder, name: str, outline: Manifest | Outline, secret: Id
 
 
 class Source(Archive):
-    """A backup that is being restored. `skipped` maps each task that was skipped as damaged to the reason."""
+    """An `Archive` as the source of a restore. `skipped` maps each task that was skipped as damaged to the reason."""
 
     def __init__(
         self, folder: Folder, identity: Location | None, job: Job, *, skip_damaged: bool, is_checked: bool = False
@@ -270,7 +270,7 @@ class Source(Archive):
         return _open_again, (self.folder, self._identity, self.skip_damaged, self.plan.id)
 
     def divided(self, tasks: Iterable[Task]) -> Iterator[Task]:
-        """Divide tasks so that each one's share of the log is small enough to be sent to a worker."""
+        """Split tasks until the log's changes for each one are few enough to be sent to a worker."""
         for task in tasks:
             spans = [task.source] if self.overlay is None else self.overlay.divide(task.source)
             for span in spans:
@@ -283,9 +283,9 @@ class Source(Archive):
     def read_task(
         self, task: Task, fetched: Fetched | None = None, share: Iterable[LastChange] | None = None
     ) -> Iterator[Block]:
-        """Iterate over the blocks of a task. Raises BackupDamaged before the first one.
+        """Yield the blocks that a task writes, with the target's keys. Raises BackupDamaged before the first one.
 
-        In a worker, `share` stands for the log. It may begin before a task that is partly done.
+        A worker does not read the log, and passes its changes as `share`. Those outside the task's span are ignored.
         """
         span = task.source
         if share is None:
@@ -301,11 +301,11 @@ class Source(Archive):
             self.skipped[task] = str(error)
 
     def read_log(self, task: Task) -> Iterator[Block]:
-        """Iterate over the blocks of a task as if its part were empty."""
+        """Yield the blocks of a task from the log alone. This is what can be restored if its part is damaged."""
         return map(task.route.moved, () if self.overlay is None else self.overlay.blocks(task.source, ()))
 
     def scan(self, span: Span) -> Iterator[Pair]:
-        """Iterate over the pairs of a span of the backup, in one thread. Raises BackupDamaged."""
+        """Yield the key-value pairs in a span of the backup. Not thread-safe. Raises BackupDamaged."""
         if self.overlay is None:
             return self._scan_saved(span)
         return self.overlay.pairs(span, self._scan_saved(span))
@@ -317,7 +317,7 @@ class Source(Archive):
                 yield from zip(found.keys, found.values, strict=True)
 
     def scan_sound(self, span: Span) -> Iterator[Pair]:
-        """Like `scan`. With `skip_damaged`, damaged parts have only the pairs of the log."""
+        """Like `scan`, but with `skip_damaged`, yield only the log's pairs for the range of a damaged part."""
         for _, inside in self._index.parts_in(span):
             try:
                 yield from self.scan(inside)
@@ -356,7 +356,7 @@ class Source(Archive):
 
 
 def _open_again(folder: Folder, identity: Location | None, skip_damaged: bool, backup_id: str) -> Source:
-    """Open the backup of a restore in a worker. The worker does not read the log, because tasks bring their shares."""
+    """Unpickle a `Source` in a worker. The log is not read, because each task brings the changes that it needs."""
     with contextlib.ExitStack() as undo:
         undo.callback(folder.close)
         source = Source(folder, identity, Job(JOBS, None, None), skip_damaged=skip_damaged, is_checked=not skip_damaged)
@@ -369,16 +369,16 @@ def _open_again(folder: Folder, identity: Location | None, skip_damaged: bool, b
 # --- salvage ----------------------------------------------------------------------------------------------------------
 
 _Owners = dict[BackupPart, str]
-"""Parts, each with the id of its backup."""
+"""Maps parts to the id of the backup that wrote them."""
 
 
 def salvage(
     folder: Folder, names: Iterable[str], decrypt: Cipher | None, job: Job, known: Iterable[BackupPart] = ()
 ) -> tuple[Manifest, dict[BackupPart, str], list[str]]:
-    """Read all parts of a folder. Raises BackupDamaged if none is sound, and BackupError for a newer format.
+    """Rebuild a damaged manifest from the folder's parts. The `known` parts, from intact pages, are not read.
 
-    The `known` parts, from the sound pages of the manifest, are not read.
-    Return a rebuilt manifest, its placeholders for ranges without a sound file, and its doubts.
+    Return the manifest, the reason for each placeholder that stands for a range without an intact part, and what else
+    may be missing. Raises BackupDamaged if no part is intact, and BackupError for a newer format.
     """
     try:
         plan: BackupPlan | Label | None = read_plan(folder)
@@ -398,7 +398,7 @@ def salvage(
 
 
 def _read_parts(folder: Folder, names: list[str], decrypt: Cipher | None, job: Job) -> tuple[_Owners, list[str]]:
-    """Return the sound parts, and what is wrong with the others."""
+    """Return the intact parts, and what is wrong with each of the others."""
     sound: _Owners = {}
     problems: list[str] = []
     step = job.step("reading the backup")
@@ -422,10 +422,10 @@ def _read_parts(folder: Folder, names: list[str], decrypt: Cipher | None, job: J
 def _complete_plan(
     known: BackupPlan | Label | None, backup_id: str, own: Sequence[BackupPart], folder: Folder
 ) -> tuple[BackupPlan, list[str]]:
-    """Return the plan, and what is uncertain about it. If it is lost or encrypted, the parts supply its range."""
+    """Return the backup's plan, and what is uncertain about it. A lost or encrypted plan is inferred from the parts."""
     if isinstance(known, BackupPlan):
         return known, []
-    # The kinds of a backup have the same range.
+    # Raw and transactional data of one backup always have the same range.
     start = min((part.span.start for part in own), default=b"")
     ends = [part.span.end for part in own]
     end = max(ends) if ends and all(ends) else b""
@@ -451,7 +451,7 @@ def _cover(
     for span in spans:
         chosen: list[BackupPart] = []
         for part in own:
-            # A run that was continued may have left two parts that begin at the same key.
+            # A resumed backup may have left two parts that begin at the same key.
             is_inside = span.overlap(part.span) == part.span
             if is_inside and not (chosen and chosen[-1].span.overlaps(part.span)):
                 chosen.append(part)

@@ -1,7 +1,7 @@
-"""Writes each region of a plan as a chain of parts.
+"""Save each region of a plan as a *chain*: a sequence of parts with adjacent key ranges.
 
-A continued run begins where the ledger's chains end. It checks and adopts any further parts that the folder has, and
-then resumes reading.
+A resumed backup begins where the chains in its ledger end. It verifies and reuses any further parts that the folder
+has, and then continues reading from the database.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from pytikv.backup.job import BlockOutcome, Piece
 from pytikv.backup.spans import Kind, Span
 
 ReadSpan = Callable[[Span], Iterator[Block]]
-"""Iterates over the blocks of a span of the source."""
+"""A function that reads a span from the database, block by block."""
 Found = Mapping[str, Sequence[str]]
-"""The files that earlier runs have left of one region, by their names without the hash."""
+"""The part files that earlier calls have left for one region, grouped by their names without the hash."""
 
 _MAX_AHEAD: Final = 3
 
 
 class Rest(NamedTuple):
-    """The detail of a piece: the number of its region, that of its first part, and what earlier runs have left."""
+    """What is left of a region: its number, the number of its next part, and the files that may be reused."""
 
     region: int
     first: int
@@ -45,7 +45,7 @@ class Rest(NamedTuple):
 
 
 class Link(NamedTuple):
-    """The result of a step: the next part of a region. `is_new` is false if an earlier run has written it."""
+    """A finished part, as a step reports it. `is_new` is False if it was reused from an earlier call."""
 
     region: int
     part: BackupPart
@@ -63,25 +63,25 @@ def found_by_region(names: Iterable[str]) -> dict[int, Found]:
 
 
 def parts_ahead(jobs: int, regions: int) -> int:
-    """Return how many parts of a region may be compressed and written in the background, by otherwise idle jobs."""
+    """Return how many parts of each region to compress and write in the background, to use otherwise idle jobs."""
     return max(min(jobs // max(regions, 1) - 1, _MAX_AHEAD), 0)
 
 
 class Chains(NamedTuple):
-    """Writes the parts of the backup with an id. Up to `ahead` parts of a region are stored in the background."""
+    """Writes the parts of one backup. Up to `ahead` parts of a region are compressed and written in the background."""
 
     folder: Folder
     backup_id: str
     encrypt: Cipher | None = None
     ahead: int = 0
     prefix: str = ""
-    """That of the volume."""
+    """The path of the volume, which precedes the name of each part."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _in_worker, tuple(self)
 
     def steps(self, piece: Piece, read: ReadSpan) -> Generator[BlockOutcome, None, None]:
-        """Complete the chain of a region. `piece.detail` is its `Rest`."""
+        """Save the remainder of a region, and yield the progress. `piece.detail` must be its `Rest`."""
         rest: Span | None = piece.span
         region, first, found = piece.detail
         number = first + piece.steps
@@ -92,7 +92,7 @@ class Chains(NamedTuple):
             yield from self._extend(region, number, rest, read)
 
     def _adopt(self, found: Found, stem: str, rest: Span) -> BackupPart | None:
-        """Return a sound part of an earlier run that begins where `rest` does."""
+        """Return an intact part from an earlier call that begins where `rest` does, or None."""
         sound = filter(None, map(self._examine, found.get(stem, ())))
         return next((part for part in sound if part.span.start == rest.start), None)
 
@@ -132,7 +132,7 @@ class Chains(NamedTuple):
 
 
 def _in_worker(folder: Folder, backup_id: str, encrypt: Cipher | None, ahead: int, prefix: str) -> Chains:
-    """Unpickle `Chains`. Raises BackupError if the worker sees another folder at that path, as on its own disk."""
+    """Unpickle `Chains` in a worker. Raises BackupError if the folder's path there is not the caller's folder."""
     with contextlib.ExitStack() as undo:
         undo.callback(folder.close)
         if not folder.has(PLAN):
