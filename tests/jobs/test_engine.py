@@ -276,9 +276,9 @@ def test_the_tasks_of_a_broken_pool_are_left_to_it(db, monkeypatch):
             if not future.done():
                 future.set_exception(BrokenExecutor())
 
-    futures, stop = [], pools._Pool.stop
+    futures, stop = [], pools._ExecutorPool.stop
     fill(db)
-    monkeypatch.setattr(pools._Pool, "stop", stop_and_fail_the_rest)
+    monkeypatch.setattr(pools._ExecutorPool, "stop", stop_and_fail_the_rest)
     with Breaking() as pool, pytest.raises(WorkerFailed, match="has died"):
         run(db, executor=pool)
     assert not any(future.cancelled() for future in futures)

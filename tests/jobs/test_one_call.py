@@ -103,7 +103,7 @@ class Repeating(Elsewhere):
 def test_a_task_that_runs_again_changes_no_count_and_spares_later_rows(served, monkeypatch):
     table, executor = orders(), Repeating()
     # A call that succeeds does not wait for tasks.
-    monkeypatch.setattr(pools._Pool, "_outwait", None)
+    monkeypatch.setattr(pools._ExecutorPool, "_wait_for_tasks", None)
     progress = table.select().allow_scan().delete_in_steps(served, batch=30, executor=executor)
     assert (progress.changed, raised(served), stored_jobs(served)) == (ROWS, [], [])
     table.put_many(served, some_orders())
