@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.calls.current import current_context, current_deadline
-from pytikv.jobs import pools, worker
+from pytikv.jobs import pools, releases, worker
 from tests.jobs.counting import Increment, counters, fill, process_pool, run
 from tests.support.executors import Elsewhere
 
@@ -106,8 +106,8 @@ def test_real_processes_get_the_context_and_few_parcels(served, monkeypatch):
 
 
 def test_a_worker_with_another_patch_version_is_reported_once(served, monkeypatch, caplog):
-    monkeypatch.setattr(worker, "__version__", "9.9.0")
-    executor = Elsewhere(before=lambda _: monkeypatch.setattr(worker, "__version__", "9.9.1"))
+    monkeypatch.setattr(releases, "__version__", "9.9.0")
+    executor = Elsewhere(before=lambda _: monkeypatch.setattr(releases, "__version__", "9.9.1"))
     with caplog.at_level(logging.WARNING, "pytikv"):
         run(served, executor=executor)
     assert caplog.text.count("a worker has pytikv 9.9.1, but the caller has 9.9.0") == 1
@@ -115,8 +115,8 @@ def test_a_worker_with_another_patch_version_is_reported_once(served, monkeypatc
 
 
 def test_a_worker_with_another_minor_version_is_refused_before_it_writes(served, monkeypatch):
-    monkeypatch.setattr(worker, "__version__", "9.9.0")
-    executor = Elsewhere(before=lambda _: monkeypatch.setattr(worker, "__version__", "9.10.0"))
+    monkeypatch.setattr(releases, "__version__", "9.9.0")
+    executor = Elsewhere(before=lambda _: monkeypatch.setattr(releases, "__version__", "9.10.0"))
     with pytest.raises(pytikv.InvalidArgument, match=r"a worker has pytikv 9\.10\.0, but the caller has 9\.9\.0"):
         run(served, executor=executor)
     assert counters(served) == [0] * 60
@@ -124,6 +124,6 @@ def test_a_worker_with_another_minor_version_is_refused_before_it_writes(served,
 
 def test_a_worker_that_lacks_a_class_of_the_job_is_refused_with_the_advice_to_upgrade(served, monkeypatch):
     parcel = worker.pack(Elsewhere(), [served], len)
-    monkeypatch.delattr(worker, "CallerRelease")
+    monkeypatch.delattr(releases, "CallerRelease")
     with pytest.raises(pytikv.InvalidArgument, match="the same version of pytikv"):
         worker.try_parcel(parcel)

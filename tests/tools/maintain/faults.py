@@ -78,7 +78,7 @@ class Store:
     flags: DutyFlags = dataclasses.field(default_factory=lambda: DutyFlags(tables=MODULE))
 
     def findings(self, *, declared=True):
-        """Return the forgotten duties that `doctor` prints. Its other checks are left out, to save time."""
+        """Return the overdue tasks that `doctor` prints. Its other checks are left out, to save time."""
         words = ["--tables", self.flags.tables] if declared else []
         words += ["--backups", self.flags.backups] if self.flags.backups else []
         self.monkeypatch.setattr(examine, "CHECKS", [check for check in examine.CHECKS if check.is_maintenance])

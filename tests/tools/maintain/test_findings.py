@@ -1,4 +1,4 @@
-"""`doctor` names each forgotten duty, `maintain` exports it, its alert fires, and the advised command ends it."""
+"""`doctor` names each overdue task, `maintain` exports it, its alert fires, and the advised command ends it."""
 
 import dataclasses
 import datetime

@@ -124,7 +124,7 @@ class Loader:
         self._duplicates = 0
         self._is_resumed = state is not None and state.is_resumed
         self._limiter = RateLimiter(backend_of(self._db).rt, rate)
-        # TimeSlice off the writer's own size limits. The loader ends each wave itself, to know the line of each rejected
+        # Turn off the writer's own size limits. The loader ends each wave itself, to know the line of each rejected
         # row.
         self._writer = _Writer(
             self._db, max_items=None, max_bytes=1 << 62, concurrency=load.options.concurrency, expect_new=True
