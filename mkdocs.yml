@@ -111,7 +111,7 @@ nav:
       - Python API:
           - Clients: reference/api.md
           - Tables: reference/tables.md
-          - Migration files: reference/migrations.md
+          - Migrations: reference/migrations.md
           - Errors: reference/errors.md
           - Backups: reference/backup.md
           - Metrics, traces, logs: reference/observe.md

@@ -129,6 +129,11 @@ def test_both_releases_work(run, migrations, users):
     assert run("schema", "apply", "--stopped").code == 0
 
 
+def test_make_names_the_principle_too(declare, migrations, users):
+    with pytest.raises(SchemaError, match=r'cannot be unique.*\nPrinciple "Both releases work"'):
+        migrations.make([declare("user", {"unique": ["code"]}, credit=2, code=3)], "code")
+
+
 def test_finish_first(run, declare, migrations, users, db):
     append(migrations.make([declare("user", credit=2, cents=3)], "cents"), BACKFILL)
     migrations.apply(db)

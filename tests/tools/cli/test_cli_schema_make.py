@@ -98,7 +98,7 @@ def test_table_commands_do_not_choose_between_two_classes_of_a_table(run):
 def test_an_empty_file_is_refused_while_the_classes_have_changes(run, module):
     declare(module, "mail: str; fax: str | None")
     refused = run("schema", "make", "mark", "--empty")
-    assert (refused.code, "First make their file" in refused.err) == (1, True)
+    assert (refused.code, "first make one without --empty" in refused.err) == (1, True)
     assert not list(module.parent.glob("steps/0002*"))
 
 

@@ -47,13 +47,14 @@ class RunOptions(TypedDict, total=False):
 
 
 class Migrations:
-    """A folder of migration files: one sequence for all tables of a repository. Each call reads the files again.
+    """A folder of migrations: one sequence for all tables of a repository. Each call reads the folder again.
 
     Run `apply` before each deployment and `finish` after it, in every environment. Both can be repeated after an
-    interruption, and any number of programs may call them at once: one does the work, and the others wait for it.
+    interruption, and any number of processes may call them at once: one does the work, and the others wait for it.
 
-    Declare the tables before these calls. They then log a warning if a table has another prefix than in the files, if
-    `finish` stops it, or if it cannot read one of its first rows, or changes its key or indexed values.
+    Declare the tables before these calls. They then log a warning if a table has another prefix than in the
+    migrations, if `finish` makes it unusable, or if its class rejects one of the first rows, or changes that row's key
+    or indexed values.
     """
 
     def __init__(self, folder: str | os.PathLike[str]) -> None:
@@ -75,21 +76,21 @@ class Migrations:
         empty: bool = False,
         from_store: TransactionClient | None = None,
     ) -> Path | None:
-        """Compare tables with the files, and write the next file. Return its path, or None if nothing has changed.
+        """Compare tables with the migrations, and write the next one. Return its path, or None if nothing has changed.
 
-        Only `from_store` needs a store. Pass the tables of all services. Raises SchemaError for a change that a
+        Only `from_store` needs a database. Pass the tables of all services. Raises SchemaError for a change that a
         migration cannot make, and for one that needs an answer in these arguments:
 
         Args:
             tables: The declared tables.
-            name: What follows the number in the file's name.
+            name: What follows the number in the migration's name.
             renames: The new names of fields, as in `{"user.mail": "email"}`.
             drops: The fields and tables whose data may be deleted, as in `["user.credit"]`.
             values: For a new required field, its value in the stored rows. For a required field that is dropped, its
                 value in the rows that the new release inserts.
-            empty: Write a file without steps: for your own steps, or so that `apply` insists on the
-                backfills of the files before it.
-            from_store: A blocking client. The file then only creates the tables that the folder lacks, with the
+            empty: Write a migration without steps: for your own steps, or to mark a release that needs all earlier
+                data migrations to be finished.
+            from_store: A blocking client. The migration then only creates the tables that the folder lacks, with the
                 schemas that their first writes have stored. A second call writes the changes of the classes.
         """
         from pytikv.model.migrations.make import make
@@ -99,13 +100,13 @@ class Migrations:
         )
 
     def squash(self, file: str) -> Path:
-        """Write one file that stands for the migrations up to `file`, such as "0040_orders", and return its path.
+        """Write one migration that replaces those up to `file`, such as "0040_orders", and return its path.
 
-        It needs no store, and deletes nothing. New stores start from the new file, and get the same schemas. Delete
-        the replaced files when all stores, and all backups that you may restore, have finished them.
+        It needs no database, and deletes nothing. New databases start from the squashed migration, and get the same
+        schemas. Delete the replaced ones when all databases, and all backups that you may restore, have finished them.
 
-        The new file has no `Run` step, so each of those gets a warning. Raises SchemaError if a replaced file computes
-        a prefix, or if a later file names one of their steps.
+        The squashed migration has no `Run` step, so each of those gets a warning. Raises SchemaError if a replaced
+        migration computes a prefix, or if a later one names one of their steps.
         """
         from pytikv.model.migrations.squash import squash
 
@@ -125,22 +126,21 @@ class Migrations:
     def apply(self, db: Any, *, to: str | None = None, stopped: bool = False, **options: Unpack[RunOptions]) -> Any:
         """Run the steps in `before`, ahead of a deployment. Return the steps that this call has done.
 
-        The old release goes on working. On a new store, and with `stopped=True` when no old release runs, this also
-        does the work of `finish`. A store that has later files stays as it is.
+        The old release goes on working. On a new database, and with `stopped=True` when no old release runs, this also
+        does the work of `finish`. A database that has later migrations stays as it is.
 
         `to` names the last migration to apply, such as "0001_initial". If the database has passed it, nothing is done.
         A step that a later migration cancels is skipped, except that a new database gets exactly the schemas of `to`.
 
         With `dry_run=True`, nothing is written, and the result has the steps that are due. `on_plan` gets these before
-        the first change. `on_progress` is called during a step, and at its end with `position` None. `skip` names data
-        steps that this store must leave out for good, such as "0002_cents.to_cents". They may have been edited or added
-        after the store passed their file. `batch`, `jobs`, `rate` and `executor` are those of `Table.build_index`.
+        the first change. `on_progress` is called during a step, and at its end with `position` None. `on_wait` gets a
+        description when the call begins to wait for other processes, and None when that wait ends. `skip` names data
+        migrations that this database must leave out for good, such as "0002_cents.to_cents", even if they were edited
+        or added later. `batch`, `jobs`, `rate` and `executor` are those of `Table.build_index`.
 
-        Raises SchemaError before any change if an earlier release must be finished first, if a finished step was
-        edited, if another folder owns a table, or if the rows of a table do not fit the file that adopts it. Without
-        `stopped`, it also refuses to repeat a drop that a restore has undone, and a file with `stopped = True` whose
-        release could not read the rows. Raises SchemaError too if rows break a new rule, which is then no longer
-        enforced. Other errors of a file's functions are raised as they are.
+        Raises SchemaError before any change if the call would break one of the principles of migrations, which the
+        message names. Raises SchemaError too if rows break a new constraint, which is then no longer enforced. Other
+        errors of data migrations are raised as they are.
 
         After an interruption of `stopped=True`, a call without it raises SchemaError. So does a call that resumes
         the run after a converted row was written. Its message says how to convert the rows again. If the results are
@@ -155,11 +155,11 @@ class Migrations:
         self, db: AsyncTransactionClient, **options: Unpack[RunOptions]
     ) -> Coroutine[Any, Any, list[StepStatus]]: ...
     def finish(self, db: Any, **options: Unpack[RunOptions]) -> Any:
-        """Run the steps in `after` of the applied files, when the old release has stopped and will not return.
+        """Run the steps in `after` of the applied migrations, when the old release has stopped and will not return.
 
         These are backfills, tightenings and drops. After an adoption, it shuts pytikv 0.2 to 0.4 out of the table.
-        The options, the result and the errors are those of `apply`. If the only unfinished files are not applied yet,
-        it raises SchemaError.
+        The options, the result and the errors are those of `apply`. If the only unfinished migrations are not applied
+        yet, it raises SchemaError.
         """
         return self._run(db, "finish", dict(options))
 
@@ -168,7 +168,7 @@ class Migrations:
     @overload
     def status(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, list[MigrationStatus]]: ...
     def status(self, db: Any) -> Any:
-        """Return how far the store has come with each file. Writes nothing.
+        """Return the state of each migration in the database. Writes nothing.
 
         Raises SchemaError if a finished step was edited, or if another folder owns a table.
         """
@@ -182,7 +182,7 @@ class Migrations:
         else:
             raise WrongType(f"to needs the name of a migration, such as '0001_initial', not {shown(target)}")
         if not folder.names:
-            logger.warning("%s has no migration files. Are they part of your package or image?", self.folder)
+            logger.warning("%s has no migrations. Are they part of your package or image?", self.folder)
         log_warnings(folder.migrations)
         warn_of_prefixes(folder.places)
         return folder
@@ -224,9 +224,7 @@ def _checked(folder: Folder, command: Command, given: dict[str, Any]) -> Options
         # The store may still need a file that was squashed.
         may_be_replaced = any(one.replaced for one in folder.migrations) and not str(name).startswith(folder.names)
         if not may_be_replaced and not (isinstance(name, str) and name in known):
-            raise InvalidArgument(
-                f"cannot skip {name!r}: name a file and the function of its step, as in FILE.FUNCTION"
-            )
+            raise InvalidArgument(f"cannot skip {name!r}: name a data migration, as in 0002_cents.to_cents")
     dry_run = _flag("dry_run", given.pop("dry_run", False))
     on_plan, on_progress, on_wait = (given.pop(name, None) for name in ("on_plan", "on_progress", "on_wait"))
     return Options(command, Pace(**given), skip, dry_run, on_plan, on_progress, on_wait)

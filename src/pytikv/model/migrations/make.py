@@ -55,8 +55,7 @@ def require_no_changes(draft: Draft) -> None:
     """Raise SchemaError if a file would have steps. Only an empty one marks a release that no store may skip."""
     if draft.entries:
         raise SchemaError(
-            "the classes have changes, so the file would not be empty. First make their file, without --empty, "
-            "and then the empty one"
+            "the classes have changes, so the migration would not be empty: first make one without --empty"
         )
 
 
@@ -125,7 +124,7 @@ class Maker:
     def reminder(self) -> str:
         """Why a release may need a file although nothing has changed, or an empty text."""
         steps = [step for last in self._migrations[-1:] for step in last.late_functions]
-        return f"the last file has `{steps[0]}` in `after`. {OWN_FILE}" if steps else ""
+        return f"the last migration has `{steps[0]}` in `after`. {OWN_FILE}" if steps else ""
 
     def draft(self, answers: Answers) -> Draft:
         """Return the steps that the folder lacks. Raises SchemaError, which may ask for a further answer."""
@@ -145,7 +144,7 @@ class Maker:
         try:
             self._check_fit(read_text(path.absolute(), text))
         except SchemaError as error:
-            raise SchemaError(f"no file was written, because Python cannot spell these changes: {error}") from None
+            raise SchemaError(f"no migration was written, because Python cannot spell these changes: {error}") from None
         save(path, text)
         return path
 

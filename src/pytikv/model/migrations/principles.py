@@ -1,4 +1,4 @@
-"""The principles from which the refusals of `apply` and `finish` follow, and the layout of those errors. No I/O.
+"""The principles from which the refusals of migrations follow, and the layout of those errors. No I/O.
 
 The reference of migrations explains each principle under the same name.
 """
@@ -23,10 +23,14 @@ class Principle(enum.Enum):
     DROP_LAST = "Drop last", "data is deleted only when nothing can still need it"
     ONE_HISTORY = "One history", "a table's migrations must agree with what has already happened in the database"
 
+    def cite(self, message: str) -> str:
+        """Return a message with a last line that states this principle."""
+        name, statement = self.value
+        return f'{message.rstrip(".")}.\nPrinciple "{name}": {statement}.'
+
     def explain(self, problem: str, action: str, exemption: str = "") -> str:
         """Return three lines: what has happened, what to do, and this principle with its `exemption`."""
-        name, statement = self.value
-        return f'{problem}.\n{action}.\nPrinciple "{name}": {statement}. {exemption}'.rstrip()
+        return " ".join(filter(None, [self.cite(f"{problem}.\n{action}"), exemption]))
 
     def refusal(self, problem: str, action: str, exemption: str = "") -> SchemaError:
         """Return an error with the message of `explain`."""

@@ -45,7 +45,7 @@ def squash(folder: str | os.PathLike[str], name: str) -> Squashed:
     try:
         _check(read_text(path, text), schemas, later)
     except SchemaError as error:
-        raise SchemaError(f"the files up to {old.names[-1]} cannot be squashed: {error}") from None
+        raise SchemaError(f"the migrations up to {old.names[-1]} cannot be squashed: {error}") from None
     save(path, text)
     return Squashed(path, [one.path for one in old.migrations], warnings)
 
@@ -55,21 +55,21 @@ def _count_up_to(migrations: Sequence[Migration], name: object) -> int:
         raise WrongType(f"squash needs the name of a migration, such as '0040_orders', not {shown(name)}")
     names, stem = [one.name for one in migrations], Path(name).name.removesuffix(".py")
     if migrations and stem in migrations[0].replaced:
-        raise SchemaError(f"{names[0]} already replaces {stem}: name a later file")
+        raise SchemaError(f"{names[0]} already replaces {stem}: name a later migration")
     if stem not in names:
         raise SchemaError(f"the folder has no migration {stem!r}: name one such as {''.join(names[-1:]) or '0040_x'}")
     count = names.index(stem) + 1
     if count == 1 or not any(one.steps for one in migrations[:count]):
-        raise SchemaError(f"there is nothing to squash up to {stem}: name a later file")
+        raise SchemaError(f"there is nothing to squash up to {stem}: name a later migration")
     return count
 
 
 def _refuse_computed_prefix(migration: Migration) -> None:
     if not migration.has_fixed_prefixes:
         raise SchemaError(
-            f"{migration.name} may compute the name or the prefix of a table, and the new file would fix the present "
-            "value. Give each CreateTable literal ones while you squash. Then undo that edit, and let the new file "
-            "compute them in the same way"
+            f"{migration.name} may compute the name or the prefix of a table, and a squash would fix the present "
+            "value.\nGive each CreateTable literal values while you squash. Then undo that edit, and let the squashed "
+            "migration compute them in the same way"
         )
 
 
@@ -85,8 +85,8 @@ def _of_new_store(folder: Folder) -> tuple[dict[str, StoredSchema], list[Run]]:
 
 def _left_out(path: Path, run: Run) -> str:
     return (
-        f"New stores no longer {run} ({run.migration}). If it adds rows that they need, give {path.stem} a Run "
-        "step that does so. The stores that have finished the replaced files leave that step out."
+        f"New databases no longer {run} ({run.migration}). If it adds rows that they need, give {path.stem} a Run "
+        "step that does so. The databases that have finished the replaced migrations leave that step out."
     )
 
 
@@ -110,4 +110,4 @@ def _check(new: Migration, schemas: Mapping[str, StoredSchema], later: Sequence[
     try:
         replay(later, written)
     except SchemaError as error:
-        raise SchemaError(f"{error}. Squash up to that file, or up to one before the step that it undoes") from None
+        raise SchemaError(f"{error}. Squash up to that migration") from None

@@ -19,7 +19,7 @@ _KEYS: Final = ("folder", "tables")
 
 FolderOption = Annotated[
     str | None,
-    typer.Option("--folder", metavar="FOLDER", help="The migration files. Default: `folder` in pyproject.toml."),
+    typer.Option("--folder", metavar="FOLDER", help="The folder of migrations. Default: `folder` in pyproject.toml."),
 ]
 ModulesOption = Annotated[
     list[str] | None,

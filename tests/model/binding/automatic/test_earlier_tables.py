@@ -274,7 +274,7 @@ def test_rows_that_await_an_upgrade(db_0_6, migrations, name):
     for call in (lazy.delete, one.delete, one.get):
         with pytest.raises(SchemaError, match=r"await the upgrade to version 1.*upgrade={0: function}.*--stopped"):
             call(db_0_6, 5)
-    with pytest.raises(SchemaError, match=r"must upgrade rows.*--stopped"):
+    with pytest.raises(SchemaError, match=r"(?s)must upgrade rows.*--stopped"):
         adopt(db_0_6, migrations, one, with_upgrade(name))
     migrations.apply(db_0_6, stopped=True, dry_run=True)
     assert pairs(db_0_6) == before

@@ -129,7 +129,7 @@ def test_another_name_for_a_number_needs_a_rename(folder):
     folder.make(old)
     with pytest.raises(SchemaError, match=r"number 2, which belongs to 'credit'.*--rename"):
         fit(schema_of(new), schema_of(old))
-    with pytest.raises(SchemaError, match=r"If it is now age, .*--rename user.credit=age"):
+    with pytest.raises(SchemaError, match=r"renamed to age.*\n.*renames={.user.credit.: .age.}"):
         folder.make(new)
     with pytest.raises(SchemaError, match="belongs to 'credit'"):
         folder.make(new, drops=["user.credit"])

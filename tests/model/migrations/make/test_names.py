@@ -46,6 +46,6 @@ def test_an_index_that_would_be_stored_as_a_descending_one_is_refused(folder):
 
 def test_a_file_that_could_not_be_loaded_is_not_saved(folder, monkeypatch):
     monkeypatch.setattr(make_module, "file_text", lambda *_: "parent = None\nbefore = [c.from]\n")
-    with pytest.raises(SchemaError, match=r"no file was written.*SyntaxError"):
+    with pytest.raises(SchemaError, match=r"no migration was written.*SyntaxError"):
         folder.make(table({}))
     assert not folder.path.exists()

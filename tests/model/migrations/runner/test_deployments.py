@@ -283,7 +283,7 @@ def test_another_folder_is_refused(shop, db, tmp_path):
 
 def test_a_table_may_refer_to_one_of_another_folder(folder, db, tmp_path):
     other = Folder(tmp_path / "other").write(1, ORDER % ', refs=[Reference("user", "user", on_delete="cascade")]')
-    with pytest.raises(SchemaError, match="the store has no table 'user'"):
+    with pytest.raises(SchemaError, match="the database has no table 'user'"):
         other.apply(db)
     folder.write(1, USER % ", shards=4").apply(db)
     other.apply(db)

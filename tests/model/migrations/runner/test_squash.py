@@ -204,8 +204,8 @@ def test_a_folder_can_be_squashed_again(shop, db, new_place):
 def test_a_run_is_not_left_out_in_silence(shop, db, new_place, caplog):
     shop.write(2, "", 'Run(seed, "user")', SEED).deploy(db)
     path = shop.squash("0002_step")
-    assert "New stores no longer run seed on user (0002_step)" in caplog.text
-    assert "# New stores no longer run seed" in path.read_text()
+    assert "New databases no longer run seed on user (0002_step)" in caplog.text
+    assert "# New databases no longer run seed" in path.read_text()
 
     path.write_text(f"{path.read_text()}\nfrom pytikv.model.migrations import Run\n{SEED}\nafter = [Run(seed, 'user')]")
     with new_place().connect() as new:
@@ -245,7 +245,7 @@ def test_the_prefix_of_a_parent_from_a_helper_is_not_fixed(folder):
 
 def test_a_later_file_must_not_name_a_replaced_step(shop):
     shop.write(2, "", BACKFILL, RAISE).write(3, 'Cancel("0002_step", "add_one")')
-    with pytest.raises(SchemaError, match=r"0003_step cannot cancel.*Squash up to that file"):
+    with pytest.raises(SchemaError, match=r"0003_step cannot cancel.*Squash up to that migration"):
         shop.squash("0002_step")
     assert shop.squash("0003_step").name == "0003_step_squashed.py"
 

@@ -264,4 +264,4 @@ def test_files_with_another_prefix_than_the_program(folder, db, said, monkeypatc
 def test_a_folder_without_files_warns(folder, db, caplog):
     folder.folder.mkdir()
     assert folder.apply(db) == []
-    assert "has no migration files" in caplog.text
+    assert "has no migrations" in caplog.text

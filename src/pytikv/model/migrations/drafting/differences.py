@@ -12,6 +12,7 @@ from pytikv.model.migrations.drafting.answers import Answers
 from pytikv.model.migrations.drafting.draft import Draft, Stage
 from pytikv.model.migrations.drafting.field_changes import FieldChanges
 from pytikv.model.migrations.drafting.union import union_of, with_free_name
+from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.references import AddReference, DropReference
@@ -175,10 +176,13 @@ class RuleChanges:
             return
         # Such a condition may leave the old rows out.
         if index.condition is None or not self._read_by(rules.paths(index.condition), self._added_constants):
-            raise self._schema.error(
+            raise self._refusal(
                 f"the new field {constants[0]!r} cannot be unique, because all stored rows get the same value. Give it "
                 "the default None, backfill it, and require it in a later release"
             )
+
+    def _refusal(self, message: str) -> SchemaError:
+        return self._schema.error(Principle.BOTH_RELEASES.cite(message))
 
     def _check_indexable(self, index: IndexSchema, steps: Sequence[FieldStep]) -> None:
         """Raise SchemaError if an index would refuse the value that the rows of a release without some field get."""
@@ -191,14 +195,14 @@ class RuleChanges:
             try:
                 tuples.encode([value])
             except InvalidArgument as error:
-                raise self._schema.error(
+                raise self._refusal(
                     f"the index {index.name!r} would refuse {value}, which the rows without {step.name!r} get, because "
-                    f"{error}. Pass another value with --value {step.table}.{step.name}=JSON"
+                    f"{error}. Pass another value with --value {step.table}.{step.name}=VALUE"
                 ) from None
 
     def _check_droppable(self, rule: str, paths: Iterable[Path]) -> None:
         if name := self._read_by(paths, self._dropped_constants):
-            raise self._schema.error(
+            raise self._refusal(
                 f"the field {name!r} cannot be dropped together with {rule}, which would refuse the value that the new "
                 "release's rows get until finish. Remove only that rule now, and drop the field in a later release"
             )

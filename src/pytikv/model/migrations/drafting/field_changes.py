@@ -6,10 +6,12 @@ import dataclasses
 from collections.abc import Sequence
 from typing import Any, Final
 
+from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.definitions import checked_value
 from pytikv.model.migrations.drafting.alignment import aligned
 from pytikv.model.migrations.drafting.answers import Answers, FieldGone, ValueNeeded
 from pytikv.model.migrations.drafting.draft import Draft, Stage
+from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.steps.base import SchemaStep
 from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, SetMissing
 from pytikv.model.migrations.steps.renames import RenameField
@@ -71,13 +73,16 @@ class FieldChanges:
         """Add the steps. Raises SchemaError for what needs several releases, and collects the questions."""
         if declared.codec != self.schema.codec and "protobuf" in (declared.codec, self.schema.codec):
             codecs = f"it has codec={self.schema.codec!r}, but is declared with codec={declared.codec!r}"
-            raise self.schema.error(f"{codecs}. {NEW_TABLE}")
+            raise self._refusal(f"{codecs}. {NEW_TABLE}")
         self._rename_and_drop(declared.record, ())
         difference = layout_difference(in_names_of(declared, self.schema), self.schema)
         # The key may only have a field whose rename is not confirmed yet.
         if difference and not self._may_be_renamed:
-            raise self.schema.error(f"{difference}. {NEW_TABLE}")
+            raise self._refusal(f"{difference}. {NEW_TABLE}")
         self._add_and_alter(declared.record, ())
+
+    def _refusal(self, message: str) -> SchemaError:
+        return self.schema.error(Principle.BOTH_RELEASES.cite(message))
 
     def _stored(self, path: Path) -> Record:
         return records_along(self.schema.record, path)[-1]
@@ -124,7 +129,7 @@ class FieldChanges:
 
     def _refuse_number(self, own: Field, stored: Record, path: Path) -> None:
         if reason := number_conflict(own, stored):
-            raise self.schema.error(f"the field {'.'.join((*path, own.name))!r} {reason}")
+            raise self._refusal(f"the field {'.'.join((*path, own.name))!r} {reason}")
 
     def _rename(self, declared: Record, path: Path, new_name: str) -> None:
         name = ".".join(path)
@@ -170,7 +175,7 @@ class FieldChanges:
         stored = self._stored(path)
         pairs = [(own, field) for own in declared.fields.values() if (field := field_for(own, stored))]
         if reason := oneof_conflict(pairs):
-            raise self.schema.error(f"the fields {reason}")
+            raise self._refusal(f"the fields {reason}")
         for own in declared.fields.values():
             if field := field_for(own, stored):
                 self._compare_field(field, own, (*path, field.name))
@@ -237,12 +242,12 @@ class FieldChanges:
     def _compare_field(self, field: Field, own: Field, path: Path) -> None:
         name = ".".join(path)
         if own.group != field.group:
-            raise self.schema.error(f"the field {name!r} cannot move into or out of a group. {NEW_FIELD}")
+            raise self._refusal(f"the field {name!r} cannot move into or out of a group. {NEW_FIELD}")
         if has_cut_message(field.type, own.type):
             return
         type_ = self._aligned(field, own, path)
         if reason := conversion_reason(self.schema, path, field.type, type_):
-            raise self.schema.error(reason)
+            raise self._refusal(reason)
 
         known = {record.name for record in records_in(field.type)}
         records = {record.name: record for record in records_in(type_)}
@@ -264,7 +269,7 @@ class FieldChanges:
         scope = {record.name: record.type for record in records_along(self.schema.record, path[:-1])}
         type_ = aligned(own.type, field.type, scope)
         if type_ is None:
-            raise self.schema.error(f"the classes in the field {name!r} cannot be split or merged. {NEW_FIELD}")
+            raise self._refusal(f"the classes in the field {name!r} cannot be split or merged. {NEW_FIELD}")
         return type_
 
     def _keep_optional(self, field: Field, own: Field, path: Path) -> None:

@@ -111,7 +111,7 @@ async def check_adoption(
     upgrade = step.upgrade if not reason and await _has_due_rows(db, step, past, pace) else {}
     # These rows get their own error, because the advice to rewrite them would lose the conversion.
     if not reason and (unconverted := await _unconverted_rows(db, schema, past, upgrade, pace)):
-        raise SchemaError(f"{refusal}: {unconverted}")
+        raise SchemaError(Principle.ONE_HISTORY.cite(f"{refusal}: {unconverted}"))
     reason = reason or await _faults_of_rows(db, schema, past, upgrade, repair, pace)
     # An upgrade builds all indexes again.
     if not reason and not upgrade:
@@ -306,7 +306,7 @@ def _of_links(schema: StoredSchema, row: CatalogRow) -> Iterator[str]:
         if own is None and (row.trusts(link) or not row.schema or row.is_automatic):
             yield f"it leaves out the reference of {link.name!r} to table {link.target.place.name!r}"
         elif own is not None and own.on_delete != link.on_delete:
-            yield f"the reference of {link.name!r} has on_delete={link.on_delete!r} in the store"
+            yield f"the reference of {link.name!r} has on_delete={link.on_delete!r} in the database"
 
 
 def _of_description(schema: StoredSchema, row: CatalogRow, described: Description) -> Iterator[str]:
@@ -327,7 +327,7 @@ def _of_automatic_schema(schema: StoredSchema, stored: StoredSchema) -> Iterator
         return
     for name, field in stored.fields.items():
         if (own := schema.fields.get(name)) and (reason := type_conflict(field, own.type)):
-            yield f"the field {name!r} has the type {type_text(field.type)} in the store, and {reason}"
+            yield f"the field {name!r} has the type {type_text(field.type)} in the database, and {reason}"
     if stored.codec != schema.codec:
         yield f"the rows have the codec {stored.codec!r}"
     try:
@@ -382,8 +382,8 @@ class EarlierRows:
         members = plain_fields(self._rows.codec, self._rows.records, row.values)
         for name in self._unknown(members):
             raise RowError(
-                f"it stores the field {name!r}, which the file leaves out. Declare it there, and drop it in a later "
-                "migration"
+                f"it stores the field {name!r}, which the migration leaves out. Declare it there, and drop it in a "
+                "later one"
             )
         self._defaults.check(members)
         if not self._knows_key:

@@ -116,7 +116,7 @@ class _Comparison:
         evidence = await self._compare([prefix_range(self._place.rows_head)], self._last_whole, counts_rows=counts_rows)
         is_in_function = not final[-1].job and final[-1].key not in self._record.done
         if evidence and is_in_function and not await Checksums(self._place, self._last_whole).count_rows(self._db):
-            return "it was killed before it could store checksums, so programs may have written the rows since"
+            return "it was killed before it could store checksums, so processes may have written the rows since"
         return evidence
 
     async def _compare(self, spans: Spans, first: int, *, counts_rows: bool = False) -> str:
@@ -137,7 +137,7 @@ class _Comparison:
 
     def _describe(self, row: StoredRow, since: int) -> str:
         if not since:
-            return "the pytikv version that ran it stored no checksums, so programs may have written the rows since"
+            return "the pytikv version that ran it stored no checksums, so processes may have written the rows since"
         key = shown(shared_rows(self._schema).stored.key_to_show(row.row_key))
         return f"the row with the key {key} is not as that run left it"
 

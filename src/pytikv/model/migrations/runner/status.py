@@ -18,16 +18,16 @@ _BOOKKEEPING: Final = (Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED, Kin
 
 @dataclasses.dataclass(frozen=True)
 class StepStatus:
-    """A step of a migration in one store.
+    """A step of a migration in one database.
 
     Attributes:
-        migration: The name of its file.
+        migration: The name of its migration.
         when: "before" for a step of `apply`, and "after" for one of `finish`.
         description: What it does, such as "add the field user.cents".
         tables: The names of its tables.
         state: "pending", "running" (also after an interruption), "failed", "skipped" or "done".
         error: Why it has failed.
-        deletes_data: Whether it drops a table that the store has, a field of one, or its expired rows.
+        deletes_data: Whether it drops a table that the database has, a field of one, or its expired rows.
         ends_adoption: Whether pytikv 0.2 to 0.4 can no longer use the table once it has begun.
     """
 
@@ -46,10 +46,10 @@ class StepStatus:
 
 @dataclasses.dataclass(frozen=True)
 class MigrationStatus:
-    """A migration file in one store.
+    """A migration in one database.
 
     `state` is "pending" if it needs `apply`, "applied" if it needs `finish`, and then "finished". It is "unknown" for
-    the file of a later release, which the store has and the folder does not.
+    the migration of a later release, which the database has and the folder does not.
     """
 
     name: str

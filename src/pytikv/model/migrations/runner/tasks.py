@@ -34,7 +34,7 @@ class Kind(enum.Enum):
     MARK_FINISHED = "mark the file as finished"
     WAIT = "wait until all programs have the new schemas"
     END_STOPPED_RUN = "delete the record of the stopped run on {table}"
-    END_CREATION = "wait for all programs, and check the rows of the new store"
+    END_CREATION = "wait for all processes, and check the rows of the new database"
 
 
 @dataclasses.dataclass(frozen=True)

@@ -186,7 +186,7 @@ class Work:
         parent = await self._catalog_row(parent_of(self._schema, ref))
         if len(parent.rows.get("fields", ())) != len(ref.fields):
             raise self._schema.error(
-                f"the store has no table {ref.parent!r} whose key fits {', '.join(ref.fields)}: first apply the "
+                f"the database has no table {ref.parent!r} whose key fits {', '.join(ref.fields)}: first apply the "
                 "migrations that create it, or write a row to it if it has none"
             )
         return link_of(self._schema, ref, parent)

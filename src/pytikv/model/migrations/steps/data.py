@@ -15,8 +15,8 @@ from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.table_schema import check_name
 
 OWN_FILE: Final = (
-    "A release that relies on its result needs a later file (pytikv schema make NAME --empty), so that apply stops it "
-    "in a store that has not finished the step"
+    "If a release relies on its result, mark that release with pytikv schema make NAME --empty, so that apply refuses "
+    "it until the step is finished"
 )
 """Such a release may have the same classes and files as the one before, so only its author can tell them apart."""
 
@@ -79,7 +79,7 @@ class Backfill(DataStep):
 class Run(DataStep):
     """Call `function(db)`. It runs at least once, so it must be safe to repeat.
 
-    `tables` names the tables that it uses. To write them, declare them in the file, with the fields that it needs.
+    `tables` names the tables that it uses. To write them, declare them in the migration, with the fields that it needs.
     """
 
     def __init__(self, function: Callable[..., object], tables: str | Sequence[str]) -> None:
@@ -97,7 +97,7 @@ class Run(DataStep):
 
 
 class Cancel(MigrationStep):
-    """Skip a `Backfill` or `Run` of an earlier file, in the stores that have not finished it.
+    """Skip a `Backfill` or `Run` of an earlier migration, in the databases that have not finished it.
 
     Other steps are cancelled by their opposites, such as `AddCheck` by `DropCheck`.
     """

@@ -101,7 +101,7 @@ def _shape(field: Field) -> object:
 class AddField(FieldStep):
     """Add a field. No row is rewritten, so it must allow None or have `missing`. The options are those of `Field`.
 
-    `cancels` names an earlier file that drops the field. A store that has not finished that drop keeps the values.
+    `cancels` names an earlier migration that drops the field. A database that has not finished it keeps the values.
     """
 
     adds_storage = True
@@ -169,7 +169,7 @@ class AddField(FieldStep):
         """Raise SchemaError unless stores get the same field whether they have finished the cancelled drop or not."""
         own = [drop for drop in drops if (drop.table, drop.name) == (self.table, self.name)]
         if not own or not self.cancels(own[-1]):
-            raise SchemaError(f"{self.cancelled} is not the last file that drops this field")
+            raise SchemaError(f"{self.cancelled} is not the last migration that drops this field")
         if _shape(own[-1].dropped) != _shape(self.field):
             raise SchemaError(
                 f"it must have the group and the type of the dropped field, {type_text(own[-1].dropped.type)}"

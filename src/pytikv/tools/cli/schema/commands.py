@@ -44,7 +44,9 @@ class AnswerFlags:
     ] = None
     value: Annotated[
         list[str] | None,
-        typer.Option(metavar="TABLE.FIELD=JSON", help="A new or dropped field's value in rows without it. Repeatable."),
+        typer.Option(
+            metavar="TABLE.FIELD=VALUE", help="The value for rows without a new or dropped field. Repeatable."
+        ),
     ] = None
 
 
@@ -55,12 +57,14 @@ class AnswerFlags:
     "pytikv schema make --check",
 )
 def make(
-    name: Annotated[str | None, typer.Argument(metavar="NAME", help="Name of the file, after its number.")] = None,
+    name: Annotated[str | None, typer.Argument(metavar="NAME", help="The name after the migration's number.")] = None,
     tables: ModulesOption = None,
     folder: FolderOption = None,
-    check: Annotated[bool, typer.Option("--check", help="Write nothing, and exit with 1 if a file is due.")] = False,
+    check: Annotated[
+        bool, typer.Option("--check", help="Write nothing, and exit with 1 if a migration is missing.")
+    ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="List the steps, and write nothing.")] = False,
-    empty: Annotated[bool, typer.Option("--empty", help="Write a file without steps.")] = False,
+    empty: Annotated[bool, typer.Option("--empty", help="Write a migration without steps.")] = False,
     from_store: Annotated[
         bool, typer.Option("--from-store", help="Create the tables as their first writes have stored them.")
     ] = False,
@@ -68,12 +72,12 @@ def make(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Compare the classes with the migration files, and write the next file for review.
+    """Compare the classes with the migrations, and write the next one for review.
 
     It never guesses a rename or a drop: it asks in a terminal, and otherwise names the option to add.
 
-    Only --from-store uses the store. It writes the first migration of tables whose classes have changed since their
-    first write. Then run make again for the changes.
+    Only --from-store uses the database. It writes the first migration of tables whose classes have changed since
+    their first write. Then run make again for the changes.
     """
     from pytikv.model import SchemaError
     from pytikv.model.migrations.drafting.answers import Question
@@ -168,13 +172,13 @@ def _report(draft: Draft, path: Path | None, *, as_json: bool) -> None:
 
 @command("pytikv schema squash 0040_orders --folder shop/migrations")
 def squash(
-    file: Annotated[str, typer.Argument(metavar="FILE", help="The last migration to replace.")],
+    file: Annotated[str, typer.Argument(metavar="MIGRATION", help="The last migration to replace.")],
     folder: FolderOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Write one file that replaces the migrations up to FILE. No store is used, and no file is deleted.
+    """Write one migration that replaces all up to MIGRATION. It needs no database, and deletes nothing.
 
-    New stores start from the new file. The replaced files serve the stores that have not finished them.
+    New databases start from the squashed migration. Keep the replaced ones until all databases have finished them.
     """
     from pytikv.model import SchemaError
     from pytikv.model.migrations.squash import squash as write_squash
@@ -189,7 +193,7 @@ def squash(
         output.print_json({"path": str(path), "replaced": list(map(str, replaced)), "warnings": warnings})
         return
     output.line(f"wrote {os.path.relpath(path)}")
-    output.line(f"Delete these files when all stores, and all backups that you may restore, have finished {file}:")
+    output.line(f"Delete these files when all databases, and all backups that you may restore, have finished {file}:")
     for one in replaced:
         output.line(f"  {os.path.relpath(one)}")
 
@@ -206,7 +210,7 @@ class RunFlags:
     dry_run: Annotated[bool, typer.Option("--dry-run", help="List the steps that are due, and write nothing.")] = False
     skip: Annotated[
         list[str] | None,
-        typer.Option(metavar="FILE.FUNCTION", help="A data step that this store leaves out for good. Repeatable."),
+        typer.Option(metavar="MIGRATION.FUNCTION", help="A data migration to leave out for good. Repeatable."),
     ] = None
     yes: YesOption = False
     url: UrlOption = DEFAULT_URL
@@ -227,15 +231,15 @@ def apply(
 ) -> None:
     """Before a deployment: create tables, add fields and build indexes. The old release goes on working.
 
-    On a new store it runs all steps. Several replicas may run it at once. After an interruption, run it again. The exit
-    code is 1 if a step fails, or if an earlier release must be finished first.
+    On a new database it runs all steps. Several replicas may run it at once. After an interruption, run it again. The
+    exit code is 1 if a step fails, or if an earlier release must be finished first.
     """
     _run("apply", flags, workers, {"to": to, "stopped": stopped, **vars(pace)})
 
 
 @command("pytikv schema finish --folder shop/migrations", "pytikv schema finish --processes 4 --yes")
 def finish(flags: RunFlags = RunFlags(), pace: PaceFlags = PaceFlags(), workers: WorkerFlags = WorkerFlags()) -> None:
-    """After a deployment: backfill, check all rows for new rules, and drop. The old release must not return.
+    """After a deployment: backfill, check all rows for new constraints, and drop. The old release must not return.
 
     It asks before it drops a field or a table. It also completes the adoption of a table. After an
     interruption, run it again. The exit code is 1 if a step fails, or if the project's tables would no longer fit.
@@ -320,8 +324,8 @@ def status(
 ) -> None:
     """List the migrations with their unfinished steps. Nothing is written.
 
-    A file is `pending` if it needs apply, `applied` if it needs finish, and then `finished`. It is `unknown` if the
-    store has it from a later release.
+    A migration is `pending` if it needs apply, `applied` if it needs finish, and then `finished`. It is `unknown` if
+    the database has it from a later release.
     """
     from pytikv.model import Migrations
 
@@ -343,7 +347,7 @@ def status(
 
 @command(panels={"Migrations": [make, apply, finish, status, squash]}, needs_subcommand=True)
 def schema() -> None:
-    """Change tables by migration files: make one, apply it before a deployment, and finish it afterwards.
+    """Change tables with migrations: make one, apply it before a deployment, and finish it afterwards.
 
     The options --folder and --tables can stand in pyproject.toml, as `folder` and `tables` under [tool.pytikv].
     """
