@@ -87,6 +87,7 @@ def program(page: Path, addresses: dict[str, str]) -> str:
 def write_titled_blocks(page: Path, folder: Path) -> None:
     for block in blocks(page, "python"):
         if block.title:
+            (folder / block.title).parent.mkdir(exist_ok=True)
             (folder / block.title).write_text(block.text, "utf-8")
 
 
@@ -137,6 +138,7 @@ def check_console_examples(page: Path, url: str, folder: Path, *, compares: bool
     files = [block for language in ("py", "toml") for block in blocks(page, language) if block.title]
     for block in sorted([*files, *blocks(page, "console")], key=lambda block: block.line):
         if block in files:
+            (folder / block.title).parent.mkdir(exist_ok=True)
             (folder / block.title).write_text(block.text, "utf-8")
             continue
         printed = "".join(run_command(command, folder, url) for command in commands(block))
