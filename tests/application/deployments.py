@@ -60,6 +60,8 @@ class Operator:
         self._rt = rt
         self._draw = Draw(fleet.app.seed, "operator")
         self._stop_draw = Draw(fleet.app.seed, "stopped runs")
+        self._deployments: list[tuple[int, int]] = []
+        """The release before and the one after each `apply` that is not finished."""
         self._may_have_stale_rows = False
         """Whether a row was written since the present command first ran."""
         self._has_stale_rows = False
@@ -106,6 +108,7 @@ class Operator:
         `was_stopped` tells whether the backup was made during a stopped deployment.
         """
         self.finished, target = finished, self.applied
+        self._deployments.clear()
         if target < self._releases.first_migrated:
             await self._catch_up(target)
             await self._roll_out(target)
@@ -322,6 +325,7 @@ class Operator:
             return False
         for one, later in itertools.combinations(pending, 2):
             assert not (one.backfills and "drop_field" in later.changes), "a drop has passed an unfinished backfill"
+        self._deployments.append((self.applied, target))
         self.applied = target
         await self._settle(after)
         await self._retire_values()
@@ -332,9 +336,15 @@ class Operator:
         return "--stopped" in str(error) and (_may_refuse(pending) or _may_skip_a_reader(done, pending))
 
     def _rules_until_finish(self, target: int) -> Rules:
-        """Of the rules of unfinished releases, only the unique indexes hold."""
+        """Of the rules of unfinished releases, only the unique indexes and the wider types of new fields hold."""
         later = self._releases.rules(range(self.finished, target + 1)).uncertain()
-        return Rules(self._releases.rules_at(self.finished) + [rule for rule in later if isinstance(rule, Unique)])
+        rules = self._releases.rules_at(self.finished) + [rule for rule in later if isinstance(rule, Unique)]
+        lifted, doubtful = set[Rule](), set[Rule]()
+        for old, new in (*self._deployments, (self.applied, target)):
+            for rule, is_certain in self._releases.lifted_at_once(old, new):
+                (lifted if is_certain else doubtful).add(rule)
+        possible = [rule for rule in rules if rule not in lifted]
+        return Rules(possible, [rule for rule in possible if rule not in doubtful])
 
     async def _finish(self) -> None:
         fleet, pending = self._fleet, self._releases[self.finished + 1 : self.applied + 1]
@@ -422,6 +432,7 @@ class Operator:
 
     async def _expect_finished(self, target: int) -> None:
         self.applied = self.finished = target
+        self._deployments.clear()
         await self._settle(self._releases.rules([target]))
         await self._try_validator()
         self._fleet.retired.clear()

@@ -6,6 +6,7 @@ The workload and the truth call a field by its id, which never changes and is ne
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
@@ -263,6 +264,15 @@ class Releases(list[Release]):
     def rules(self, numbers: Iterable[int]) -> Rules:
         """Return the rules of a store that is somewhere between some finished releases."""
         return Rules(*(self.rules_at(number) for number in numbers))
+
+    def lifted_at_once(self, old: int, new: int) -> Iterator[tuple[Rule, bool]]:
+        """Yield the rules on a deployment's new fields that its `apply` may lift, each with whether it must."""
+        for id_ in self._unborn(old):
+            fields = [release.fields[id_] for release in self[old + 1 : new + 1] if id_ in release.fields]
+            values = [set(field.type.values) for field in fields]
+            only_widens = id_ in self[new].fields and all(one <= later for one, later in itertools.pairwise(values))
+            for value in set().union(*values[1:]).difference(*values[:1]):
+                yield from ((Excluded(table, id_, value), only_widens) for table in self[new].tables)
 
     def given_up_by(self, number: int) -> list[HasParent]:
         """Return the rules that change children through `owner` in other releases, but not in this one."""

@@ -74,7 +74,9 @@ class Commit:
 
 
 class Team:
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, prefers_new: bool = False) -> None:
+        self._prefers_new = prefers_new
+        """Whether most changes meet on the newest field, and not on the oldest."""
         self.rng = random.Random(seed)
         self._numbers = itertools.count()
         self.first = Commit({table: dict(self._column(has_default=False) for _ in range(2)) for table in TABLES})
@@ -101,7 +103,10 @@ class Team:
     def _edit(self, own: Columns) -> None:
         rng = self.rng
         # Most changes meet on one field.
-        number = rng.choice([min(own), min(own), *own])
+        number = rng.choice([max(own) if self._prefers_new else min(own)] * 2 + [*own])
+        if self._prefers_new and not own[max(own)].has_default:
+            own.update([self._column(has_default=True)])
+            return
         column = own[number]
         match rng.choice(["add", "drop", "rename", "members", "members", "none", "index", "index", "check"]):
             case "add":

@@ -7,15 +7,17 @@ import random
 import pytest
 
 from pytikv.model import SchemaError
+from pytikv.model.migrations import AddField
 from pytikv.model.migrations.files import load
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import rows
 
 
 def passes_a_function(commits, files):
-    """Tell whether a file must wait for a backfill: it is empty, or needs `apply` or drops in the same table."""
+    """Tell whether a file must wait for a backfill: it is empty, or does more than add a field to the same table."""
     for (first, _), (later, file) in itertools.combinations(zip(commits, files, strict=True), 2):
-        needs_table = later.changed == first.changed and (file.before or any(step.is_drop for step in file.after))
+        needs_apply = any(not isinstance(step, AddField) for step in file.before)
+        needs_table = later.changed == first.changed and (needs_apply or any(step.is_drop for step in file.after))
         if first.kind == "function" and (later.kind == "empty" or needs_table):
             return True
     return False

@@ -39,7 +39,8 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield text
     if command == "apply":
         yield from _left_for_finish(folder, state, tasks)
-        pending = pending_tasks(folder, state, len(folder.names))
+        early = {task.key for task in tasks if task.is_early}
+        pending = [task for task in pending_tasks(folder, state, len(folder.names)) if task.key not in early]
         yield from doubted_drops(folder, state, pending)
         yield from _functions_behind_drops(folder, state, pending)
         yield from _functions_after_restore(folder, state, tasks)

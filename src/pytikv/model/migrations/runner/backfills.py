@@ -26,6 +26,7 @@ from pytikv.model.migrations.runner import records
 from pytikv.model.migrations.runner.checksums import Checksums
 from pytikv.model.migrations.runner.schema_table import table_of
 from pytikv.model.migrations.runner.tasks import Task
+from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.writing.stepwise import StepwiseChange
 from pytikv.model.records.message_dicts import dict_of, with_messages
@@ -79,9 +80,10 @@ def _with_fills(type_: Type, value: Any) -> Any:
 
 
 class _OnDicts:
-    """Gives the generated structs or messages of a table to a function that takes dicts."""
+    """Gives the generated structs or messages of a table to a function that takes dicts, without `hidden` fields."""
 
-    def __init__(self, function: Function, schema: StoredSchema) -> None:
+    def __init__(self, function: Function, schema: StoredSchema, hidden: Collection[str]) -> None:
+        self._hidden = hidden
         self._function = function
         self._table = schema.name
         self._fixed = {*schema.key_fields, schema.revision, schema.updated}
@@ -100,6 +102,8 @@ class _OnDicts:
         return with_messages(record, differing or changes, self._table)
 
     def _changes(self, stored: dict[str, Any]) -> Any:
+        if self._hidden:
+            stored = {name: value for name, value in stored.items() if name not in self._hidden}
         row = _copied(stored)
         changes = self._function(row)
         # Once the step is recorded, it is too late to correct the function.
@@ -107,6 +111,12 @@ class _OnDicts:
             raise WrongType(f"{self._function.__name__} has changed its row, which is not stored: return the changes")
         if not isinstance(changes, Mapping):
             return changes
+        for name in self._hidden:
+            if name in changes:
+                raise WrongType(
+                    f"{self._function.__name__} has returned {name!r}, which a later migration adds: fill that field "
+                    "with a Backfill in the later migration"
+                )
         for name in row.keys() - changes.keys():
             if row[name] is not stored.get(name) and row[name] != stored.get(name):
                 raise WrongType(
@@ -147,9 +157,7 @@ class BackfillJob:
         self._directory = directory_of(task.place)
         self._name = _job_name(task.job)
 
-    async def run(
-        self, schema: StoredSchema, function: Function, keeps_updated: bool, pace: Pace, on_progress: OnProgress | None
-    ) -> Progress:
+    async def run(self, schema: StoredSchema, step: Backfill, pace: Pace, on_progress: OnProgress | None) -> Progress:
         """Start or continue the job. Raises what the function raises, the errors of writes, and JobCancelled."""
         snapshot = await self._db.snapshot()
         record = await self._directory.read_record(snapshot, self._name)
@@ -158,10 +166,9 @@ class BackfillJob:
         # A truncation cancels the job, and leaves no row that it could change twice.
         if record and record.is_cancelled and await is_empty(snapshot, [prefix_range(schema.place.rows_head)]):
             await free_name(self._db, self._name, self._directory)
-        table, everything = table_of(schema, keeps_updated), Query()
-        steps = BackfillSteps(
-            table.rows, table.queries.planner.plan(everything), everything, _OnDicts(function, schema)
-        )
+        table, everything = table_of(schema, step.keep_updated), Query()
+        function = _OnDicts(step.function, schema, step.later_fields(schema))
+        steps = BackfillSteps(table.rows, table.queries.planner.plan(everything), everything, function)
         steps.checksums = self._checksums
         run = functools.partial(steps.run, pace=pace, on_progress=on_progress, name=self._name, once=True)
         progress: Progress = await on_whole_table(table.schema, "backfill", self._db, run, checks_restores=True)

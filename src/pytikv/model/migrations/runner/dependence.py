@@ -9,7 +9,6 @@ what they do.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import itertools
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
@@ -19,6 +18,7 @@ from pytikv.model.migrations.runner.effects import schema_before, step_for
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.base import MigrationStep
+from pytikv.model.migrations.steps.commuting import is_hidden_from
 from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.rules import DropCheck
 from pytikv.model.migrations.steps.tables import CreateTable
@@ -31,8 +31,10 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
     """Yield steps that wait for `finish`, each with a file among `opening` that `apply` must not bring meanwhile."""
     waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
     narrowings = _pending_narrowings(folder, state) if waiting else []
+    functions = [task for task in due if task.is_data]
     for task in waiting:
-        files = [later.file for later in due if later.file > task.file and _needs(state, later, task)]
+        candidates = due if task.step is None or task.is_data or task.loss else functions
+        files = [later.file for later in candidates if later.file > task.file and _needs(state, later, task)]
         # A task checks the rows in place of the narrower types that it replaces.
         replaced = [one for one in narrowings if folder.canceller_of(one) == task]
         for one in (task, *replaced):
@@ -54,6 +56,12 @@ def schemas_after(state: State, due: Sequence[Task]) -> dict[str, StoredSchema]:
     return _Trial(_schemas_in(state), _by_file(_steps_among(due))).schemas
 
 
+def may_reorder(state: State, due: Sequence[Task], reordered: Sequence[Task]) -> bool:
+    """Return True if one deployment of the `reordered` tasks is as good as one deployment for each file."""
+    schemas = _schemas_in(state)
+    return _Trial(schemas, [_steps_among(reordered)]).is_as_good_as(_Trial(schemas, _by_file(_steps_among(due))))
+
+
 def _schemas_in(state: State) -> dict[str, StoredSchema]:
     return {place.name: schema_before(state, place).without_announcements() for place in state.schemas}
 
@@ -62,16 +70,17 @@ def _steps_among(tasks: Iterable[Task]) -> list[Task]:
     return [task for task in tasks if task.step is not None and task.places]
 
 
-def with_checks_dropped_early(folder: Folder, state: State, pending: Sequence[Task]) -> list[Task]:
-    """Move the drop of a check to `before` if a new file drops one of its fields, as `make` does within one file."""
+def checks_in_the_way(folder: Folder, state: State, pending: Sequence[Task]) -> set[str]:
+    """Return the keys of the `DropCheck` steps whose field a new file drops. In one file, they stand in `before`."""
     drops = [task for task in pending if task.is_drop and not state.is_applied(folder, task.file)]
+    last_drops = {subject: drop.file for drop in drops if drop.step for subject in drop.step.touches}
 
     def is_in_the_way(task: Task) -> bool:
         if task.kind is not Kind.STEP or not isinstance(task.step, DropCheck):
             return False
-        return any(drop.step and drop.file > task.file and drop.step.touches & task.step.frees for drop in drops)
+        return any(last_drops.get(subject, -1) > task.file for subject in task.step.frees)
 
-    return [dataclasses.replace(task, is_after=False) if is_in_the_way(task) else task for task in pending]
+    return {task.key for task in pending if is_in_the_way(task)}
 
 
 # --- functions, adoptions and expiry ----------------------------------------------------------------------------------
@@ -87,7 +96,7 @@ def _needs(state: State, later: Task, waiting: Task) -> bool:
     if not shares_table:
         return False
     if waiting.is_data:
-        return not later.is_after or later.is_drop
+        return later.is_drop or not (later.is_after or later.is_early or is_hidden_from(waiting.step, later.step))
     # One file would go straight to the later option, and delete no rows on the way.
     if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True

@@ -10,6 +10,7 @@ A step without work on the rows is completed at once. All such steps in a row sh
 from __future__ import annotations
 
 import dataclasses
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
@@ -231,7 +232,13 @@ def announced(folder: Folder, state: State) -> State:
 
     The tables of a new store are opened when they have all steps.
     """
-    pending = [task for task in folder.tasks if task.is_after and _is_announced(folder, state, task)]
+    applied = max((record.position.applied for record in state.records.values()), default=0)
+    waiting_keys = {key for record in state.records.values() for key in record.waiting}
+    pending = defaultdict[Place, list[Task]](list)
+    for task in folder.tasks:
+        if task.is_after and (task.file < applied or task.key in waiting_keys) and _is_announced(folder, state, task):
+            for place in task.places:
+                pending[place].append(task)
     for place, record in state.records.items():
         if record.is_closed and record.position.finished >= min(state.folder.initial, len(folder.names)):
             state = state.with_record(place, is_closed=False)
@@ -240,7 +247,8 @@ def announced(folder: Folder, state: State) -> State:
             waiting = {key: text for key, text in record.waiting.items() if not record.has_passed(key)}
             state = state.with_record(place, waiting=waiting)
             continue
-        due = [task for task in pending if place in task.places and task.file < record.position.applied]
+        # After a merge, a table goes back to the file that it lacks, while the release of the later one may run.
+        due = [task for task in pending[place] if task.file < record.position.applied or task.key in record.waiting]
         steps = {task.key: task.step for task in due if task.step is not None}
         for key in record.waiting:
             if key not in steps and key not in record.done:

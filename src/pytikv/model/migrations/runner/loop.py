@@ -27,7 +27,7 @@ from pytikv.model.migrations.runner.checksums import all_checksums, delete_check
 from pytikv.model.migrations.runner.dependence import ending_cascades
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.losses import refuse_repeated_drops
-from pytikv.model.migrations.runner.planning import Command, is_cancelled, plan
+from pytikv.model.migrations.runner.planning import Command, Verdict, is_cancelled, judge, tasks_for
 from pytikv.model.migrations.runner.samples import refuse_changing_validators, warn_of_classes
 from pytikv.model.migrations.runner.stale_rows import checksums_for, record_rows, refuse_stale_conversions
 from pytikv.model.migrations.runner.state import State
@@ -81,6 +81,11 @@ class FunctionCall(NamedTuple):
     """The references that its deletes must not follow; see `dependence.ending_cascades`."""
 
 
+def _basis_of(folder: Folder, state: State) -> object:
+    """Return the part of a state that a verdict depends on. The schemas change only together with the records."""
+    return folder, state.folder, state.records, state.stopped_runs, state.existing.difference(state.records)
+
+
 class Runner:
     """Call `start`, then `proceed` until it returns None, and in any case `close`."""
 
@@ -96,6 +101,9 @@ class Runner:
         self._adoptable: set[Task] = set()
         self._has_checked_conversions = False
         self._repairs = Counter[Task]()
+        self._verdict: Verdict | None = None
+        self._judged: object = None
+        """The `_basis_of` the state for which the verdict holds."""
         self.close = self._lock.release
         self.steps: list[StepStatus] = []
         """What this call has done, or would do."""
@@ -108,7 +116,18 @@ class Runner:
         # The restore may be meant to undo these very steps.
         if state.restored != self._restored:
             raise JobCancelled("the migrations have stopped, because a table was restored meanwhile: run them again")
-        return state, plan(self._folder, state, self._options.command, self._options.skip)
+        command, skip = self._options.command, self._options.skip
+        if self._judged != _basis_of(self._folder, state):
+            self._verdict = judge(self._folder, state, command, skip)
+            self._judged = _basis_of(self._folder, state)
+        return state, tasks_for(self._folder, state, command, skip, self._verdict)
+
+    def _keep_verdict(self, old: State, new: State) -> None:
+        """Carry the verdict over a commit of this call, so that a long plan is not checked again after each step."""
+        is_lasting = self._verdict is not None and self._verdict.is_lasting
+        has_failed = any(record.failed for record in new.records.values())
+        if is_lasting and not has_failed and self._judged == _basis_of(self._folder, old):
+            self._judged = _basis_of(self._folder, new)
 
     async def start(self) -> bool:
         """Raise what can be known before the first change. Return whether there is work to do."""
@@ -269,6 +288,7 @@ class Runner:
         new = stopped_runs.recorded(self._folder, old, new, self._options.command)
         # A drop must get through when the disks are almost full, and the records are small.
         await commit(for_deleting(self._db), self._folder, old, new)
+        self._keep_verdict(old, new)
         return new
 
     async def _complete_first(self, state: State, tasks: Sequence[Task]) -> None:

@@ -20,13 +20,16 @@ from pytikv.model.migrations.steps.fields import DropField, FieldStep
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, DropTable
+from pytikv.model.storage.place import Place
 
 
 def with_losses_last(state: State, tasks: Sequence[Task]) -> list[Task]:
     """Move each step of `after` that deletes data behind the functions on its table, as far as other steps allow."""
-    ordered = list(tasks)
+    ordered, with_function = list(tasks), set[Place]()
     for task in reversed(tasks):
-        if task.kind is Kind.STEP and task.loss and task.is_after and task.place in state.existing:
+        if task.is_data:
+            with_function.update(state.existing.intersection(task.places))
+        if task.kind is Kind.STEP and task.loss and task.is_after and task.place in with_function:
             at = ordered.index(task)
             ordered[at:] = _postponed(task, ordered[at + 1 :])
     return ordered

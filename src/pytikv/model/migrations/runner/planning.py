@@ -1,16 +1,21 @@
 """Decide what a command has yet to do, from the folder and the state of the store. No I/O.
 
-The runner plans again after each commit, so a call that continues an interrupted one takes no other path.
+The runner plans again after each commit, so a call that continues an interrupted one takes no other path. It repeats
+the checks only if something other than its own progress has changed the state.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from typing import Literal
+from typing import Literal, NamedTuple
 
+from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.principles import Principle
-from pytikv.model.migrations.runner.dependence import blockers, with_checks_dropped_early
+from pytikv.model.migrations.runner.dependence import blockers, checks_in_the_way, may_reorder
+from pytikv.model.migrations.runner.early_steps import early_keys, new_tables
 from pytikv.model.migrations.runner.effects import announced, is_being_created
 from pytikv.model.migrations.runner.history import check_history, is_ahead, is_later_use, is_superseded
 from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
@@ -23,26 +28,57 @@ from pytikv.model.migrations.steps.tables import CreateTable
 Command = Literal["apply", "stopped", "finish"]
 
 
+class Verdict(NamedTuple):
+    """What the checks of a plan have found. They take most of its time.
+
+    Attributes:
+        finishes: Of how many files the command runs all steps in `after`.
+        moved: The keys of the further steps in `after` that `apply` runs, because later steps need them.
+        early: The keys of the `early_steps`.
+        is_lasting: Whether it stays the same while the tasks of its plan are completed.
+    """
+
+    finishes: int
+    moved: Collection[str] = ()
+    early: Collection[str] = ()
+    is_lasting: bool = True
+
+
 def plan(folder: Folder, state: State, command: Command, skip: Collection[str] = ()) -> list[Task]:
     """Return the tasks in their order. `skip` has the `skip_name` of data steps. Raises SchemaError."""
+    return tasks_for(folder, state, command, skip, judge(folder, state, command, skip))
+
+
+def judge(folder: Folder, state: State, command: Command, skip: Collection[str]) -> Verdict | None:
+    """Check a command. Return None if the database is past the folder. Raises SchemaError."""
     if state.is_past_folder or (folder.later and state.folder.position.applied > len(folder.names)):
-        return []
+        return None
     if command == "apply":
         refuse_plain_apply(folder, state)
         if is_superseded(folder, state):
-            return []
+            return None
     check_history(folder, state, skip)
-    applies = len(folder.names)
-    if command == "finish":
-        # The release of a file that is not applied cannot be running.
-        applies = min(applies, state.folder.position.applied)
-    pending = pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip))
-    finishes = applies
-    if command == "apply":
-        pending = with_checks_dropped_early(folder, state, pending)
-        finishes = _files_to_finish(folder, state, pending)
+    if command != "apply":
+        return Verdict(len(folder.names))
+    pending = pending_tasks(folder, state, len(folder.names), _keys_to_skip(folder, state, command, skip))
+    return _judge_apply(folder, state, pending)
 
-    tasks = with_losses_last(state, list(_in_order(folder, state, pending, applies, finishes)))
+
+def _files_to_apply(folder: Folder, state: State, command: Command) -> int:
+    # The release of a file that is not applied cannot be running.
+    return min(len(folder.names), state.folder.position.applied) if command == "finish" else len(folder.names)
+
+
+def tasks_for(
+    folder: Folder, state: State, command: Command, skip: Collection[str], verdict: Verdict | None
+) -> list[Task]:
+    """Like `plan`, with the verdict on this state, or a lasting one on an earlier state of the same call."""
+    if verdict is None:
+        return []
+    applies = _files_to_apply(folder, state, command)
+    finishes = min(applies, verdict.finishes)
+    pending = _rescheduled(pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip)), verdict)
+    tasks = with_losses_last(state, _with_marks_last(state, list(_in_order(folder, state, pending, applies, finishes))))
     for task in tasks:
         _refuse_partial(folder, state, task)
     if announced(folder, state) != state:
@@ -55,7 +91,7 @@ def plan(folder: Folder, state: State, command: Command, skip: Collection[str] =
 
 
 def _keys_to_skip(folder: Folder, state: State, command: Command, skip: Collection[str]) -> set[str]:
-    named = [task for task in folder.tasks if skip_name(task) in skip]
+    named = [task for task in folder.tasks if skip_name(task) in skip] if skip else []
     # A store that accepts a corrected function with `apply` still needs it for what the old release writes.
     return {task.key for task in named if command == "finish" or not is_later_use(folder, state, task)}
 
@@ -102,8 +138,11 @@ def _creation(folder: Folder, state: State, task: Task) -> list[Task]:
 
 def _in_order(folder: Folder, state: State, pending: Sequence[Task], applies: int, finishes: int) -> Iterator[Task]:
     applied, finished = _reached_by_all(state)
+    by_file = defaultdict[int, list[Task]](list)
+    for task in pending:
+        by_file[task.file].append(task)
     for file in range(applies):
-        own = [task for task in pending if task.file == file]
+        own = by_file[file]
         yield from (task for task in own if not task.is_after)
         if file >= applied or any(not task.is_after for task in own):
             yield Task(Kind.MARK_APPLIED, file)
@@ -112,6 +151,28 @@ def _in_order(folder: Folder, state: State, pending: Sequence[Task], applies: in
                 yield task
         if file < finishes and (file >= finished or own):
             yield Task(Kind.MARK_FINISHED, file)
+
+
+def _rescheduled(pending: Sequence[Task], verdict: Verdict) -> list[Task]:
+    """Return the tasks with those of `after` that `apply` runs as tasks of `before`."""
+    tasks = []
+    for task in pending:
+        if task.kind is Kind.STEP and task.key in verdict.early:
+            tasks.append(task.as_early())
+        else:
+            tasks.append(dataclasses.replace(task, is_after=False) if task.key in verdict.moved else task)
+    return tasks
+
+
+def _with_marks_last(state: State, tasks: list[Task]) -> list[Task]:
+    """Mark no new file as applied ahead of an early step. After an interruption, its tables would count as used."""
+    end = max((at for at, task in enumerate(tasks) if task.is_early), default=0)
+    first_new = max(state.folder.position.applied, state.folder.initial)
+    others, marks = list[Task](), list[Task]()
+    for task in tasks[:end]:
+        is_mark = task.kind is Kind.MARK_APPLIED and task.file >= first_new
+        (marks if is_mark else others).append(task)
+    return [*others, *tasks[end : end + 1], *marks, *tasks[end + 1 :]]
 
 
 def _reached_by_all(state: State) -> tuple[int, int]:
@@ -123,13 +184,32 @@ def _reached_by_all(state: State) -> tuple[int, int]:
 # --- what `apply` must not pass ---------------------------------------------------------------------------------------
 
 
+def _judge_apply(folder: Folder, state: State, pending: Sequence[Task]) -> Verdict:
+    """Run the early steps if that gives the same schemas. Otherwise all of them wait, which may be refused."""
+    first = min(state.folder.initial, len(folder.names))
+    moved = checks_in_the_way(folder, state, pending)
+    pending = _rescheduled(pending, Verdict(first, moved))
+    if early := early_keys(folder, state, pending):
+        reordered = _rescheduled(pending, Verdict(first, early=early))
+        with contextlib.suppress(SchemaError):
+            finishes = _files_to_finish(folder, state, reordered)
+            if may_reorder(state, _unskipped(pending), _unskipped(reordered)):
+                return Verdict(finishes, moved, early, is_lasting=finishes == first)
+    finishes = _files_to_finish(folder, state, pending)
+    return Verdict(finishes, moved, is_lasting=finishes == first and not early)
+
+
+def _unskipped(tasks: Sequence[Task]) -> list[Task]:
+    return [task for task in tasks if task.kind is not Kind.SKIP]
+
+
 def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> int:
     """Return of how many files `apply` runs all steps in `after`. Raises SchemaError if it would have to run more."""
     count = min(state.folder.initial, len(folder.names))
-    due = [task for task in pending if task.kind is not Kind.SKIP and task.file >= count]
+    due = [task for task in _unskipped(pending) if task.file >= count]
     while (needed := _restored_drop_in_the_way(folder, state, due, count)) is not None:
         count = needed.file + 1
-    refuse_losses(folder, state, due)
+    refuse_losses(folder, state.replace(existing=state.existing - new_tables(folder, state)), due)
     return count
 
 
@@ -160,7 +240,7 @@ def _is_repeated(folder: Folder, state: State, task: Task) -> bool:
 
 
 def _refuse_partial(folder: Folder, state: State, task: Task) -> None:
-    if task.kind is not Kind.STEP or not (passed := state.passed_by(task)):
+    if task.kind is not Kind.STEP or len(task.places) == 1 or not (passed := state.passed_by(task)):
         return
     others = ", ".join(repr(place.name) for place in passed)
     behind = ", ".join(repr(place.name) for place in task.places if place not in passed)

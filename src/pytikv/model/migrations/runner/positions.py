@@ -15,6 +15,9 @@ from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.runner.records import FolderRecord, Position, TableRecord, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder
+from pytikv.model.migrations.steps.commuting import commute
+from pytikv.model.migrations.steps.fields import AddField
+from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.storage.place import Place
 
@@ -22,7 +25,7 @@ from pytikv.model.storage.place import Place
 
 
 def in_folder_order(folder: Folder, state: State) -> State:
-    """Return the state with the folder's order of files, if only files on different tables have another order.
+    """Return the state with the folder's order of files, if the files that have another order commute.
 
     The folder goes back to the first file that the store lacks. A table keeps the later files that it already has.
     """
@@ -73,15 +76,30 @@ def _reordered(folder: Folder, position: Position, tables: Mapping[str, set[str]
     places = {file: at for at, file in enumerate(stored)}
     for first, second in itertools.combinations(order, 2):
         is_swapped = places.get(second, len(stored)) < places.get(first, len(stored))
-        if is_swapped and not tables.get(first, set()).isdisjoint(tables.get(second, ())):
+        if is_swapped and not _commute(folder, first, second, tables):
             return position
     count = _reached(order, applied, own)
     return Position(order if unknown else order[:count], count, _reached(order, stored[: position.finished], own))
 
 
 def _reached(order: Sequence[str], passed: Collection[str], own: Collection[str]) -> int:
+    """A table goes back to the first of its own files that it lacks. Its record keeps the steps of later ones."""
     common = len(list(itertools.takewhile(passed.__contains__, order)))
-    return max([common, *(order.index(file) + 1 for file in passed if file in own)])
+    lacking = next((at for at, file in enumerate(order) if file in own and file not in passed), len(order))
+    return max([common, *(at + 1 for at, file in enumerate(order[:lacking]) if file in own and file in passed)])
+
+
+def _commute(folder: Folder, first: str, second: str, tables: Mapping[str, set[str]]) -> bool:
+    """Return True if two migrations give the same tables in either order. The folder may lack one of them."""
+    shared = tables.get(first, set()) & tables.get(second, set())
+    if not shared:
+        return True
+    known = [one for one in folder.migrations if one.name in (first, second)]
+    steps = [[step for step in one.steps if not shared.isdisjoint(step.tables)] for one in known]
+    if len(steps) == 2:
+        return all(commute(one, other) for one, other in itertools.product(*steps))
+    # This is a branch from before the merge, and the database has applied it. Additions leave nothing else to do.
+    return all(isinstance(step, (AddField, AddIndex)) for own in steps for step in own)
 
 
 # --- squashed files ---------------------------------------------------------------------------------------------------

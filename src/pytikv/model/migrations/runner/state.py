@@ -59,7 +59,12 @@ class State:
 
     def is_pending(self, task: Task) -> bool:
         """Tell whether one of its tables still needs a step."""
-        return len(self.passed_by(task)) < len(task.places)
+        # Each plan asks this for all steps.
+        for place in task.places:
+            record = self.history_of(place)
+            if record is None or not record.has_passed(task.key):
+                return True
+        return False
 
     def finished_uses(self, task: Task, place: Place) -> set[str]:
         """Return the keys with which the function of a step has run on a table, also before it was corrected."""

@@ -81,7 +81,7 @@ def _drops(state: State, task: Task) -> bool:
 
 def _sweeps(state: State, task: Task) -> bool:
     is_due = task.step is not None and task.step.deletes == "expired rows" and state.is_pending(task)
-    return is_due and task.place in state.schemas and has_work(state, task)
+    return is_due and not task.is_early and task.place in state.schemas and has_work(state, task)
 
 
 def _end_of(task: Task) -> str:

@@ -51,6 +51,8 @@ class Task:
     """The name of the job of a backfill. Unlike the key, it stays when the function is corrected."""
     loss: str = ""
     """What the step takes away from later functions; see `Migration.loss_of`."""
+    is_early: bool = False
+    """Whether `apply` runs it although it stands in `after`; see `early_steps`."""
 
     @property
     def place(self) -> Place:
@@ -64,8 +66,8 @@ class Task:
 
     @property
     def is_drop(self) -> bool:
-        """Whether it deletes a field or a table."""
-        return self.kind is Kind.STEP and self.step is not None and self.step.is_drop
+        """Whether it deletes a field or a table that a release may have used."""
+        return self.kind is Kind.STEP and self.step is not None and self.step.is_drop and not self.is_early
 
     def is_recorded_as(self, key: str, text: str) -> bool:
         """Tell whether an entry of a record stands for this step, or for an earlier form of its function."""
@@ -74,6 +76,10 @@ class Task:
     def with_kind(self, kind: Kind) -> Task:
         """Return a task that does something else with the same step."""
         return dataclasses.replace(self, kind=kind)
+
+    def as_early(self) -> Task:
+        """Return the task for `apply`. It deletes nothing that was there before the deployment."""
+        return dataclasses.replace(self, is_after=False, loss="", is_early=True)
 
     def __str__(self) -> str:
         return self.kind.value.format(step=self.step, table=", ".join(one.name for one in self.places), job=self.job)

@@ -96,7 +96,7 @@ class Work:
             case RowWork.BACKFILL:
                 assert isinstance(step, Backfill)
                 job = BackfillJob(self._db, self._task, checksums)
-                return await job.run(self._schema, step.function, step.keep_updated, self._pace, self._on_progress)
+                return await job.run(self._schema, step, self._pace, self._on_progress)
             case RowWork.SWEEP:
                 return await Sweep(self._db, self.rows, Pace(self._pace.batch), self._on_progress).run(full=True)
             case RowWork.SCAN:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from pytikv.introspection.syntax_trees import function_syntax
 from pytikv.jobs.source_modules import source_of
@@ -53,10 +53,14 @@ class Backfill(DataStep):
     """Change each row of a table once.
 
     `function` gets the row as a dict, typed by the schema at this step. It returns the fields to change, or None.
+    It does not see the fields that later migrations add, even if those are already applied.
 
     A row whose values stay the same keeps its revision and its `updated` time. With `keep_updated`, the changed rows
     keep their time too, and only their revision rises. Changing that option does not count as an edit of the step.
     """
+
+    _schema: StoredSchema
+    """The schema at this step, once it is `placed`."""
 
     def __init__(
         self, table: str, function: Callable[[dict[str, Any]], Mapping[str, Any] | None], *, keep_updated: bool = False
@@ -68,6 +72,17 @@ class Backfill(DataStep):
             raise SchemaError(f"keep_updated must be True or False, not {keep_updated!r}")
         self.table = table
         self.keep_updated = keep_updated
+
+    def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
+        return self._with(migration=migration, _schema=schemas[self.table])
+
+    def later_fields(self, stored: StoredSchema) -> frozenset[str]:
+        """Return the fields that later migrations have added to the stored schema while this step waited."""
+        own = self._schema
+        # A field whose drop has yet to run is no later one.
+        known = {field.stored_name for field in own.fields.values()} | {one.stored_name for one in own.dropped}
+        new = [field for field in stored.fields.values() if field.stored_name not in known]
+        return frozenset(field.name for field in new if field.name not in own.fields)
 
     def work(self, schema: StoredSchema) -> RowWork:
         return RowWork.BACKFILL

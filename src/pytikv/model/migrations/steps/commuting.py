@@ -1,0 +1,40 @@
+"""Decide whether the order of two steps matters. No I/O."""
+
+from __future__ import annotations
+
+from pytikv.model.migrations.steps.base import MigrationStep, Subject
+from pytikv.model.migrations.steps.data import Backfill
+from pytikv.model.migrations.steps.fields import AddField
+from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
+from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+
+
+def is_hidden_from(function: MigrationStep, later: MigrationStep) -> bool:
+    """Return True if a data step can run after a later step, and does not notice it.
+
+    A backfill gets no field that a later migration adds to the row. It would overwrite a nested one with its record.
+    """
+    return isinstance(function, Backfill) and isinstance(later, AddField) and len(later.path) == 1
+
+
+def commute(first: MigrationStep, second: MigrationStep) -> bool:
+    """Return True if two steps give the same schemas and rows in either order."""
+    if set(first.tables).isdisjoint(second.tables):
+        return True
+    if first.is_data or second.is_data:
+        # A function that has run without a field cannot need it.
+        return is_hidden_from(first, second) or is_hidden_from(second, first)
+    if any(isinstance(step, (CreateTable, DropTable)) for step in (first, second)):
+        return False
+    return _changed_by(first).isdisjoint(_used_by(second)) and _changed_by(second).isdisjoint(_used_by(first))
+
+
+def _used_by(step: MigrationStep) -> frozenset[Subject]:
+    return step.touches | step.frees | step.supersedes
+
+
+def _changed_by(step: MigrationStep) -> frozenset[Subject]:
+    if isinstance(step, (AddIndex, DropIndex, AddCheck, DropCheck)):
+        # Several rules can read one field.
+        return frozenset(one for one in step.touches if one.kind != "field")
+    return step.touches
