@@ -275,3 +275,51 @@ def test_rows_of_another_language_are_adopted_once_the_file_knows_all_their_numb
     releases.migrations.apply(db)
     releases.finish()
     assert users.get(db, 1).name == "a"
+
+
+def test_a_new_field_is_widened_and_replaced_within_its_deployment(db, releases):
+    old = releases.deploy(releases.table("string name = 2"))
+    releases.make(releases.table("string name = 2; int32 n = 3; string tag = 4"))
+    releases.make(releases.table("string name = 2; int64 n = 3"), drops=["user.tag"])
+    new = releases.apply(releases.table("string name = 2; int64 n = 3; int64 tag = 5"))
+    new.put(db, new.cls(id=1, n=2**40, tag=7))
+    old.update(db, 1, name="a")
+    releases.finish()
+    assert new.get(db, 1) == new.cls(id=1, name="a", n=2**40, tag=7)
+
+
+def test_a_backfill_is_tested_from_its_target_and_does_not_see_a_later_field(db, releases):
+    old = releases.table("string name = 2")
+    releases.make(old)
+    releases.write("def seen(row): return row | {'name': ' '.join(sorted(row))}\nafter = [Backfill('user', seen)]")
+    releases.make(new := releases.table("string name = 2; string theme = 3"))
+    releases.migrations.apply(db, to="0001_change")
+    old.put(db, old.cls(id=1))
+    releases.migrations.apply(db)
+    new.update(db, 1, theme="dark")
+    releases.finish()
+    assert new.get(db, 1) == new.cls(id=1, name="id name", theme="dark")
+
+
+def test_a_database_catches_up_with_a_merged_branch(db, releases):
+    releases.deploy(releases.table(""))
+    branch = releases.deploy(releases.table("string b = 3"))
+    branch.put(db, branch.cls(id=1, b="kept"))
+    (releases.path / "0002_other.py").write_text(
+        "from pytikv.model.migrations import *\nparent = '0001_change'\nbefore = [AddField('user', 'a', str, number=2)]"
+    )
+    path = releases.path / "0002_change.py"
+    path.write_text(path.read_text().replace("0001_change", "0002_other"))
+    releases.migrations.apply(db)
+    merged = releases.table("string a = 2; string b = 3")
+    assert merged.update(db, 1, a="new") == merged.cls(id=1, a="new", b="kept")
+
+
+def test_a_database_that_began_with_a_squash_accepts_the_release_before(db, releases):
+    releases.make(releases.table(""))
+    releases.make(users := releases.table("string name = 2"))
+    squashed = releases.migrations.squash("0002_change")
+    releases.migrations.apply(db)
+    users.put(db, users.cls(id=1, name="a"))
+    squashed.unlink()
+    assert releases.deploy(releases.table("string name = 2; int32 age = 3")).get(db, 1).name == "a"

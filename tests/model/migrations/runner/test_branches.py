@@ -1,4 +1,4 @@
-"""Two branches on different tables are merged, and each store has applied one of them."""
+"""Two branches whose steps commute are merged, and each store has applied one of them."""
 
 import pytest
 
@@ -112,12 +112,30 @@ def test_a_restored_table_counts_the_other_branch_as_done_before(shop, db, tmp_p
     assert column(db) == [0, 1, 2, 3, 4]
 
 
-def test_branches_on_the_same_table_are_refused_in_three_lines(shop, db):
-    feature = shop.release(1).write(2, 'AddField("order", "other", str | None)', name="feature")
+def test_branches_whose_order_matters_are_refused_in_three_lines(shop, db):
+    feature = shop.release(1).write(2, "", LOOK, "def look(row): pass", name="feature")
     feature.deploy(db)
     with pytest.raises(SchemaError, match=r"0002_feature without 0002_step.*the same table") as raised:
         merge(shop.write(2, HOTFIX), feature, 1).apply(db)
     assert len(str(raised.value).splitlines()) == 3
+
+
+@pytest.mark.parametrize("is_finished", [True, False])
+def test_branches_that_add_to_one_table_catch_up(shop, db, is_finished):
+    added = 'AddField("user", "b", int, missing=2), AddIndex("user", "email")'
+    feature = shop.release(1).write(2, added, name="feature")
+    (feature.deploy if is_finished else feature.apply)(db)
+    merge(shop.write(2, 'AddField("user", "a", int, missing=1), AddIndex("user", "email", "a")'), feature, 1)
+    assert shop.deploy(db) == ["add the field user.a", "build the index email_a of user"]
+    assert stored_schema(db) == replay(load(shop.folder))["user"]
+    assert (feature.deploy(db), shop.deploy(db), shop.states(db)) == ([], [], ["finished"] * 3)
+
+
+def test_a_backfill_catches_up_behind_the_field_of_the_other_branch(shop, db):
+    feature = shop.release(1).write(2, 'AddField("user", "note", str | None)', name="feature")
+    feature.deploy(db)
+    assert merge(shop.write(2, "", BACKFILL, RAISE), feature, 1).deploy(db) == ["backfill user with add_one"]
+    assert (shop.deploy(db), column(db)) == ([], [1, 2, 3, 4, 5])
 
 
 def start(folder, commit, db):
@@ -158,3 +176,29 @@ def test_generated_branches_give_the_same_tables_in_either_order(folder, db, new
     for table in TABLES:
         assert rows(db, table) == [last[table].row(table, 1) | {"visits": visits[table]}]
         assert stored_schema(db, table).indexes == replay(load(folder.folder))[table].indexes
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_generated_branches_on_one_table_catch_up_unless_they_meet(folder, db, new_place, seed):
+    team = Team(seed)
+    team.first.make(folder)
+    branch = folder.release(1)
+    commits = [team.merge(own, team.first, "left", suffix=name) for own, name in ((folder, "a"), (branch, "b"))]
+    base = team.first.tables["left"]
+    changed = [{at for at in base if one.tables["left"].get(at) != base[at]} for one in commits]
+    may_conflict = bool(changed[0] & changed[1]) or any(one.kind == "function" for one in commits)
+    start(folder, team.first, db)
+    branch.apply(db, stopped=True)
+    try:
+        merge(folder, branch, 1).apply(db, stopped=True)
+    except SchemaError:
+        assert may_conflict
+        return
+    with new_place().connect() as production:
+        start(folder, team.first, production)
+        folder.apply(production, stopped=True)
+        assert (stored_schema(db, "left"), rows(db, "left")) == (
+            stored_schema(production, "left"),
+            rows(production, "left"),
+        )
+    assert set(folder.states(db)) == {"finished"}

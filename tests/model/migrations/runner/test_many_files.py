@@ -3,12 +3,14 @@
 import dataclasses
 import itertools
 import random
+from unittest import mock
 
 import pytest
 
 from pytikv.model import SchemaError
 from pytikv.model.migrations import AddField
 from pytikv.model.migrations.files import load
+from pytikv.model.migrations.runner import loop
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import rows
 
@@ -59,6 +61,14 @@ class Production:
         for table in TABLES:
             assert rows(self.db, table) == self.rows(commits[-1], table)
             assert commits[-1].declared(table).check(self.db).problems == []
+
+
+def test_a_long_plan_is_checked_once(shop, db, monkeypatch):
+    for number in range(2, 8):
+        shop.write(number, f'AddIndex("user", "email", name="i{number}", where=c.credit > {number})', "")
+    judge = mock.Mock(wraps=loop.judge)
+    monkeypatch.setattr(loop, "judge", judge)
+    assert (len(shop.apply(db)), judge.call_count) == (6, 1)
 
 
 def refusal_of(folder, db):
