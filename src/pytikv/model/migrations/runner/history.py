@@ -96,7 +96,7 @@ def _other_file(folder: Folder, stored: str, own: str) -> SchemaError:
     if stored in folder.names:
         return Principle.ONE_HISTORY.refusal(
             f"the database has applied the migration {stored} without {own}, which comes first in this folder, and "
-            "their branches change the same table",
+            "their branches change the same table in ways whose order matters",
             "Keep the order of production in the folder. If this database is not production, restore all its tables "
             "from there, and drop those that production lacks",
             UNLESS_RESET,
