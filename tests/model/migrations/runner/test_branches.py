@@ -138,6 +138,17 @@ def test_a_backfill_catches_up_behind_the_field_of_the_other_branch(shop, db):
     assert (shop.deploy(db), column(db)) == ([], [1, 2, 3, 4, 5])
 
 
+@pytest.mark.own_server("it shortens the leases")
+def test_a_table_that_is_restored_from_before_the_merge_catches_up_again(shop, db, tmp_path, monkeypatch):
+    monkeypatch.setattr(leases, "LEASE_S", 0.02)
+    feature = shop.release(1).write(2, 'AddField("user", "b", int, missing=2)', name="feature")
+    feature.deploy(db)
+    backup(db, tmp_path / "saved", kind="txn")
+    merge(shop.write(2, 'AddField("user", "a", int, missing=1)'), feature, 1).deploy(db)
+    restore(tmp_path / "saved", db, tables=["user"], replace=True)
+    assert (shop.deploy(db), shop.states(db)) == (["add the field user.a"], ["finished"] * 3)
+
+
 def start(folder, commit, db):
     folder.release(1).apply(db)
     for table in TABLES:

@@ -162,7 +162,7 @@ def test_a_dry_run_and_a_current_store_write_nothing(shop, db):
 @pytest.mark.parametrize(
     ("after", "later"),
     [
-        (BACKFILL, 'AddField("user", "other", str | None)'),
+        (BACKFILL, 'AddIndex("user", "credit")'),
         (BACKFILL, ""),
         ('DropField("user", "credit")', 'AddField("user", "credit", str | None)'),
         ('AddField("user", "other", str | None)', BACKFILL),

@@ -160,10 +160,10 @@ def test_a_copy_under_another_name_has_the_schema_and_can_come_back(folder, db, 
 
 @pytest.mark.long
 def test_a_store_with_another_order_of_files_follows_once_all_its_tables_are_restored(shop, db, saved, new_place):
-    feature, hotfix = 'AddField("user", "note", str | None)', 'AddField("user", "other", str | None)'
+    feature, hotfix = 'AddField("user", "note", str | None)', 'Run(look, "user")'
     with new_place().connect() as staging:
         shop.release(1).write(2, feature, name="feature").apply(staging)
-        shop.write(2, hotfix).deploy(db)
+        shop.write(2, hotfix, code="def look(db): pass").deploy(db)
         backup(db, saved, kind="txn")
         (shop.folder / "0002_feature.py").write_text(
             f'from pytikv.model.migrations import *\nparent = "0002_step"\nbefore = [{feature}]'
