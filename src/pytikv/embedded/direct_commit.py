@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Final
 
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.serializable.decisions import Wave
 from pytikv.client.txn.state.buffer import DELETED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.server.storage.actions.model import Mutation
+from pytikv.server.storage.actions.model import CHECK_NOT_EXISTS, Mutation
 from pytikv.server.storage.limits import MAX_KEY_BYTES
 
 _KEY_BYTES: Final = 64
@@ -21,6 +23,11 @@ _DIRECT_BYTES: Final = 64 << 20
 """The largest change of the engine, which exists twice in memory while it is written."""
 _FRESH_S: Final = 3600.0
 """The protocol checks the age of older transactions."""
+_DIRECT_WAVES: Final = 16
+_DIRECT_READS: Final = 1 << 17
+"""Writers of the same keys wait while the reads are validated, so the protocol validates larger read sets."""
+_RANGE_READS: Final = 16
+"""Starting a scan costs about as much as reading so many keys."""
 _OPS: Final = {0: kvrpcpb.Op.Put, MUST_NOT_EXIST: kvrpcpb.Op.Insert, DELETED: kvrpcpb.Op.Del}
 """The operations of simple entries, by their flags."""
 
@@ -48,6 +55,19 @@ def may_be_direct(writes: WriteBuffer, options: TxnOptions, age_s: float) -> boo
         and 0 < len(writes) * _KEY_BYTES + writes.byte_count <= _DIRECT_BYTES
         and age_s < _FRESH_S
     )
+
+
+def read_count(waves: Sequence[Wave]) -> int | None:
+    """Return the number of keys that the validation of a read set reads, or None if it is too large."""
+    if len(waves) > _DIRECT_WAVES:
+        return None
+    count = sum([len(keys) + sum([_RANGE_READS + one.length for one in ranges]) for keys, ranges in waves])
+    return count if count <= _DIRECT_READS else None
+
+
+def range_lock_checks(keys: Iterable[bytes], writes: WriteBuffer, prefix: bytes) -> list[Mutation]:
+    """Return the mutations that make a commit yield to a retry that holds one of these range lock keys."""
+    return [Mutation(CHECK_NOT_EXISTS, memcomparable.encode(prefix + key)) for key in keys if key not in writes]
 
 
 def simple_mutations(writes: WriteBuffer, prefix: bytes) -> list[Mutation]:

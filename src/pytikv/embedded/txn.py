@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -41,11 +41,14 @@ from pytikv.client.txn.backend.interface import DEFAULT_CONTEXT, GcBarrier, GcSt
 from pytikv.client.txn.backend.shared_state import Shared, new_shared
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import TxnOptions
+from pytikv.client.txn.serializable.check import ReadCheck
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.state.conditions import OWN_STORE
 from pytikv.client.txn.writes.committer import DirectCommit, undetermined
+from pytikv.client.txn.writes.plan import lock_ttl_ms
 from pytikv.codec.columns import Columns
-from pytikv.embedded.direct_commit import may_be_direct, simple_mutations
+from pytikv.embedded.direct_commit import may_be_direct, range_lock_checks, read_count, simple_mutations
+from pytikv.embedded.read_validation import ReadValidation
 from pytikv.embedded.store import INLINE_KEYS, EmbeddedView, Opened, open_embedded
 from pytikv.errors import ClientClosed, ConfigError, DeadlineExceeded, InvalidArgument, Outcome, StorageError, TikvError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -58,7 +61,7 @@ from pytikv.server.pd.errors import PdError
 from pytikv.server.pd.server import PdServer
 from pytikv.server.pd.state.tso import BoundReached
 from pytikv.server.services.lock_waits import answer_of
-from pytikv.server.storage.actions.model import Mutation, TransactionProperties
+from pytikv.server.storage.actions.model import TransactionProperties
 from pytikv.server.storage.api_version import ApiVersion
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.server.storage.txn_waits import Done, Waiting
@@ -214,13 +217,22 @@ class EmbeddedTxn(EmbeddedPd):
             self.shared[DirectCommit] = EmbeddedTxn.commit_directly
 
     async def commit_directly(
-        self, start_ts: int, begun_s: float, writes: WriteBuffer, options: TxnOptions
+        self,
+        start_ts: int,
+        begun_s: float,
+        writes: WriteBuffer,
+        options: TxnOptions,
+        check: ReadCheck | None,
+        range_locks: Iterable[bytes],
     ) -> Timestamp | None:
-        """See `DirectCommit`. Simple transactions only write, up to 64 MiB."""
+        """See `DirectCommit`. Simple transactions lock no keys, and write up to 64 MiB."""
         self._check_process()
         now = self.rt.now()
         is_alive = now < end_of_call(now, self.config) and start_ts >= self._pd.gc_states.txn_safe_point
         if not is_alive or not may_be_direct(writes, options, now - begun_s):
+            return None
+        reads = 0 if check is None else read_count(check.waves)
+        if reads is None:
             return None
         prefix = self.codec.prefix
         if self.rt.exclusive_connections or len(writes) <= INLINE_KEYS:
@@ -232,8 +244,15 @@ class EmbeddedTxn(EmbeddedPd):
         primary = prefix + writes.sorted_keys()[0]
         # Above all timestamps so far, so that the commit follows every transaction that has ended.
         props = TransactionProperties(start_ts, primary, min_commit_ts=self._pd.oracle.last + 1)
+        commit = self._commands.commit
+        if check is not None:
+            # A reader that has met the memory locks must not roll back a transaction that goes on with the protocol.
+            props.lock_ttl_ms = lock_ttl_ms(writes.byte_count, int((now - begun_s) * 1000), options.lock_ttl_ms)
+            mutations += range_lock_checks(range_locks, writes, prefix)
+            validate = ReadValidation(self._store.txn.reads, self._take, self.codec, start_ts, check.waves)
+            commit = partial(commit, validate=validate)
         try:
-            done = await self._run(len(mutations), self._commands.commit, props, mutations)
+            done = await self._run(len(mutations) + reads, commit, props, mutations)
             if done is not None and self._is_durable:
                 await self._wait_durable(done[1])
         except (StorageError, DeadlineExceeded) as error:
@@ -349,8 +368,8 @@ class EmbeddedTxn(EmbeddedPd):
 
     def _get_all(self, keys: Sequence[bytes], version: int) -> tuple[list[bytes], list[bytes]]:
         """Return the keys that exist, and their values."""
-        get = self._commands.get
-        found = {key: value for key in keys if (value := get(key, version)) is not None}
+        values = self._commands.get_all(keys, version)
+        found = {key: value for key, value in zip(keys, values, strict=True) if value is not None}
         return list(found), list(found.values())
 
     async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call | None, context: RequestContext) -> Any:
@@ -445,13 +464,14 @@ _ALWAYS_DURABLE: Final = frozenset({"KvCommit", "KvDeleteRange", "UnsafeDestroyR
 class Commands:
     """The commands that all views call. `close` disables them."""
 
-    __slots__ = ("commit", "execute", "get", "safe_ts", "scan")
+    __slots__ = ("commit", "execute", "get", "get_all", "safe_ts", "scan")
 
     def __init__(self, storage: TxnStorage) -> None:
-        self.commit: Callable[[TransactionProperties, list[Mutation]], tuple[int, int] | None]
+        self.commit: Callable[..., tuple[int, int] | None]
         self.commit = partial(storage.runner.commit_at_once, is_limited=False)
         self.execute: Callable[[str, Message], Done | Waiting] = storage.execute
         self.get: Callable[[bytes, int], bytes | None] = storage.get
+        self.get_all: Callable[[Sequence[bytes], int], list[bytes | None]] = storage.reads.get_all
         self.safe_ts: Callable[[KeyRange], int] = storage.ranges.safe_ts
         self.scan: Callable[[kvrpcpb.ScanRequest, int | None], Columns | None] = storage.reads.scan_columns
 
@@ -461,7 +481,7 @@ class Commands:
         def refuse(*_: object) -> Any:
             raise ClientClosed(message)
 
-        self.commit = self.execute = self.get = self.safe_ts = self.scan = refuse
+        self.commit = self.execute = self.get = self.get_all = self.safe_ts = self.scan = refuse
 
 
 def fill_context(request: Any, context: RequestContext) -> None:

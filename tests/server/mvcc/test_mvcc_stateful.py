@@ -149,6 +149,12 @@ class MvccMachine(RuleBasedStateMachine):
         reader = MvccReader(self.engine.snapshot())
         assert reader.get(encoded, ts, ts) == self.model.version(key, ts)
 
+    @rule(keys=st.lists(KEYS, max_size=5), ts=READ_TS)
+    def read_several_keys(self, keys: list[bytes], ts: int) -> None:
+        expected = [self.model.read(key, ts, SNAPSHOT) for key in keys]
+        found = answer(lambda: PointGetter(self.engine).get_all(list(map(memcomparable.encode, keys)), ts))
+        assert found == ("locked" if "locked" in expected else expected)
+
     @rule(key=KEYS, ts=READ_TS, rules=RULES)
     def read_a_commit_ts(self, key: bytes, ts: int, rules: ReadRules) -> None:
         reader = MvccReader(self.engine.snapshot())

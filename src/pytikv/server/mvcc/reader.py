@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, cast
 
 from pytikv.errors import StorageError, format_key
@@ -27,7 +27,7 @@ from pytikv.server.mvcc.records import LOCK_OPS, Lock, LockType, Write, WriteTyp
 SEEK_BOUND: Final = 8
 """How many records to step over before seeking, and the distance from which to jump to a last change."""
 
-_AFTER_ALL: Final = (b"\xff" * 16_384, b"")
+AFTER_ALL: Final = (b"\xff" * 16_384, b"")
 """A pair above every key."""
 
 First = Callable[[bytes], tuple[bytes, bytes] | None]
@@ -94,6 +94,14 @@ class MvccReader:
     def lock_data(self, key: bytes) -> bytes | None:
         """Return the encoded lock of `key`."""
         return self._reader.get(CF_LOCK, key)
+
+    def has_any_lock(self, keys: Iterable[bytes]) -> bool:
+        """Return True if one of `keys` has a lock."""
+        get = self._reader.get
+        for key in keys:  # noqa: SIM110 (quicker than a generator)
+            if get(CF_LOCK, key) is not None:
+                return True
+        return False
 
     def scan_locks(
         self, start: bytes, end: bytes, matches: Callable[[bytes, Lock], bool], limit: int = 0
@@ -241,10 +249,10 @@ class MvccReader:
         """Return the first pair of ``write`` that belongs to `key` or a later key, or one above all keys."""
         self._asked = key
         if self._first is not None:
-            return self._find_first(self._first, key) or _AFTER_ALL
+            return self._find_first(self._first, key) or AFTER_ALL
         self._at_key = b""
         cursor = self._cursor()
-        return (cursor.key(), cursor.value()) if cursor.seek(key) else _AFTER_ALL
+        return (cursor.key(), cursor.value()) if cursor.seek(key) else AFTER_ALL
 
     # --- the cursor ---------------------------------------------------------------------------------------------------
 

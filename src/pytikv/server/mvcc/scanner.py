@@ -18,15 +18,15 @@ import heapq
 import math
 import operator
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pytikv.errors import StorageError
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, CommandEngine, ScanTooLarge, Snapshot
-from pytikv.server.mvcc.errors import KeyIsLocked, WriteConflictError
+from pytikv.server.mvcc.errors import KeyIsLocked, MvccError, WriteConflictError
 from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key, encode_ts, wire_key
-from pytikv.server.mvcc.reader import SEEK_BOUND, MvccReader
+from pytikv.server.mvcc.reader import AFTER_ALL, SEEK_BOUND, MvccReader
 from pytikv.server.mvcc.records import Lock, LockType, Write, WriteType, decode_write, short_put_value
 
 # --- point getter -----------------------------------------------------------------------------------------------------
@@ -80,18 +80,50 @@ class PointGetter:
                 found = self._first(key + _pack(TS_MAX - ts))
                 if found is None or not found[0].startswith(key):
                     return None
-                value = short_put_value(found[1])
-                if value is not None:
-                    return value
-                write = _plain_change(found[1])
-                if write is not None:
-                    if write.write_type is WriteType.DELETE or write.short_value is not None:
-                        return write.short_value
-                    value = self._default(data_key(key, write.start_ts))
-                    if value is not None:
-                        return value
+                return short_put_value(found[1]) or self._other_value(key, ts, found[1])
+        except (MvccError, StorageError):
+            raise
         except Exception as error:
             raise self._engine.error(error) from error
+        return self._slow_value(key, ts)
+
+    def get_all(self, keys: Sequence[bytes], ts: int) -> list[bytes | None]:
+        """Like `get` for each key. The searches share one iterator, and missing neighbours share one search."""
+        suffix = _pack(TS_MAX - ts)
+        values: list[bytes | None] = []
+        try:
+            # The iterator shows the state at its creation, so all locks must be read before.
+            if any(map(self._lock, keys)):
+                return [self.get(key, ts) for key in keys]
+            first = self._engine.steady_seeker(CF_WRITE)
+            # No record is in [low, high).
+            low, high, record = b"", b"", b""
+            for key in keys:
+                wanted = key + suffix
+                if not low <= wanted < high:
+                    low, (high, record) = wanted, first(wanted) or AFTER_ALL
+                if not high.startswith(key):
+                    values.append(None)
+                else:
+                    values.append(short_put_value(record) or self._other_value(key, ts, record))
+        except (MvccError, StorageError):
+            raise
+        except Exception as error:
+            raise self._engine.error(error) from error
+        return values
+
+    def _other_value(self, key: bytes, ts: int, record: bytes) -> bytes | None:
+        """Return the value for a record that is not a PUT with a short value."""
+        write = _plain_change(record)
+        if write is not None:
+            if write.write_type is WriteType.DELETE or write.short_value is not None:
+                return write.short_value
+            value = self._default(data_key(key, write.start_ts))
+            if value is not None:
+                return value
+        return self._slow_value(key, ts)
+
+    def _slow_value(self, key: bytes, ts: int) -> bytes | None:
         version = self.read(key, ts, SNAPSHOT)
         return None if version is None else version.value
 

@@ -115,6 +115,11 @@ class ConcurrencyManager:
         within = (pair for pair in locks if start_key <= pair[0] and (not end_key or pair[0] < end_key))
         return sorted(within, key=operator.itemgetter(0))
 
+    def keys_locked_by_others(self, start_ts: int) -> list[bytes]:
+        """Return the sorted keys that have a memory lock of a transaction other than `start_ts`."""
+        with self._mutex:
+            return sorted([key for key, lock in self._locks.items() if lock.start_ts != start_ts])
+
     def close_up_to(self, now_ts: int) -> int:
         """Return a timestamp at or below which only transactions with locks in the engine can still commit.
 

@@ -21,7 +21,8 @@ from __future__ import annotations
 
 import dataclasses
 import math
-from collections.abc import Callable, Iterable, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import closing
 
 from pytikv.codec import memcomparable
@@ -48,6 +49,9 @@ from pytikv.types import EVERYTHING, KeyRange
 
 _encode = memcomparable.encode
 
+RangeToScan = tuple[bytes, bytes, int, bool]
+"""The start and end as wire keys, the limit of pairs, and whether only the keys are needed."""
+
 
 class TxnReads:
     """The read commands of one engine. Keys and bounds in requests are wire keys."""
@@ -70,6 +74,12 @@ class TxnReads:
         if lock is not None:
             check_ts_conflict(lock, encoded, version, SNAPSHOT)
         return self._points.get(encoded, version)
+
+    def get_all(self, keys: Sequence[bytes], version: int) -> list[bytes | None]:
+        """Like `get` for each key, but quicker."""
+        encoded = list(map(_encode, keys))
+        self._begin(encoded, version, SNAPSHOT)
+        return self._points.get_all(encoded, version)
 
     def kv_get(self, request: kvrpcpb.GetRequest, cost: RequestCost | None = None) -> kvrpcpb.GetResponse:
         """Execute KvGet. `cost` gets the number of versions, here and in the other methods."""
@@ -203,6 +213,25 @@ class TxnReads:
         found = scanner.columns(request.limit)
         scanner.snapshot.close()
         return None if found is None else Columns(wire_keys(found[0]), found[1])
+
+    def scan_for_commit(
+        self, ranges: Iterable[RangeToScan], version: int, start_ts: int
+    ) -> Generator[Columns | None, None, None]:
+        """Scan ranges at `version`, ignoring the memory locks of the transaction `start_ts`.
+
+        Yields None for a range that contains another lock. Close the generator to release its snapshot.
+        """
+        self._concurrency.update_max_ts(version)
+        locked = self._concurrency.keys_locked_by_others(start_ts)
+        with closing(self._engine.snapshot()) as snapshot:
+            for start, end, limit, key_only in ranges:
+                lower, upper = _clip(start, end, EVERYTHING)
+                at = bisect_left(locked, lower)
+                if at < len(locked) and (not upper or locked[at] < upper):
+                    yield None
+                    continue
+                found = Scanner(snapshot, lower, upper, version, key_only=key_only).columns(limit)
+                yield None if found is None else Columns(wire_keys(found[0]), found[1])
 
     def _scanner(self, request: kvrpcpb.ScanRequest, within: KeyRange, rules: ReadRules) -> Scanner:
         """Raise max_ts, check the memory locks, and return a scanner with a snapshot of its own. Raises MvccError."""

@@ -26,8 +26,8 @@ from pytikv.server.mvcc.keys import wire_key
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
 from pytikv.server.mvcc.txn import MvccTxn
-from pytikv.server.storage.actions.model import INSERT, Mutation, TransactionProperties
-from pytikv.server.storage.actions.plain import are_free, commit_records
+from pytikv.server.storage.actions.model import CHECK_NOT_EXISTS, INSERT, Mutation, TransactionProperties
+from pytikv.server.storage.actions.plain import are_free, commit_records, without_checks
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.server.storage.latches import Hold, Latches
 from pytikv.server.storage.limits import check_entry
@@ -39,6 +39,8 @@ from pytikv.server.storage.txn_writes import Work
 T = TypeVar("T")
 _MANY_KEYS: Final = 8
 CallLater = Callable[[float, Callable[[], None]], object]
+Validate = Callable[[int], int | None]
+"""Takes the lowest possible commit_ts of a transaction. Returns its commit_ts, or None if it must not commit."""
 
 
 class WriteTap(Protocol):
@@ -163,27 +165,34 @@ class TxnRunner:
         cost: RequestCost | None = None,
         hold: Hold | None = None,
         *,
+        validate: Validate | None = None,
         is_limited: bool = True,
     ) -> tuple[int, int] | None:
         """Commit a simple transaction in one step (1PC), see `actions.plain`. Return its commit_ts and the ticket.
 
         Return None, without changes, if a prewrite must decide. A given `hold` is then kept for it. `is_limited`:
-        refuse more than a Raft entry can hold. Raises like `run`.
+        refuse more than a Raft entry can hold. `validate` is called while the memory locks make readers wait, and
+        before anything is written. Raises like `run`.
         """
         keys = [mutation.key for mutation in mutations]
         start_ts = props.start_ts
         held = hold or self.take(keys, cost)
         try:
+            ops = {mutation.op for mutation in mutations}
             # An insert is also a read.
-            if INSERT in [mutation.op for mutation in mutations]:
+            if INSERT in ops or CHECK_NOT_EXISTS in ops:
                 self.concurrency.update_max_ts(start_ts)
             first = self._first if len(keys) < _MANY_KEYS else self.engine.steady_seeker(CF_WRITE)
             if are_free(MvccReader(self.engine, first), start_ts, mutations):
+                if CHECK_NOT_EXISTS in ops:
+                    mutations = without_checks(mutations)
+                    keys = [mutation.key for mutation in mutations]
                 lock = Lock(LockType.PUT, props.primary, start_ts, props.lock_ttl_ms)
                 lock.min_commit_ts = max(props.min_commit_ts, start_ts + 1)
                 lock.use_one_pc = True
-                commit_ts = self.concurrency.publish(keys, lock)
-                if not 0 < props.max_commit_ts < commit_ts:
+                least_ts = self.concurrency.publish(keys, lock)
+                commit_ts = least_ts if validate is None else validate(least_ts)
+                if commit_ts is not None and not 0 < props.max_commit_ts < commit_ts:
                     batch = commit_records(mutations, start_ts, commit_ts, props.txn_source)
                     if is_limited:
                         check_entry(batch)

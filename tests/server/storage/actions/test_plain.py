@@ -82,7 +82,9 @@ class Store:
         if self.is_quick and is_one_pc and plain.are_free(reader, props.start_ts, mutations):
             commit_ts = max(props.min_commit_ts, props.start_ts + 1, max_ts + 1)
             if not 0 < props.max_commit_ts < commit_ts:
-                txn.batch = plain.commit_records(mutations, props.start_ts, commit_ts, props.txn_source)
+                txn.batch = plain.commit_records(
+                    plain.without_checks(mutations), props.start_ts, commit_ts, props.txn_source
+                )
                 return commands.PrewriteResult(one_pc_commit_ts=commit_ts)
         return commands.prewrite_all(txn, reader, props, mutations, secondaries, publish)
 
@@ -125,8 +127,8 @@ def test_results_and_records_are_those_of_the_general_code(examples):
     settings(max_examples=examples)(given(st.lists(transactions(), min_size=1, max_size=6))(compare))()
 
 
-def put(start_ts, end="commit", keys=(b"a",), op=Op.Put, assertion=0, **options):
-    mutations = [Mutation(op, memcomparable.encode(key), b"v", assertion) for key in keys]
+def put(start_ts, end="commit", keys=(b"a",), op=Op.Put, assertion=0, value=b"v", **options):
+    mutations = [Mutation(op, memcomparable.encode(key), value, assertion) for key in keys]
     props = TransactionProperties(start_ts, b"a", **options)
     return props, mutations, keys[1:] if props.commit_kind is CommitKind.ASYNC else None, end, start_ts + 1, 1
 
@@ -134,6 +136,9 @@ def put(start_ts, end="commit", keys=(b"a",), op=Op.Put, assertion=0, **options)
 RARE_CASES = {
     "a rollback that is only a mark in another record": [put(1), put(2, "rollback"), put(2)],
     "an insert over an older value": [put(1), put(5, op=Op.Insert)],
+    "an insert over a deletion": [put(1), put(3, op=Op.Del, value=None), put(5, op=Op.Insert)],
+    "an insert over a rollback above a value": [put(1), put(3, "rollback"), put(5, op=Op.Insert)],
+    "only checks": [put(1, op=Op.CheckNotExists, value=None, commit_kind=CommitKind.ONE_PC)],
     "a conflict on a key below the first one": [put(5), put(1, keys=(b"b", b"a"))],
     "a false assertion": [put(1, assertion=kvrpcpb.Exist, assertion_level=kvrpcpb.AssertionLevel.Strict)],
     "a last lock with a higher min_commit_ts": [

@@ -67,7 +67,7 @@ class ReadCheck:
         """The ranges of all waves."""
         self._backend = backend
         self._options = at_leaders(options.read_options())
-        self._waves = reads
+        self.waves = reads
         self._read_ts = read_ts
         self._own_id = own_id
         self._made_s = backend.rt.now()
@@ -77,7 +77,7 @@ class ReadCheck:
     @property
     def is_large(self) -> bool:
         """Whether the check may take so long that the transaction's locks need a heartbeat."""
-        return may_take_long(self._waves)
+        return may_take_long(self.waves)
 
     async def run(self, ts: int, call: Call) -> None:
         """Raise ReadConflict unless all reads give the same at `ts`, which is from PD. Raises the errors of reads."""
@@ -90,7 +90,7 @@ class ReadCheck:
             await as_step(now, "phase", "check", self._run(reader))
 
     async def _run(self, reader: SnapshotReader) -> None:
-        for keys, stretches in self._waves:
+        for keys, stretches in self.waves:
             self._waits_since.clear()
             jobs = [partial(self._check_stretch, reader, stretch) for stretch in stretches]
             if keys:

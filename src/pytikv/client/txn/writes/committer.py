@@ -28,7 +28,7 @@ from __future__ import annotations
 import dataclasses
 import logging
 import math
-from collections.abc import Collection, Coroutine, Sequence
+from collections.abc import Collection, Coroutine, Iterable, Sequence
 from functools import partial
 from types import CoroutineType
 from typing import Any, Final, Protocol
@@ -127,11 +127,19 @@ class DirectCommit(Protocol):
     """Commits simple transactions without a `Committer`. A backend that can do this has an instance in `shared`."""
 
     async def __call__(
-        self, backend: Any, start_ts: int, begun_s: float, writes: WriteBuffer, options: TxnOptions
+        self,
+        backend: Any,
+        start_ts: int,
+        begun_s: float,
+        writes: WriteBuffer,
+        options: TxnOptions,
+        check: ReadCheck | None,
+        range_locks: Iterable[bytes],
     ) -> Timestamp | None:
         """Commit `writes` and return the commit_ts. Return None, without changes, if a `Committer` must do the commit.
 
-        Raises TikvError with the outcome.
+        The reads of `check` must hold at the commit_ts, and the keys `range_locks` must not be locked. The `Committer`
+        reports all conflicts. Raises TikvError with the outcome.
         """
         ...
 

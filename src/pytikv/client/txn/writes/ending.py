@@ -181,12 +181,14 @@ class Ending:
     async def _commit_directly(self, directly: DirectCommit, check: ReadCheck | None) -> bool:
         """Let an embedded store commit without the protocol. Return False if that is not possible."""
         writes = self.writes
-        if check is not None or writes.locks is not None or writes.held is not None or writes.pipeline is not None:
+        if writes.locks is not None or writes.held is not None or writes.pipeline is not None:
             return False
         # This outcome stays if the commit is cancelled.
         self.outcome = _UNDETERMINED
         try:
-            commit_ts = await directly(writes.backend, self.own_id, self.begun_s, writes.buffer, self.options)
+            commit_ts = await directly(
+                writes.backend, self.own_id, self.begun_s, writes.buffer, self.options, check, writes.anchors
+            )
         except TikvError as error:
             self.outcome = error.outcome
             raise

@@ -29,7 +29,7 @@ DO_PESSIMISTIC_CHECK: Final = kvrpcpb.PrewriteRequest.PessimisticAction.DO_PESSI
 DO_CONSTRAINT_CHECK: Final = kvrpcpb.PrewriteRequest.PessimisticAction.DO_CONSTRAINT_CHECK
 
 # Module constants, because protobuf searches an enum's names at every access.
-_CHECK_NOT_EXISTS: Final = kvrpcpb.Op.CheckNotExists
+CHECK_NOT_EXISTS: Final = kvrpcpb.Op.CheckNotExists
 INSERT: Final = kvrpcpb.Op.Insert
 _SHARED_LOCK: Final = kvrpcpb.Op.SharedLock
 NO_ASSERTION: Final = kvrpcpb.Mutation().assertion
@@ -40,7 +40,7 @@ _LOCK_TYPES: Final[dict[int, LockType | None]] = {
     kvrpcpb.Op.Del: LockType.DELETE,
     kvrpcpb.Op.Lock: LockType.LOCK,
     _SHARED_LOCK: LockType.LOCK,
-    _CHECK_NOT_EXISTS: None,
+    CHECK_NOT_EXISTS: None,
 }
 
 Publish = Callable[[Sequence[bytes], Lock], int]
@@ -71,7 +71,7 @@ class Mutation:
     @property
     def should_not_exist(self) -> bool:
         """Whether the key must have no value."""
-        return self.op in (INSERT, _CHECK_NOT_EXISTS)
+        return self.op in (INSERT, CHECK_NOT_EXISTS)
 
     @property
     def is_shared(self) -> bool:

@@ -4,8 +4,9 @@ Checking and encoding each key by itself costs ten times as much as reading its 
 transaction's records share are computed once. The functions give up, without changes, as soon as a key is not simple.
 The caller then uses the general code (`prewrite`, `commit`), which would have had the same result here.
 
-*A simple prewrite* is optimistic and writes or deletes keys without assertions. The keys have no lock and no record
-above start_ts; keys to insert have none at all. *A simple lock* was written by such a prewrite.
+*A simple prewrite* is optimistic and writes or deletes keys without assertions. It may also check that further keys do
+not exist. The keys have no lock and no record above start_ts, and keys that must not exist have no value.
+*A simple lock* was written by such a prewrite.
 """
 
 from __future__ import annotations
@@ -17,13 +18,21 @@ from typing import Final
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.engine.interface import CF_DEFAULT, CF_LOCK, CF_WRITE, WriteBatch
-from pytikv.server.mvcc.keys import data_key
+from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key, encode_ts
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import SHORT_VALUE_MAX, Lock, LockType, Write, WriteType, decode_lock, decode_write
 from pytikv.server.mvcc.txn import MvccTxn
-from pytikv.server.storage.actions.model import INSERT, NO_ASSERTION, Mutation, Publish, TransactionProperties
+from pytikv.server.storage.actions.model import (
+    CHECK_NOT_EXISTS,
+    INSERT,
+    NO_ASSERTION,
+    Mutation,
+    Publish,
+    TransactionProperties,
+)
 
-_OPS: Final = frozenset((kvrpcpb.Op.Put, kvrpcpb.Op.Del, INSERT))
+_OPS: Final = frozenset((kvrpcpb.Op.Put, kvrpcpb.Op.Del, INSERT, CHECK_NOT_EXISTS))
+_MUST_NOT_EXIST: Final = frozenset((INSERT, CHECK_NOT_EXISTS))
 _SIMPLE: Final = (b"P", b"D")
 _SHORT_VALUE: Final = ord("v")
 
@@ -36,30 +45,40 @@ def are_free(reader: MvccReader, start_ts: int, mutations: Sequence[Mutation]) -
 
     Between a key and the next record there are no others. So new keys that are neighbours need only one search.
     """
+    if reader.has_any_lock([mutation.key for mutation in mutations]):
+        return False
     # No key in [low, high) has a record.
     low, (high, record) = b"", (b"", b"")
+    border, has_writes = encode_ts(start_ts), False
     for mutation in mutations:
-        key = mutation.key
-        if mutation.op not in _OPS or mutation.assertion != NO_ASSERTION or reader.lock_data(key) is not None:
+        key, op = mutation.key, mutation.op
+        if op not in _OPS or mutation.assertion != NO_ASSERTION:
             return False
         if not low <= key < high:
             low, (high, record) = key, reader.next_record(key)
-        if high.startswith(key) and (mutation.should_not_exist or _concerns(key, high, record, start_ts)):
-            return False
-    return True
+        if high.startswith(key):
+            newest = high[-TS_BYTES:]
+            # Newer timestamps sort first.
+            if newest < border or (newest == border and _is_rollback(record)):
+                return False
+            if op in _MUST_NOT_EXIST and reader.get_write(key, TS_MAX, start_ts) is not None:
+                return False
+        has_writes = has_writes or op != CHECK_NOT_EXISTS
+    return has_writes
 
 
-def _concerns(key: bytes, newest: bytes, record: bytes, start_ts: int) -> bool:
-    """Return whether the newest record of `key` is above `start_ts`, or a rollback at that timestamp."""
-    border = data_key(key, start_ts)
-    if newest != border:
-        return newest < border
+def without_checks(mutations: Iterable[Mutation]) -> list[Mutation]:
+    """Return those simple mutations that write or delete their key."""
+    return [mutation for mutation in mutations if mutation.op != CHECK_NOT_EXISTS]
+
+
+def _is_rollback(record: bytes) -> bool:
     write = decode_write(record)
     return write.write_type is WriteType.ROLLBACK or write.has_overlapped_rollback
 
 
 def commit_records(mutations: Iterable[Mutation], start_ts: int, commit_ts: int, txn_source: int) -> WriteBatch:
-    """Return the records of a transaction that commits simple mutations without locks (1PC)."""
+    """Return the records of a transaction that commits simple puts and deletes without locks (1PC)."""
     batch = WriteBatch()
     before, after = Write(WriteType.PUT, start_ts, txn_source=txn_source).frame()
     suffix = data_key(b"", commit_ts)
@@ -82,6 +101,7 @@ def prewrite_plainly(
     start_ts = props.start_ts
     if props.is_pessimistic or props.skip_constraint_check or not are_free(reader, start_ts, mutations):
         return None
+    mutations = without_checks(mutations)
     keys = [mutation.key for mutation in mutations]
     lock = Lock(
         LockType.PUT,
