@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Executor
 from pathlib import Path
-from typing import Any, Final, TypedDict, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, TypedDict, Unpack, overload
 
 from pytikv.client.txn.blocking.client import TransactionClient
 from pytikv.client.txn.client import AsyncTransactionClient
@@ -17,8 +17,6 @@ from pytikv.client.txn.state.nesting import check_write
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.migrations.files import load, log_warnings, split_at
-from pytikv.model.migrations.runner.calls import run_async, run_blocking
-from pytikv.model.migrations.runner.loop import Options
 from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
 from pytikv.model.migrations.runner.stopped_runs import AGAIN
@@ -28,6 +26,9 @@ from pytikv.model.migrations.runner.tasks import Folder, skip_name
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.storage.walk import Pace, Progress
 from pytikv.model.table import Table
+
+if TYPE_CHECKING:
+    from pytikv.model.migrations.runner.loop import Options
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -190,6 +191,9 @@ class Migrations:
     def _run(self, db: object, command: Command, given: dict[str, Any], target: object = None) -> Any:
         if not isinstance(db, (TransactionClient, AsyncTransactionClient)):
             raise WrongType(f"the first argument must be a transaction client, not {type(db).__name__}")
+        # `status` does not need the runner, whose import would take an eighth of the time of `pytikv schema status`.
+        from pytikv.model.migrations.runner.calls import run_async, run_blocking
+
         folder = self._loaded(target)
         options = _checked(folder, command, given)
         if folder.places and not options.dry_run:
@@ -213,6 +217,8 @@ def _flag(name: str, value: object) -> bool:
 
 
 def _checked(folder: Folder, command: Command, given: dict[str, Any]) -> Options:
+    from pytikv.model.migrations.runner.loop import Options
+
     for name, value in given.items():
         if name not in RunOptions.__optional_keys__:
             raise WrongType(f"there is no option {name!r}, only {', '.join(sorted(RunOptions.__optional_keys__))}")

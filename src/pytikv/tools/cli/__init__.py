@@ -6,39 +6,29 @@ library only when they run, so that `pytikv --help` is fast. `failures` lists th
 
 from __future__ import annotations
 
-import atexit
 import io
 import os
 import signal
 import sys
-from gc import freeze, set_threshold  # The name `gc` is taken by the module of that command.
+
+from pytikv.tools.cli.short_runs import tune_collector
 
 from pytikv._support.files import use_portable_streams
 
 __all__ = ["main"]
 
 _EXTRA = {"typer", "rich", "click", "shellingham", "annotated_doc"}
-_SHORT = {"get", "put", "delete", "scan", "backups"}
-"""Commands that scripts call often, and that run no code of the user."""
 
 
 def main() -> None:
     # The first process of a container gets no signal that it does not handle, so its pod would wait to be killed.
     if os.getpid() == 1:
         signal.signal(signal.SIGTERM, signal.default_int_handler)
-    if _SHORT.intersection(sys.argv[1:2]):
-        # Searching the imported modules for cycles, at the start and again at the exit, would take a seventh of the
-        # time. Other commands need the search at the exit: it flushes the files that a user's module left open.
-        set_threshold(100_000)
-        atexit.register(freeze)
-    elif sys.argv[1:2] == ["backup"]:
-        # The same for the libraries of S3, but a follower runs for weeks, and so needs the search more often.
-        set_threshold(20_000)
-        atexit.register(freeze)
+    tune_collector(sys.argv[1:])
     try:
         from pytikv.tools.cli.commands import make_app
 
-        app = make_app(*sys.argv[1:2])
+        app = make_app(*sys.argv[1:3])
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in _EXTRA:
             raise

@@ -76,8 +76,11 @@ class _Root(CommandGroup):
         return [name for name in COMMANDS if name in self.commands]
 
 
-def make_app(command: str | None = None) -> typer.Typer:
-    """Return an application with only `command`, or with all commands if there is no such command."""
+def make_app(command: str | None = None, subcommand: str | None = None) -> typer.Typer:
+    """Return an application with only `command`, or with all commands if there is no such command.
+
+    The same holds for `subcommand` within that command. Declaring a command to typer takes several milliseconds.
+    """
     app = typer.Typer(
         cls=_Root,
         epilog=epilog_of(_EXAMPLES),
@@ -90,7 +93,8 @@ def make_app(command: str | None = None) -> typer.Typer:
     for name, (place, panel) in COMMANDS.items():
         if name == command or command not in COMMANDS:
             module, function = place.split(":")
-            getattr(importlib.import_module(f"pytikv.tools.cli.{module}"), function).add_to(app, panel)
+            found = getattr(importlib.import_module(f"pytikv.tools.cli.{module}"), function)
+            (found.only(subcommand) if name == command else found).add_to(app, panel)
     return app
 
 

@@ -136,6 +136,14 @@ class Command(NamedTuple):
     panels: Mapping[str, Sequence[Command]] | None = None
     needs_subcommand: bool = False
 
+    def only(self, name: str | None) -> Command:
+        """Return the command with only the subcommand `name`, or unchanged if it has no such subcommand."""
+        for heading, subcommands in (self.panels or {}).items():
+            for subcommand in subcommands:
+                if command_name(subcommand.function.__name__) == name:
+                    return self._replace(panels={heading: [subcommand]})
+        return self
+
     def add_to(self, app: typer.Typer, panel: str) -> None:
         """Add the command to `app`, whose help lists it under the heading `panel`."""
         name, function = command_name(self.function.__name__), _for_typer(self.function)

@@ -14,6 +14,7 @@ from pytikv.settings.document_files import read_text
 from pytikv.settings.documents import LimitExceeded, parse_toml
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.short_runs import collect_at_exit
 
 _KEYS: Final = ("folder", "tables")
 
@@ -74,6 +75,7 @@ def folder_of(given: str | None) -> Path:
     if found is None or not found.value:
         advice = 'add --folder, or set folder = "shop/migrations" under [tool.pytikv] in pyproject.toml'
         raise Failure("no folder of migrations was specified", advice=advice, code=USAGE)
+    collect_at_exit()
     _import_from(found.root)
     return found.root / found.value
 
