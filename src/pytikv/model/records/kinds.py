@@ -152,8 +152,9 @@ class _Dataclass(RemadeRecords[R]):
         return self._assigned(record, {name: values[name] for name in late})
 
     def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
-        others = {name: getattr(record, name) for name in self.fields if name not in changes}
-        return self.create(others | dict(changes))
+        values = {name: getattr(record, name) for name in self.fields if name not in changes}
+        values.update(changes)
+        return self.create(values)
 
 
 class _PydanticDataclass(_Dataclass[R]):

@@ -51,9 +51,21 @@ class RowChange(Generic[R]):
 
     def compare(self, before: Sequence[Entry]) -> None:
         """Note how the entries of the new row differ from those of the old one."""
-        held = {entry.key: entry.value for entry in before} if before else {}
+        new_entries = () if self.new is None else self.new.entries
+        # The usual cases create few containers, because each one adds to the work of the garbage collector.
+        if not before:
+            self.before, self.deletes, self.kept = before, (), ()
+            self.claims = [entry for entry in new_entries if entry.is_exclusive]
+            return
+        held = {entry.key: entry.value for entry in before}
+        if not new_entries:
+            self.before, self.deletes, self.kept, self.claims = before, held, (), ()
+            return
+        if before is new_entries:
+            self.before, self.deletes, self.kept, self.claims = before, (), held, ()
+            return
         kept, claims = set(), []
-        for entry in () if self.new is None else self.new.entries:
+        for entry in new_entries:
             value = held.pop(entry.key, None)
             if value == entry.value:
                 kept.add(entry.key)
@@ -135,14 +147,17 @@ class Write(Generic[R]):
         """Give each row whose key was read its old form."""
         encoder, decodes = self.encoder, bool(self.duty.layout.schema.indexes)
         decodes = decodes and (encoder.is_direct or self.kind == UPDATE)
-        for row in self.rows:
-            if self.seen.get(row.row_key) is None:
-                continue
+        seen = self.seen
+        found = [row for row in self.rows if seen.get(row.row_key) is not None]
+        if not found:
+            return
+        if self.kind == DELETE:
+            keys = encoder.layout.keys_of_rows([row.row_key for row in found])
+        else:
             # An update gets the key with its new row.
-            key = () if row.new is None else row.new.key
-            if self.kind == DELETE:
-                key = encoder.layout.key_of_row(row.row_key)
-            row.old = encoder.old_row(key, row.encoded_key, row.row_key, self.seen, decodes)
+            keys = [() if row.new is None else row.new.key for row in found]
+        for row, key in zip(found, keys, strict=True):
+            row.old = encoder.old_row(key, row.encoded_key, row.row_key, seen, decodes)
 
     def places(self) -> list[bytes]:
         """Return the stored keys of all values of the rows."""
@@ -215,8 +230,10 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
 
 def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
     """Return at least how many bytes the update of a row writes. An entry that the row keeps is not written."""
-    values = [new.puts[place] for place in write.encoder.stored.places(new.encoded_key)]
-    size_bytes = sum(map(len, values))
+    if write.encoder.schema.groups:
+        size_bytes = sum([len(new.puts[place]) for place in write.encoder.stored.places(new.encoded_key)])
+    else:
+        size_bytes = len(new.puts[new.row_key])
     # Only an index over elements can take far more than the values, so only then are the old entries worth computing.
     if len(new.entries) > len(write.encoder.schema.indexes) and old.record is not None:
         with contextlib.suppress(RowError):
@@ -264,14 +281,19 @@ def decide(write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:
         rule(write)
 
     pairs: dict[bytes, bytes | None] = {}
+    has_groups = write.encoder.schema.groups or write.duty.other_groups
     for row in write.rows:
-        if row.new is None:
+        if row.new is None and has_groups:
             pairs |= dict.fromkeys(write.encoder.all_places(row.encoded_key, write.duty))
-        if row.deletes:
-            pairs |= dict.fromkeys(row.deletes)
+        elif row.new is None:
+            pairs[row.row_key] = None
+        for key in row.deletes:
+            pairs[key] = None
     for row in write.rows:
         if row.new is not None and row.kept:
-            pairs |= {key: value for key, value in row.new.puts.items() if key not in row.kept}
+            for key, value in row.new.puts.items():
+                if key not in row.kept:
+                    pairs[key] = value
         elif row.new is not None:
             pairs |= row.new.puts
     pairs |= write.changes

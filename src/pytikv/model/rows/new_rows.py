@@ -16,7 +16,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.schema.catalog.duties import Duty
 from pytikv.model.storage.layout import Entry, Layout, given_key
-from pytikv.model.storage.stored_rows import StoredRow, StoredRows
+from pytikv.model.storage.stored_rows import StoredRow, StoredRows, stored_row
 
 R = TypeVar("R")
 
@@ -175,7 +175,7 @@ class Encoder(Generic[R]):
                 record = self.codec.decode_one(value)
             except RowError:
                 pass  # each rule has its way with a row that does not fit
-        return StoredRow(key, encoded_key, row_key, (value,), record)
+        return stored_row((key, encoded_key, row_key, (value,), record))
 
     def updated(
         self,
@@ -210,7 +210,7 @@ class Encoder(Generic[R]):
         if len(values) > 1 or values[0] != self.codec.encode(old):
             new.puts.update(self._merged(places, values, old, new.record, {*changes, *refreshed}))
         # If a correction has made the old record, it does not tell which entries the row has.
-        return new, StoredRow(new.key, row.encoded_key, row.row_key, row.values, old if values is stored else None)
+        return new, stored_row((new.key, row.encoded_key, row.row_key, row.values, old if values is stored else None))
 
     def _merged(
         self,

@@ -42,8 +42,8 @@ class StoredRow(NamedTuple):
     """The record of these values without an upgrade, if it was decoded already."""
 
 
-# This saves the Python call that the constructor of a named tuple makes for each row.
-_new_row: Final[Callable[[tuple[Any, ...]], StoredRow]] = partial(tuple.__new__, StoredRow)
+stored_row: Final[Callable[[tuple[Any, ...]], StoredRow]] = partial(tuple.__new__, StoredRow)
+"""Makes a `StoredRow` from all its fields, without the Python call that its constructor needs."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -93,7 +93,7 @@ class StoredRows(Generic[R]):
         records: Sequence[Any] = [None] * len(values) if decoded is None else decoded
         row_keys = list(found)
         keys, encoded = self._layout.keys_of_rows(row_keys), map(self._layout.encoded_of_row, row_keys)
-        return list(map(_new_row, zip(keys, encoded, row_keys, zip(values), records, strict=True)))
+        return list(map(stored_row, zip(keys, encoded, row_keys, zip(values), records, strict=True)))
 
     async def whole(self, read: Read, rows: Sequence[StoredRow]) -> Sequence[StoredRow]:
         """Return rows with all their values."""

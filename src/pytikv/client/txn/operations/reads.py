@@ -10,6 +10,7 @@ The caller has checked the arguments, and holds the transaction's token (`state.
 from __future__ import annotations
 
 import dataclasses
+import itertools
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any
 
@@ -88,7 +89,9 @@ class TransactionReads:
     def needs_request(self, keys: Iterable[bytes]) -> bool:
         """Tell whether one of some keys is neither written nor at hand."""
         reader, written = self._reader, self._writes.buffer.written
-        return any(written(key) is None and (reader is None or not reader.has(key)) for key in keys)
+        if reader is not None:
+            keys = itertools.filterfalse(reader.has, keys)
+        return not all(map(written, keys))
 
     def keep(self, stored: Mapping[bytes, bytes]) -> None:
         """Put pairs that a scan has got from the stores into the cache. With isolation RC there is none."""

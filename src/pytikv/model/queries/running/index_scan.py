@@ -149,7 +149,7 @@ class IndexScan(Generic[R]):
         self.usage: Usage | None = None
         if reads.own is not None and reads.own.reads is not None:
             self.usage = Usage(plan)
-            reads = followed(reads, self.usage, rows, self.projection, counts_keys=self._keys_only)
+            reads = followed(reads, self.usage, rows, self.projection)
         self._reads = reads
         self._loader = Loader(txn, rows, plan, self.projection, reads)
         self._stored: StoredPages | None = None

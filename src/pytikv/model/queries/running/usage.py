@@ -25,13 +25,13 @@ from pytikv.model.storage.walk import Found
 T = TypeVar("T")
 
 
-def followed(reads: Reads, usage: Usage, rows: Rows[Any], projection: Projection, *, counts_keys: bool) -> Reads:
+def followed(reads: Reads, usage: Usage, rows: Rows[Any], projection: Projection) -> Reads:
     """Return the `Reads` for a query's own rows, of which a serializable transaction checks only what was used."""
     # Related rows are read through `reads` too, and may lie in the same ranges.
     reads = reads.apart(usage.unused)
     if projection.fields is None or projection.from_entries:
         return reads
-    part = existence if counts_keys else rows.part_with(projection.fields)
+    part = existence if projection.keys_only else rows.part_with(projection.fields)
     return reads if part is None else reads.for_part(part, scans_rows=usage.plan.index is None)
 
 

@@ -260,9 +260,14 @@ class Judge(Generic[R]):
             return {}
         if self._needs_records:
             keys = list(itertools.compress(keys, await self.verdicts(await rows.load(txn, keys, read))))
-        else:
+        elif rows.schema.groups:
             await read([place for key in keys for place in rows.stored.places(key)])
+        else:
+            await read(rows.layout.row_keys(keys))
 
+        if not rows.schema.groups and not compares:
+            pairs = zip(keys, rows.layout.row_keys(keys), strict=True)
+            return {key: len(row_key) + len(stored[row_key]) for key, row_key in pairs if row_key in stored}
         sizes = {}
         for key in keys:
             places = rows.stored.places(key)
