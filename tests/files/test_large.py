@@ -52,5 +52,5 @@ def test_a_full_disk_gives_an_error_with_advice(monkeypatch):
     with contextlib.closing(SpillMap()) as pairs:
         pairs.put(b"first", b"")
         pairs._file.execute("PRAGMA max_page_count = 1")
-        with pytest.raises(TikvError, match=r"disk is full\): make room in TMPDIR"):
+        with pytest.raises(TikvError, match=r"disk is full\): free some space in TMPDIR"):
             pairs.put(b"second", bytes(100_000))

@@ -25,7 +25,7 @@ def test_only_the_acknowledged_rows_count(done, rest, other):
     expected = followed(done + rest).at(len(done))
     assert followed(done + other, expected).at(len(done + other)) == followed(done + other).at(len(done + other))
     if other[: len(done)] != done:
-        with pytest.raises(InvalidArgument, match="other rows"):
+        with pytest.raises(InvalidArgument, match="rows have changed"):
             followed(other, expected)
 
 

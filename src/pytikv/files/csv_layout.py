@@ -156,8 +156,8 @@ def check_rows_above_header(head: CsvLayout, note: Note, is_row: Callable[..., b
     """
     width = len(head.names)
     reason = (
-        f"it looks like a row, but is above the header in line {head.lines}: move the header to the top, or delete "
-        "the line if it is a title"
+        f"the line looks like a row, but is above the header in line {head.lines}: move the header to the top, or "
+        "delete the line if it is a title"
     )
     bad = []
     for at, (line, cells) in enumerate(head.above):
@@ -240,7 +240,7 @@ def refuse_duplicate_columns(names: Sequence[str], columns: Sequence[str], subje
         if first != name:
             raise InvalidArgument(
                 f"{subject} the column {column!r} twice, as {first!r} and {name!r}: remove or rename one of them. "
-                "The load of a table can leave one out with drop_columns"
+                "When loading a table, drop_columns can ignore one"
             )
 
 
@@ -251,7 +251,7 @@ def without_unexpected_header(chunks: Iterator[Chunk | BadRow], columns: Sequenc
         letters = [letters_of(str(cell)) for cell in chunk[1][0]]
         return [0] if any(letters) and letters == list(map(letters_of, columns)) else []
 
-    reason = "the row looks like a header: name the columns only if there is none"
+    reason = "the row looks like a header: name the columns only if the file has no header"
     yield from with_bad_rows(itertools.islice(chunks, 1), find, reason)
     yield from chunks
 
@@ -263,7 +263,7 @@ def without_separator_lines(chunks: Iterator[Chunk | BadRow], first_line: str) -
         starts = [at for at, cells in enumerate(chunk[1]) if cells[0].lstrip("\ufeff").lower() == "sep="]
         return [at for at in starts if not any(chunk[1][at][1:])]
 
-    reason = "the line names a separator: remove it, or load joined files one by one"
+    reason = "the line names a separator, as at the start of a file: if files were concatenated, load them one by one"
     return with_bad_rows(chunks, find, reason) if _SEPARATOR_LINE.fullmatch(first_line) else chunks
 
 
@@ -327,7 +327,7 @@ def noting_stray_quotes(chunks: Iterable[Chunk | BadRow], delimiter: str, note: 
                 )
         yield chunk
     if count > _MAX_NOTES:
-        note(f"{count:,} cells in all have lines that look like rows")
+        note(f"in total, {count:,} cells have lines that look like rows")
 
 
 def _merged_line_ranges(chunk: Chunk | BadRow, delimiter: str) -> Iterator[tuple[int, int]]:

@@ -96,12 +96,13 @@ def with_bad_rows(
 
 
 REPEATED_HEADER: Final = (
-    "the row has the names of the columns: remove the line, or load joined files one by one. If it is data in CSV, "
+    "the row has the names of the columns, like a second header: remove the line. If it is real data in a CSV file, "
     "quote only its first cell"
 )
 REORDERED_HEADER: Final = (
-    "the row has the names of the columns in another order: load joined files one by one. If this row is skipped, "
-    "the rows below it are read in its order. If it is data in CSV, quote only its first cell"
+    "the row has the names of the columns in another order, like a second header: if files were concatenated, load "
+    "them one by one. If this row is skipped, the rows below it are read in its order. If it is real data in a CSV "
+    "file, quote only its first cell"
 )
 
 
@@ -170,7 +171,9 @@ class HeaderMatcher:
             return None
         names += [""] * (len(self._in_order) - len(names))
         if sorted(names) != sorted(self._in_order):
-            raise InvalidArgument(f"line {line} is a header with other columns: load joined files one by one")
+            raise InvalidArgument(
+                f"line {line} is a header with other columns: if files were concatenated, load them one by one"
+            )
         places = {name: iter([at for at, one in enumerate(names) if one == name]) for name in names}
         return [next(places[name]) for name in self._in_order]
 

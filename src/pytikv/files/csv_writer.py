@@ -50,7 +50,7 @@ class CsvWriter:
     ) -> None:
         special = delimiter + '"\r\n'
         if null and not set(special).isdisjoint(null):
-            raise InvalidArgument(f"the text for None must not contain the separator, a quote or a line end: {null!r}")
+            raise InvalidArgument(f"the null marker must not contain the separator, a quote or a line end: {null!r}")
         if null == r"\N":
             special += "\\"
         if spreadsheet:

@@ -94,10 +94,13 @@ def choose_dialects(files: Sequence[DumpEvidence], given: DialectOptions, note: 
     if dump is None:
         return chosen
     if place := _first(alike, lambda file: 0 if _certain_dialect([file], given) else file.escape):
-        note(f"{place} is unescaped like {dump.name}: if another program wrote it, load the files separately")
+        note(
+            f"{place} is unescaped like {dump.name}, which is a database dump: if another program wrote it, load the "
+            "files separately"
+        )
     if others:
         advice = "pass escapes='backslash'" if dialect and dialect.has_quotes else "pass format='dump'"
-        more = f" (files that are not: {len(others):,})" if len(others) > 1 else ""
+        more = f" (such files: {len(others):,})" if len(others) > 1 else ""
         note(
             f"{dump.name} is read as the dump of a database, but {next(iter(others))} is not{more}, because of its "
             f"quotes or backslashes: if all files are dumps, {advice}"
@@ -113,7 +116,7 @@ def refuse_text_dump(stream: DumpEvidence, given: DialectOptions) -> None:
     """
     if _fit_tabs([stream]) and not stream.quoted and _certain_dialect([stream], given):
         raise InvalidArgument(
-            rf"line {stream.null} has \N, like the text dump of a database, but a stream is not detected as one: "
+            rf"line {stream.null} has \N, like the text dump of a database, but dumps are not detected in a stream: "
             f"pass format='dump'; {_AS_IT_IS}"
         )
 
@@ -229,7 +232,10 @@ def ambiguity_note(files: Sequence[DumpEvidence], given: DialectOptions, *, is_s
     if _fit_outfile(files) and (place := _first(files, lambda file: file.escape)):
         return f"{place} is read without unescaping: if INTO OUTFILE wrote it, pass escapes='backslash'; {_AS_IT_IS}"
     if has_null and given.null is None and (place := _first(files, lambda file: file.empty)):
-        return rf"both \N and the empty cell in {place} are read as null: if that is an empty text, pass null='\N'"
+        return (
+            rf"both \N and the empty cell in {place} are read as null: if that cell means an empty string, pass "
+            r"null='\N'"
+        )
     return None
 
 

@@ -54,7 +54,7 @@ def output_format(name: str, given: str | None) -> str:
         raise InvalidArgument(f"format must be csv, jsonl or parquet, not {chosen!r}")
     if chosen == "parquet" and (name == "-" or _is_packed(Path(name))):
         raise InvalidArgument(
-            "Parquet has its own compression and cannot be a stream: name a file that ends in .parquet"
+            "Parquet cannot be written to standard output, .gz or .zip: name a file that ends in .parquet"
         )
     return chosen
 

@@ -142,7 +142,10 @@ def check_target(path: Path) -> None:
     if path.exists() and not path.is_file():
         raise InvalidArgument(f"{path} is not a regular file: name a file, or - for standard output")
     if any(_is_open_as(descriptor, path) for descriptor in (1, 2)):
-        raise InvalidArgument(f"{path} is where this program prints to: name another file, or - for standard output")
+        raise InvalidArgument(
+            f"{path} is the standard output or standard error of this process: name another file, or - for standard "
+            "output"
+        )
 
 
 def _is_open_as(descriptor: int, path: Path) -> bool:
@@ -219,7 +222,9 @@ class Checkpoint:
         except (ValueError, KeyError, TypeError):
             raise InvalidArgument(f"{self._path} is not a progress file of an import: choose another file") from None
         if state.get("format", _FORMAT) != _FORMAT:
-            raise InvalidArgument(f"{self._path} has format {state['format']}: continue with the pytikv that wrote it")
+            raise InvalidArgument(
+                f"{self._path} has format {state['format']}: resume with the version of pytikv that wrote it"
+            )
         if source != self._source:
             raise InvalidArgument(
                 f"{self._path} belongs to an import of {source}, not {self._source}: choose another file"

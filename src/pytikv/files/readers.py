@@ -59,7 +59,7 @@ __all__ = ["BadRow", "PairOptions", "Row", "Source", "guess_format", "open_sourc
 
 _SAMPLE_LINES: Final = 200
 _UNIX_TIME: Final = re.compile(r"[1-9][0-9]{0,19}")
-EMPTY_KEY: Final = 'the key is empty: give the row a key, or remove it. In CSV, an empty text is written as ""'
+EMPTY_KEY: Final = 'the key is empty: give the row a key, or remove it. In CSV, an empty string is written as ""'
 
 
 class Row(NamedTuple):
@@ -268,7 +268,7 @@ def _noting_null_word(chunks: Iterator[Chunk | BadRow], note: Note) -> Iterator[
         has_null = any(cell == r"\N" and type(cell) is str for cells in rows if r"\N" in cells for cell in cells)
         has_word = any("NULL" in cells for cells in rows)
         if has_word and not has_null:
-            note("NULL is read as a text: if it means null, as in the output of mysql -B, pass null='NULL'")
+            note("NULL is read as a string: if it means null, as in the output of mysql -B, pass null='NULL'")
         yield chunk
         if has_null or has_word:
             break
@@ -456,7 +456,7 @@ class _Objects:
                 raise
             except (ValueError, RecursionError) as error:
                 why = f"line {self._line}: {explained(error)}"
-                raise InvalidArgument(f"{why}; correct it, since the rows after it cannot be found") from None
+                raise InvalidArgument(f"{why}; correct it, because the rest of the file cannot be parsed") from None
             record = self._buffer[self._at : end]
             self._go_to(end)
             yield (self._line, record) if record[0] == "{" else BadRow(self._line, "not a JSON object")

@@ -100,6 +100,6 @@ class RowDigest:
 
     def _differing(self) -> InvalidArgument:
         return InvalidArgument(
-            f"the earlier run has handled rows up to {self.expected_rows:,}, but the input now has other rows there, "
-            f"which would be skipped. {_START_AGAIN}"
+            f"the earlier run has handled rows up to {self.expected_rows:,}, but these rows have changed in the "
+            f"input, so they cannot be skipped. {_START_AGAIN}"
         )

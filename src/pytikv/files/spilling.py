@@ -96,7 +96,7 @@ class SpillMap:
                 self._file.execute("CREATE TABLE pair (key BLOB PRIMARY KEY, value BLOB)")
             yield self._file
         except sqlite3.Error as error:
-            raise TikvError(f"cannot use a temporary file ({error}): make room in TMPDIR") from None
+            raise TikvError(f"cannot use a temporary file ({error}): free some space in TMPDIR") from None
 
 
 class SpillList(Generic[T]):
@@ -171,4 +171,4 @@ class DuplicateCounter:
 def duplicates_note(count: int) -> str:
     """Return the warning that `count` rows had duplicate keys."""
     rows = "1 row has" if count == 1 else f"{count:,} rows have"
-    return f"{rows} a duplicate key: of the rows with one key, the last one is kept"
+    return f"{rows} a duplicate key: the last row with each key is kept"

@@ -115,7 +115,7 @@ def test_texts_for_a_model():
 def test_a_named_null_is_never_a_value_unless_it_is_quoted():
     for field, text, expected in [
         ((str, "default"), "0", "default"),
-        ((str,), "0", Refused("allows no null")),
+        ((str,), "0", Refused("is not nullable")),
         ((int | None,), "0", None),
         ((int | None,), QuotedText("0"), 0),
         ((uuid.UUID | None,), QuotedText("0"), None),
@@ -367,7 +367,7 @@ def test_an_error_lists_twenty_choices():
 
 
 def test_a_typed_null_is_none_or_the_default_or_an_error():
-    for field, expected in [((int | None, 5), None), ((int, 5), 5), ((int,), Refused("allows no null"))]:
+    for field, expected in [((int | None, 5), None), ((int, 5), 5), ((int,), Refused("is not nullable"))]:
         reader = typed_reader(of_struct(*field), ["value"], {}, has_null_texts=False)
         check(reader.one, [None], expected)
     assert reader.many([[1], [None]]) is None

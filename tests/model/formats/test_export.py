@@ -193,7 +193,7 @@ def test_a_folder_never_has_parts_of_two_exports(db, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("null", [",", '"', "a\nb"])
 def test_a_null_that_would_need_quotes_is_refused(db, tmp_path, null):
-    with pytest.raises(InvalidArgument, match="text for None"):
+    with pytest.raises(InvalidArgument, match="null marker"):
         export(db, flights, tmp_path / "out.csv", null=null)
 
 

@@ -122,7 +122,7 @@ def test_nested_structs_with_other_stored_names_load_back(db, name, tmp_path, su
 def test_an_unset_field_is_not_exported_as_none(db, name, tmp_path, suffix):
     cls = class_of("struct", size=(int | msgspec.UnsetType | None, msgspec.UNSET))
     Table(name, cls, key="id").put(db, cls(1))
-    with pytest.raises(RowError, match="the row lacks it"):
+    with pytest.raises(RowError, match="the row lacks this field"):
         exported(db, name, tmp_path, suffix)
 
 

@@ -271,7 +271,7 @@ def test_the_word_null_is_base64_only_in_quotes(db: Any, tmp_path: Path) -> None
     photos = Table("photo", dataclasses.make_dataclass("Photo", [("id", int), ("data", bytes)]), key="id")
     rows, report = loaded(db, photos, tmp_path / "x.csv", 'id,data\n1,"NULL"\n2,\n3,NULL\n4,YQ==\n', max_errors=1)
     assert [row.data for row in rows] == [b"5B\xcb", b"", b"a"]
-    assert [(line, "allows no null" in reason) for line, reason in report.errors] == [(4, True)]
+    assert [(line, "is not nullable" in reason) for line, reason in report.errors] == [(4, True)]
 
 
 @pytest.mark.parametrize("kind", TABLES)
@@ -348,7 +348,7 @@ def test_the_null_of_a_dump_or_an_option_is_never_a_value(db, tmp_path, kind, de
     text = f"id\tneeded\tother\n1\t1234\t{cell}\n2\t{cell}\t1234\n"
     rows, report = loaded(db, Table("row", cls, key="id"), tmp_path / "x.tsv", text, null=null, max_errors=1)
     assert [row.other for row in rows] == [default]
-    assert [(line, "allows no null" in reason) for line, reason in report.errors] == [(3, True)]
+    assert [(line, "is not nullable" in reason) for line, reason in report.errors] == [(3, True)]
 
 
 @pytest.mark.parametrize(("null", "cell"), [(None, ""), (None, "NULL"), ("", "")])

@@ -173,7 +173,7 @@ def test_a_relation_of_duckdb(loaded):
         ("stock", pa.array([[("a", 1)], [("a", 1), ("a", 2)]], pa.map_(pa.string(), pa.int8())), "a key twice"),
         ("size", pa.array(["s", "m"]), "one of s, l"),
         ("name", pa.array([b"a", b"\xff"]), "utf-8"),
-        ("id", pa.array([1, None]), "allows no null"),
+        ("id", pa.array([1, None]), "is not nullable"),
     ],
 )
 def test_a_value_that_does_not_fit_makes_its_row_bad(db, table, name, values, reason):

@@ -454,7 +454,7 @@ def test_a_load_continues_only_after_the_same_rows(db, saved, monkeypatch, tmp_p
     # An unchanged file is continued at its bookmark, and must keep its digest.
     stopped_load(db, plots, source if kind != "stream" else plots_as(saved, monkeypatch, kind, codes, "bad"), **options)
     for changed in (["new", *codes[1:]], codes[:9], [*codes[:-1], "newer"]):
-        with pytest.raises((InvalidArgument, IncompleteWrite), match="other rows there"):
+        with pytest.raises((InvalidArgument, IncompleteWrite), match="rows have changed in the input"):
             load(db, plots, plots_as(saved, monkeypatch, kind, changed, 2), **options)
     report = load(db, plots, plots_as(saved, monkeypatch, kind, codes, 2), **options)
     assert (report.skipped, report.rows, plots.select().count(db)) == (300, 1, 301)

@@ -110,7 +110,9 @@ def test_a_column_of_the_file_wins_and_a_difference_is_reported(db, sales, tmp_p
     write(tmp_path / "year=2/a.parquet", id=[2, 3, 4], year=[2, 3, 4])
     notes = notes_of(load(db, sales, tmp_path))
     assert [row.year for row in rows_of(db, sales)] == [1, 2, 3, 4]
-    assert notes == ["column 'year' of year=2/a.parquet differs from the name of its folder, which is ignored"]
+    assert notes == [
+        "column 'year' of year=2/a.parquet differs from the name of its folder: the value in the file is loaded"
+    ]
 
 
 def test_a_column_that_some_files_lack_is_reported(db, sales, tmp_path):
@@ -133,7 +135,7 @@ def test_markers_and_unfinished_files_are_skipped(db, sales, tmp_path):
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("z/rows.csv", r"rows\.csv is no complete Parquet file"),
+        ("z/rows.csv", r"rows\.csv is not a complete Parquet file"),
         ("_delta_log/0.json", "Delta Lake"),
         ("z/.hoodie/0.commit", "Hudi"),
         ("metadata/v1.metadata.json", "Iceberg"),
@@ -148,7 +150,7 @@ def test_a_folder_with_other_data_is_refused(db, sales, tmp_path, name, message)
 
 
 def test_an_empty_folder_a_loop_and_a_file_without_the_key_are_refused_at_once(db, sales, tmp_path):
-    with pytest.raises(InvalidArgument, match="has no Parquet files"):
+    with pytest.raises(InvalidArgument, match="has no Parquet, CSV or JSON files"):
         load(db, sales, tmp_path)
     write(tmp_path / "a.parquet", id=[1])
     write(tmp_path / "b.parquet", year=[1])

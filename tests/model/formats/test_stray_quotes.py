@@ -68,7 +68,7 @@ def test_a_text_of_several_lines_is_not_reported(tmp_path, text):
 
 def test_many_such_cells_are_counted(tmp_path):
     notes = notes_of(tmp_path, "id,title,stock\n" + '1,",5\n' * 60)
-    assert (len(notes), notes[-1]) == (11, "30 cells in all have lines that look like rows")
+    assert (len(notes), notes[-1]) == (11, "in total, 30 cells have lines that look like rows")
 
 
 def test_a_load_warns(db, tmp_path, caplog):

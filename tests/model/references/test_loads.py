@@ -235,7 +235,7 @@ def test_a_waiting_row_resets_no_field(db):
 def test_a_load_that_stops_says_that_rows_were_waiting(db):
     report = stopped_load(db, declare(), [Person(0), Person(1, 3), Person("two"), Person(3)], max_bytes=1)
     assert ([line for line, _ in report.errors], report.acknowledged) == ([3], 1)
-    assert report.notes == ["rows that were not written because their parents had not come: 1"]
+    assert report.notes == ["rows not written, because the load stopped while they awaited a parent: 1"]
 
 
 @pytest.mark.usefixtures("small_limits")
@@ -330,13 +330,15 @@ def test_tables_that_refer_to_each_other_load_unchanged_with_a_deferred_field(db
 
 def test_a_missing_parent_in_another_table_gets_advice_on_the_order_of_loads(db):
     people, links = declare_mutual()
-    with pytest.raises(pytikv.IncompleteWrite, match=r"table 'link' first.*this one with defer_fields=\['mentor'\]"):
+    with pytest.raises(
+        pytikv.IncompleteWrite, match=r"table 'link' first.*load 'person' with defer_fields=\['mentor'\]"
+    ):
         load(db, people, [Person(1, mentor=7)])
     with pytest.raises(pytikv.IncompleteWrite, match="Correct the row"):
         load(db, people, [Person(1, mentor=7), Person("two")], max_errors=0)
     (note,) = load(db, links, [Link(7, 1), Link(8, 2)], max_errors=2).notes
     assert "load table 'person' first" in note
-    assert "load that one with defer_fields" in note
+    assert "load 'person' with defer_fields=[...]" in note
 
 
 @pytest.mark.parametrize("name", ["id", "revision", "changed", "unknown"])

@@ -52,7 +52,7 @@ def test_an_export_fails_for_a_field_that_nothing_has_announced(db, tmp_path, su
     new.put(db, new.cls(20, "Ann"))
     # Programs with an earlier version of pytikv leave no trace in the catalog.
     remove_schema(db, old, description_of(old))
-    with pytest.raises(RowError, match="stored field 'name' that its description lacks"):
+    with pytest.raises(RowError, match="stored field 'name' that is not among the table's known fields"):
         exported(db, tmp_path / f"rows.{suffix}")
     assert not list(tmp_path.glob("rows.*"))
     assert "Ann" in exported(db, tmp_path / "rows.jsonl")

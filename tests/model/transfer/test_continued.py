@@ -83,7 +83,7 @@ def test_a_continued_load_finds_a_key_of_any_earlier_row(db, tmp_path, way, repe
         for keys in tmp_path.glob(".state.keys"):
             data = keys.read_bytes()
             keys.write_bytes({"none": data, "lost": b"", "cut": data[:200], "changed": data[:99] + data[100:]}[damage])
-        with pytest.raises(IncompleteWrite, match=r"several rows with (one|the) key"):
+        with pytest.raises(IncompleteWrite, match=r"several rows with the (same )?key"):
             load(db, items, source, **options)
 
 

@@ -150,7 +150,7 @@ def test_a_single_name_needs_brackets(db):
 def test_a_repeated_key_is_found_beyond_the_keys_that_fit_in_memory(db, monkeypatch, repeated):
     monkeypatch.setattr("pytikv.files.spilling.MEMORY_BYTES", 5000)
     rows = [*(Item(id, "first") for id in range(300)), Item(repeated, "second")]
-    with pytest.raises(IncompleteWrite, match="several rows with one key"):
+    with pytest.raises(IncompleteWrite, match="several rows with the same key"):
         load(db, items, rows, max_bytes=1000)
     assert items.get(db, repeated) in (None, Item(repeated, "first"))
 
@@ -158,7 +158,7 @@ def test_a_repeated_key_is_found_beyond_the_keys_that_fit_in_memory(db, monkeypa
 def test_a_load_that_continues_knows_the_keys_of_the_rows_that_it_skips(db, tmp_path):
     rows = [Item(1, "first"), Item(2, "other"), Item(1, "second")]
     for skipped in (0, 2):
-        with pytest.raises(IncompleteWrite, match="several rows with one key") as caught:
+        with pytest.raises(IncompleteWrite, match="several rows with the same key") as caught:
             load(db, items, rows, max_bytes=1, checkpoint=tmp_path / "state")
         assert (caught.value.result.skipped, items.get(db, 1).name) == (skipped, "first")
 

@@ -82,7 +82,7 @@ def test_an_option_that_changes_the_keys_is_refused(db, tmp_path, way):
     with options_for(way, tmp_path) as options:
         with pytest.raises(Stop):
             load(db, table, source, time_zone="+01:00", on_progress=stop_at(5), **options)
-        with pytest.raises(InvalidArgument, match="may have other keys now"):
+        with pytest.raises(InvalidArgument, match="may get other keys now"):
             load(db, table, source, time_zone="+02:00", **options)
         table.truncate(db)
         assert load(db, table, source, time_zone="+02:00", **options).rows == 30
@@ -149,7 +149,7 @@ def test_an_option_that_keeps_the_keys_is_accepted(db, tmp_path, way, change):
 def test_one_key_that_would_change_is_found(db, tmp_path, way, id):
     with options_for(way, tmp_path) as options:
         source = interrupted(db, tmp_path, options, PARCELS.replace(id, r"a\\b"))
-        with pytest.raises(InvalidArgument, match="may have other keys now"):
+        with pytest.raises(InvalidArgument, match="may get other keys now"):
             load(db, parcels, source, escapes="backslash", **options)
 
 

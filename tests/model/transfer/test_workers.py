@@ -262,7 +262,7 @@ def test_what_workers_cannot_do_is_refused_before_anything_is_written(db, pool, 
     save(tmp_path, "csv")
     tree = Table("worked_tree", Node, key="id", index=["parent"], refs={"parent": Ref("worked_tree")})
     for table, source, options, words in [
-        (items, tmp_path, {"keep_last": True}, "none is the last"),
+        (items, tmp_path, {"keep_last": True}, "cannot tell which row is the last"),
         (items, ITEMS, {}, "needs a file or a folder"),
         (items, "-", {}, "needs a file or a folder"),
         (tree, tmp_path, {}, "refers to itself"),

@@ -49,7 +49,7 @@ def test_a_resumed_load_stops_if_the_skipped_rows_have_changed(run, tmp_path, co
     assert run(*words).code == 1
     path.write_text("key,value\nx,1\ny,2\n")
     done = run(*words)
-    assert (done.code, "other rows there" in done.err) == (2, True)
+    assert (done.code, "rows have changed in the input" in done.err) == (2, True)
     assert run(*words).code == 2
     path.write_text("key,value\na,1\nb,2\n")
     done = run(*words, "--json").json()

@@ -225,7 +225,7 @@ def test_a_repeated_key_stops_an_import(run, tmp_path, batch_rows):
     ("text", "reason"),
     [
         ("iata,name\nNRT,Narita\n,Total: 1\n", "line 3: the key is empty"),
-        ("CDG,Paris\niata,name\nNRT,Narita\n", "line 1: it looks like a row"),
+        ("CDG,Paris\niata,name\nNRT,Narita\n", "line 1: the line looks like a row"),
         ("iata,name\nNRT,Narita\nCD", "cut off"),
     ],
 )

@@ -28,7 +28,7 @@ _EMPTY_PER_FILLED: Final = 50
 
 def error(text: str | None) -> Unreadable:
     """Return the value of a cell that shows an error."""
-    return Unreadable(text or "an error", "the cell has no valid value: correct or clear it")
+    return Unreadable(text or "an error", "the cell has an error instead of a value: correct or clear it")
 
 
 def of_number(number: float, format: CodeFormat | None) -> object | None:
@@ -66,8 +66,8 @@ def check_extent(sheet: str, cells: Iterable[tuple[int, int]]) -> None:
             right = column
     if filled and (bottom - top + 1) * (right - left + 1) > max(_ALWAYS_READ, _EMPTY_PER_FILLED * filled):
         raise InvalidArgument(
-            f"sheet {sheet!r} is nearly empty, but reaches to row {bottom + 1:,} and column {right + 1:,}, which needs "
-            "too much memory: delete the stray cells after its data, which may hold only a blank, or save it as CSV"
+            f"sheet {sheet!r} is nearly empty, but reaches to row {bottom + 1:,} and column {right + 1:,}, which "
+            "needs too much memory: delete the stray cells after its data. Such a cell may contain only a space"
         )
 
 

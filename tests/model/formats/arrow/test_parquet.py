@@ -114,8 +114,8 @@ def test_an_empty_table_has_its_schema(db, tmp_path):
 @pytest.mark.parametrize(
     ("name", "options", "text"),
     [
-        ("a.parquet.gz", {}, "its own compression"),
-        ("-", {"format": "parquet"}, "cannot be a stream"),
+        ("a.parquet.gz", {}, "cannot be written to"),
+        ("-", {"format": "parquet"}, "cannot be written to standard output"),
         ("a.xlsx", {}, "must be csv, jsonl or parquet"),
         ("a.csv", {"types": {"delay": "string"}}, "only Parquet has types"),
     ],

@@ -271,7 +271,7 @@ def test_the_exit_stops_unfinished_streams_also_within_a_batch(monkeypatch):
         yield 1
 
     for stream in (rows.ExportedBatches(exiting()), rows.ExportedBatches(iter([1]))):
-        with pytest.raises(pytikv.TikvError, match="the program exits"):
+        with pytest.raises(pytikv.TikvError, match="the process is exiting"):
             next(stream)
     assert (len(pauses), list(finished)) == (1, [])
 

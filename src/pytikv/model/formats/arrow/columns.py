@@ -75,7 +75,9 @@ class Columns:
         try:
             return arrow_type(self._types[name])
         except ValueError:
-            raise self._records.error(f"cannot have the type {self._types[name]!r}: Arrow has none", name) from None
+            raise self._records.error(
+                f"cannot have the type {self._types[name]!r}: Arrow has no such type", name
+            ) from None
 
     def _class_type(self, name: str) -> tuple[type, Any]:
         records = self._records

@@ -126,12 +126,16 @@ def arrow_rows(
         snapshot = reader_of(snapshot)
     if not isinstance(snapshot, (Snapshot, AsyncSnapshot)):
         raise WrongType(
-            f"the first argument must be a snapshot, not {type(snapshot).__name__}: a stream may be read twice and by "
-            "other threads. For the data at the start of a transaction, pass db.snapshot(txn.start_ts)"
+            f"the first argument must be a snapshot, not {type(snapshot).__name__}, because an Arrow stream may be "
+            "read twice and by other threads. For the data at the start of a transaction, pass "
+            "db.snapshot(txn.start_ts)"
         )
     core = core_of(snapshot)
     if not has_one_timestamp(core):
-        raise InvalidArgument("each read of this snapshot sees newer data: pass a snapshot with one timestamp")
+        raise InvalidArgument(
+            "this snapshot reads at a new timestamp each time, but an Arrow stream needs a fixed one: pass a "
+            "snapshot with one timestamp"
+        )
     require_pyarrow("Arrow streams")
     from pytikv.model.formats.arrow.batches import BatchFormat, BatchPages
 
@@ -180,7 +184,7 @@ class ExportedBatches(Iterator[Any]):
 
     def stop(self) -> None:
         """Make every further batch fail."""
-        self._failure = "the stream was stopped, because the program exits"
+        self._failure = "the stream was stopped, because the process is exiting"
 
     def wait(self, timeout_s: float) -> None:
         """Wait for the batch that is being read, if any."""

@@ -93,7 +93,7 @@ class CellParser:
     def _is_null(self, text: str) -> bool:
         is_null = text in self._nulls and (type(text) is str or text in self._quoted_nulls)
         if is_null and self._is_needed:
-            raise ValueError("the field allows no null and has no default")
+            raise ValueError("the field is not nullable and has no default")
         if is_null and text and self._note is not None:
             self._note(f"{text} in column {self._field.name!r} is read as None: to keep it as text, pass null=''")
         return is_null

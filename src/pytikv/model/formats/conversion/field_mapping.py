@@ -109,7 +109,7 @@ class FieldMapping:
         """
         members = dict(row)
         if BODY in members:
-            raise self.records.error("cannot load the bytes of a message: export the table with --tables")
+            raise self.records.error("cannot load the raw bytes of a protobuf message: export the table with --tables")
         if VERSION in members:
             self._check_version(members.pop(VERSION))
         for old, new in self.renamed.items():
@@ -122,8 +122,8 @@ class FieldMapping:
         text = bytes(version).decode() if type(version).__name__ == "Raw" else str(version)
         if not text.isdecimal() or int(text) < self.oldest:
             raise self.records.error(
-                f"cannot load a row of version {text}, because a load runs no upgrade: export the table with "
-                "--tables, or load the row with the release of that version"
+                f"cannot load a row of version {text}, because a load runs no upgrade function: export the table "
+                "again with --tables"
             )
 
     @property

@@ -285,7 +285,7 @@ def _decide_column(clear: _ByFile, undecided: _ByFile, note: Note) -> None:
         both = f"{subject} has two formats, as in {examples}"
         if ambiguous:
             raise AmbiguousColumn(f"{both}, and {ambiguous[0]} may have either: load the files separately")
-        note(with_values(f"{both}: each file is read by itself", *cells))
+        note(with_values(f"{both}: each file is read in its own format", *cells))
     if not undecided:
         return
 

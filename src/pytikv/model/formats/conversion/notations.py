@@ -270,7 +270,7 @@ def check_iso(text: str) -> str:
 def _read_moment(text: str, form: ValueFormat) -> datetime.datetime:
     text = _plain(text)
     if text.startswith("0000-00-00"):
-        raise ValueError("MySQL writes this for no date: leave the cell empty")
+        raise ValueError("this is MySQL's zero date, which means no date: leave the cell empty")
     if text.isdigit() and len(text) not in (8, 14):
         raise ValueError(f"a number is not a date: {_DATE_FORMS}")
     if text.isdigit():

@@ -525,8 +525,8 @@ class RecordConverter(Generic[R]):
         # Reflection adds a version member to a row of another version. That is not a stored field.
         if names := [name for name in self.records.extras(record) if name != VERSION]:
             raise self.records.error(
-                f"has a stored field {names[0]!r} that its description lacks, so it has no column: export with the "
-                "newest classes in --tables, or use the format jsonl"
+                f"has a stored field {names[0]!r} that is not among the table's known fields, so it has no column: "
+                "use the format jsonl, or pass the newest classes in --tables"
             )
 
     def to_cells(self, record: R, *, is_whole: bool = True, key: Sequence[str] = ()) -> list[str | None]:

@@ -40,7 +40,10 @@ class RoundTripCheck:
             if {str, type(None)}.isdisjoint(field.classes or ()):
                 continue
             if lacking := [row for row in rows if name not in row]:
-                why = "the row lacks it, which an empty cell cannot express: add --tables, or use the format jsonl"
+                why = (
+                    "the row lacks this field, but an empty cell would be loaded as a value: use the format jsonl, "
+                    "or add --tables"
+                )
                 raise self._refused(lacking[0], name, why)
 
     def check(self, sample: list[Any], written: Iterable[Any], read: Callable[[Any], Any]) -> None:

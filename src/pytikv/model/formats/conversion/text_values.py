@@ -435,7 +435,7 @@ def _scalar_writer(field: Field, json_of: Callable[[Any], str]) -> Translate:
 
 def _refuse_untyped(text: str) -> str:
     raise ValueError(
-        f"an array does not show whether {text!r} is a text: declare one type for the items, or write JSON"
+        f"a PostgreSQL array does not show whether {text!r} is a string: declare one type for the items, or write JSON"
     )
 
 

@@ -43,7 +43,7 @@ def _zoned_row(
         try:
             changed = _zoned(value, [records.fields[name].hint], zone)
         except ValueError as error:
-            return BadRow(line, str(records.error(f"has a time that cannot get the zone: {error}", name)))
+            return BadRow(line, str(records.error(f"has a time that is invalid in the given time zone: {error}", name)))
         if changed != value:
             record = records.with_field(record, name, changed)
     return Keyless(line, record) if type(row) is Keyless else (line, record)

@@ -129,7 +129,7 @@ class _TypedCells:
             return value
         if value is None:
             if not self._allows_none and self._field.is_required:
-                raise ValueError("the field allows no null and has no default")
+                raise ValueError("the field is not nullable and has no default")
             return None if self._allows_none else DEFAULT
         if isinstance(value, Unreadable):
             raise ValueError(value.reason)

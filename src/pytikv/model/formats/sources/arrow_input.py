@@ -217,7 +217,9 @@ def _column(chunk: Any, field: Any, fine: Any) -> list[Any]:
 
 
 def _periods(array: Any) -> list[Any]:
-    refused = Unreadable("this period", "it is stored as a count: convert the periods to dates or texts in pandas")
+    refused = Unreadable(
+        "this period", "pandas stores a period as a plain number: convert the periods to dates or strings first"
+    )
     return [None if count is None else refused for count in array.to_pylist()]
 
 
@@ -522,5 +524,6 @@ class ParquetRows:
             if name not in self._differing and self._converter.records.get(record, name) != value:
                 self._differing.add(name)
                 self._converter.note(
-                    f"column {name!r} of {file.name} differs from the name of its folder, which is ignored"
+                    f"column {name!r} of {file.name} differs from the name of its folder: the value in the file is "
+                    "loaded"
                 )

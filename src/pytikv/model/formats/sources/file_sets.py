@@ -282,7 +282,10 @@ class PartReader:
         """Open the rows of a part from `start` to before `stop`. Raises InvalidArgument, OSError."""
         file = self._files.file(part.name)
         if _stamp(file) != part.notes["stamp"]:
-            raise InvalidArgument(f"{file.path} has changed during the load, or is another file for a worker")
+            raise InvalidArgument(
+                f"{file.path} has changed during the load, or a worker sees a different file at that path: load it "
+                "again when it no longer changes"
+            )
         if self._files.is_parquet:
             first, end = part.notes["first"], part.size if stop is None else stop
             with contextlib.closing(self._parquet.rows(file, part.notes["before"], first + start, first + end)) as rows:

@@ -115,7 +115,9 @@ class FolderPrescan:
         for name, column in filter(None, found):
             files.setdefault((column, advice_for(self._dialects[name])), []).append(name)
         for (column, advice), names in files.items():
-            raise differs_in_folder_error(column, names, "other files have other escapes or another null", advice)
+            raise differs_in_folder_error(
+                column, names, "other files use different escapes or a different null marker", advice
+            )
 
 
 def scan_file(

@@ -86,13 +86,13 @@ def check_parquet(folder: str, files: Sequence[SourceFile]) -> None:
         if not is_parquet(file.path):
             raise _no_parquet(file.path)
     if not files:
-        raise InvalidArgument(f"the folder {folder} has no Parquet files, and none of CSV or JSON")
+        raise InvalidArgument(f"the folder {folder} has no Parquet, CSV or JSON files")
 
 
 def _no_parquet(path: Path) -> InvalidArgument:
     return InvalidArgument(
-        f"{path} is no complete Parquet file: a folder can be loaded only if all its files are, or if all are named "
-        "as CSV or JSON"
+        f"{path} is not a complete Parquet file: move it out of the folder, which must have only Parquet files, or "
+        "only files that are named as CSV or JSON"
     )
 
 
@@ -109,7 +109,10 @@ def fingerprint(files: Sequence[SourceFile]) -> str:
 
 def _walk(folder: Path, seen: set[Path], skipped: list[Path]) -> Iterator[Path]:
     if folder.resolve() in seen:
-        raise InvalidArgument(f"a link leads to the folder {folder.resolve()} twice, the second time as {folder}")
+        raise InvalidArgument(
+            f"a symbolic link leads to the folder {folder.resolve()} twice, the second time as {folder}: remove the "
+            "link"
+        )
     seen.add(folder.resolve())
     for pattern, kind in _LOGS.items():
         if any(folder.glob(pattern)):

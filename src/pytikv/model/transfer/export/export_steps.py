@@ -373,7 +373,7 @@ class ExportLedger(FileLedger):
             path = self._folder.path
             raise InvalidArgument(f"{path} belongs to an unfinished export of other data: finish or delete it")
         if record.identity != self.identity:
-            self.restart_reason = "it has marked the formulas in another way"
+            self.restart_reason = "it escaped spreadsheet formulas differently"
         else:
             self.restart_reason = self._reason_to_restart(record, Restart())
         if self.restart_reason:

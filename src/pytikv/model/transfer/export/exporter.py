@@ -305,7 +305,9 @@ def with_notes(report: ExportReport, table: Table[Any], *, has_old_rows: bool) -
     if has_old_rows:
         report.notes.append(_CONTINUED)
     if omitted := _omitted_fields(table):
-        report.notes.append(f"the class omits {', '.join(map(repr, omitted))}, so the export is no copy of the table")
+        report.notes.append(
+            f"the class omits {', '.join(map(repr, omitted))}, so the export is not a complete copy of the table"
+        )
     for note in report.notes:
         logger.warning("the export of table %r: %s", table.name, note)
     return report

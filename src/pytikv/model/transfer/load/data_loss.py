@@ -103,8 +103,9 @@ class DataLossGuard:
             allowed = self._field_mapping.reset_fields
             needed = list(dict.fromkeys([*(() if isinstance(allowed, bool) else allowed), self._time_field]))
             self._field_mapping.note(
-                f"unchanged rows that kept their time, although the source has an earlier {self._time_field!r}: "
-                f"{self.kept_times:,}. To backdate them, load them again and pass reset_fields={needed!r}"
+                "unchanged rows that kept their update time, although the source has an earlier "
+                f"{self._time_field!r}: {self.kept_times:,}. To backdate them, load them again and pass "
+                f"reset_fields={needed!r}"
             )
 
     def check_wave(self, duplicates: int) -> None:
@@ -112,14 +113,16 @@ class DataLossGuard:
         if self._field_mapping.dropped:
             raise self._dropping()
         if duplicates and not self._keep_last:
-            raise InvalidArgument("the source has several rows with one key: remove the others, or pass keep_last=True")
+            raise InvalidArgument(
+                "the source has several rows with the same key: remove the others, or pass keep_last=True"
+            )
 
     def _dropping(self) -> InvalidArgument:
         names = list(self._field_mapping.dropped)
         shown_names = [repr(name) if name else "values in a column without a name" for name in names]
         text = f"the source has {join_names(shown_names)}, which the class would drop"
         allowed = names if len(names) <= _MAX_ADVISED else True
-        advice = f"{GIVE_ALIAS}, rename what is misspelt, or pass drop_columns={allowed!r}"
+        advice = f"rename such a column, or {GIVE_ALIAS}. To ignore it, pass drop_columns={allowed!r}"
         return InvalidArgument(f"{text}: {advice}")
 
     def _check_old(self, key: object, new: object, given: Mapping[str, Any], old: object) -> None:
@@ -157,7 +160,9 @@ class DeferredFields:
         """Like `Writer.put_operation`, but with None in the deferred fields. Raises InvalidArgument."""
         records, new = self._rows.records, self._rows.writer.put_operation(record, id, replaces).row
         if new.has_new_id:
-            raise InvalidArgument("the row needs its own id, or the load of the deferred fields would add it again")
+            raise InvalidArgument(
+                "the row needs its own id with defer_fields, because the second load would otherwise insert it again"
+            )
         # Write a draft, so that the second load can store the revision and the update time of the source.
         return self._rows.writer.draft_operation(records.replace(new.record, dict.fromkeys(self.names)))
 
@@ -174,5 +179,11 @@ def advice_on_parent(rows: Rows[Any], error: TikvError) -> str | None:
     first = f"load table {error.parent!r} first if it has not been loaded. If the tables refer to each other, "
     fields = tuple(name for name in error.field.split(", ") if name in rows.records.fields)
     if names := nullable_fields(rows, fields):
-        return f"{first}load this one with defer_fields={names!r}, then that one, and then this one again in full"
-    return f"{first}load that one with defer_fields=[...] for its reference, then this one, and then that one in full"
+        return (
+            f"{first}load {error.table!r} with defer_fields={names!r}, then {error.parent!r}, and then "
+            f"{error.table!r} again in full"
+        )
+    return (
+        f"{first}load {error.parent!r} with defer_fields=[...] for its reference, then {error.table!r}, and then "
+        f"{error.parent!r} again in full"
+    )

@@ -27,7 +27,7 @@ _FIRST_STOCK: Final = 256
 _MAX_STOCK: Final = 1 << 16
 _LOOK_AHEAD: Final = 1000
 """If this many rows at the start all have the default id, they count as new."""
-_NO_ID: Final = "the row has no id, but others have: load new rows by themselves, so that they get ids"
+_NO_ID: Final = "the row has no id, but others have one: load new rows separately, so that they get ids"
 
 
 class IdAssigner(Generic[R]):
@@ -109,7 +109,10 @@ class IdAssigner(Generic[R]):
                 "without a progress file and without workers",
                 ids.field,
             )
-        note(f"{ids.field!r} has its default in all of the first rows, so the rows count as new and get other ids")
+        note(
+            f"{ids.field!r} has its default in all of the first rows, so the rows count as new and get ids from the "
+            "sequence"
+        )
         return first
 
     def _copied(self, line: int, record: R) -> Numbered | BadRow:
@@ -138,7 +141,7 @@ class IdAssigner(Generic[R]):
             note, self._note = self._note, None
             note(
                 f"other rows have ids, so a row whose {self._ids.field!r} has its default is stored under that "
-                "default. Load new rows by themselves, so that they get ids"
+                "default. Load new rows separately, so that they get ids"
             )
 
     def are_all_set(self, records: Sequence[R]) -> bool:

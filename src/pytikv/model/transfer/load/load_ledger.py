@@ -293,8 +293,8 @@ class ResumeConditions(NamedTuple):
         ):
             return ResumeDecision(Restart())
         advice = (
-            "the rows that it has written may have other keys now, and would stay. Repeat it with the earlier options "
-            f"and files, or delete those rows and {how}"
+            "its rows may get other keys now, so the rows that it has written would stay beside them. Repeat it with "
+            f"the earlier options and files. To start again instead, delete those rows and {how}"
         )
         careful = Restart(advice, fixed_options=self.key_options)
         incomplete = rows.incomplete(are_files=reader is not None)
@@ -326,7 +326,7 @@ def _new_field(part: JobPart, name: str) -> str:
 
 
 def _redetection(part: JobPart, options: set[str]) -> str:
-    return f"another value of {' and '.join(sorted(options))} is now detected for {part.name}"
+    return f"another value of the option {' and '.join(sorted(options))} is now detected for {part.name}"
 
 
 def restart_note(reason: str) -> str:

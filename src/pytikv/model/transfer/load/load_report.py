@@ -102,7 +102,10 @@ class LoadFinisher:
         if self.advice is not None:
             self._note(f"parents are missing: {self.advice[1]}")
         if self.has_new_ids and report.rows and (report.errors or not report.is_complete):
-            self._note("the written rows got new ids, so another load would add them again: leave them out of it")
+            self._note(
+                "the written rows got new ids, so another load would add them again: remove them from the source "
+                "before you repeat it"
+            )
         if not report.is_complete:
             raise self._stop_error()
         if report.errors:

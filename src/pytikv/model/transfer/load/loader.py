@@ -213,7 +213,9 @@ class Loader:
             if more is _ALL and self._waiting.count and not self._has_failed:
                 yield from self._calls_for_waiting()
             elif self._waiting.count:
-                self._note(f"rows that were not written because their parents had not come: {self._waiting.count:,}")
+                self._note(
+                    f"rows not written, because the load stopped while they awaited a parent: {self._waiting.count:,}"
+                )
         if more is _ALL and not self._has_failed:
             yield self._confirm_generation()
         self._end(more)
@@ -302,7 +304,7 @@ class Loader:
         if more is _ALL and self._passed - before == allowance:
             return _MORE
         if more is _ALL and self._sampled and not self._passed:
-            raise InvalidArgument("split reads the rows twice, but this source can be read only once")
+            raise InvalidArgument("split reads the rows twice, but this source can be read only once: leave out split")
         return more
 
     def _take_runs(self, rows: Iterator[Numbered | BadRow]) -> object:
@@ -480,7 +482,10 @@ class Loader:
             self._writer.result.written = written
         self._end_wave(errors, self._refusals_of_waiting(errors))
         if errors and wave.form is not WaveKind.WHOLE and not self._has_failed:
-            text = "a row of a large cycle of references was refused, and all others need it: correct that row"
+            text = (
+                "a row of a large cycle of references was refused, so the other rows of the cycle cannot be written: "
+                "correct that row"
+            )
             self._fail(InvalidArgument(text))
         if not self._has_failed:
             self._tell_progress()

@@ -84,7 +84,8 @@ def refuse_order_dependence(load: LoadContext) -> None:
     """Raise InvalidArgument if the result of a load depends on the order of its rows, which workers do not keep."""
     if load.options.keep_last:
         raise InvalidArgument(
-            "workers load the rows in any order, so none is the last: leave out keep_last or executor"
+            "workers load the rows in any order, so keep_last cannot tell which row is the last: leave out keep_last "
+            "or executor"
         )
     for link in load.links:
         if link.target.place == link.child:
@@ -154,7 +155,7 @@ class ParallelLoad:
         return LoadSteps(self._load.table, self._files, options, found is not None, STEP_ROWS, self._conditions.ts)
 
     async def _start_again(self) -> LoadReport:
-        self._load.note("rows of that job were deleted since, so all files are loaded again")
+        self._load.note("rows that the unfinished job wrote were deleted since, so all files are loaded again")
         await self._forget()
         return await dataclasses.replace(self).run()
 
