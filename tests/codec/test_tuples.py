@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pytikv.codec.tuples import Desc, decode, encode, encode_all, prefix_range
+from pytikv.codec.tuples import Desc, decode, encode, encode_all, encode_ordered, prefix_range
 from pytikv.errors import InvalidArgument, WrongType
 
 ZONES = st.sampled_from([datetime.UTC, datetime.timezone(datetime.timedelta(hours=5, minutes=30))])
@@ -65,6 +65,26 @@ def test_bytes_sort_like_values(case: tuple[list[bool], tuple[Any, ...], tuple[A
     descending, first, second = case
     one, other = encode(marked(descending, first)), encode(marked(descending, second))
     assert (one > other) - (one < other) == compare(descending, first, second)
+
+
+@st.composite
+def rows_with_directions(draw: st.DrawFn) -> tuple[list[bool], list[tuple[Any, ...]]]:
+    """Return flags for descending parts, and rows that may lack their last parts, as the prefix of an index does."""
+    unsigned = st.integers(0, 1 << 64) | st.sampled_from([0, 255, 256, (1 << 64) - 1])
+    kinds = st.sampled_from([*KINDS.values(), unsigned, st.just(300), st.one_of(*KINDS.values()), st.just((1, "a"))])
+    columns = draw(st.lists(kinds, min_size=1, max_size=3))
+    descending = draw(st.lists(st.booleans(), min_size=len(columns), max_size=4))
+    size = draw(st.sampled_from([1, 7]))
+    return descending, draw(st.lists(st.tuples(*columns), min_size=size, max_size=size))
+
+
+@settings(max_examples=150)
+@given(rows_with_directions())
+def test_flags_for_descending_parts_give_the_bytes_of_desc(case: tuple[list[bool], list[tuple[Any, ...]]]) -> None:
+    descending, rows = case
+    expected = [encode(marked(descending[: len(row)], row)) for row in rows]
+    assert [encode_ordered(row, descending) for row in rows] == expected
+    assert encode_all(rows, descending) == expected
 
 
 PART = st.recursive(

@@ -59,6 +59,8 @@ _MAX_DEPTH: Final = 32
 _MANY_ROWS: Final = 6
 """From so many tuples on, encoding them column by column is quicker."""
 _DESCENDING: Final = 0xFE
+_DESCENDING_CODES: Final = tuple(bytes((_DESCENDING - code,)) for code in range(_DESCENDING + 1))
+_POSITIVE_DESCENDING: Final = _DESCENDING_CODES[_ZERO : _ZERO + 9]
 _DAMAGE: Final = (IndexError, struct.error, ArithmeticError, ValueError)
 """Raised while bytes that are no tuple are decoded."""
 _LONE_SURROGATES: Final = "a key cannot contain a str with lone surrogates"
@@ -115,21 +117,54 @@ def encode(parts: Iterable[Any]) -> bytes:
     return out
 
 
+def encode_ordered(parts: Iterable[Any], descending: Iterable[bool]) -> bytes:
+    """Like `encode`, as if each part whose flag in `descending` is true were wrapped in `Desc`."""
+    out = b""
+    for part, is_descending in zip(parts, descending):  # noqa: B905 (there may be more flags, and a keyword is slow)
+        encoder = _ENCODERS.get(type(part))
+        if encoder is None:
+            out += _encode_part(Desc(part) if is_descending else part, 0)
+        else:
+            out += _inverted(encoder(part)) if is_descending else encoder(part)
+    return out
+
+
+def _inverted(ascending: bytes) -> bytes:
+    """Return the descending form of an encoded part."""
+    return _DESCENDING_CODES[ascending[0]] + ascending[1:].translate(_INVERT)
+
+
+def _encode_each_descending(parts: Sequence[Any]) -> list[bytes]:
+    kinds = set(map(type, parts))
+    if kinds == {int} and min(parts) >= 0 and max(parts).bit_length() <= 64:
+        codes = _POSITIVE_DESCENDING
+        return [codes[size := (part.bit_length() + 7) // 8] + part.to_bytes(size).translate(_INVERT) for part in parts]
+    if kinds <= _ENCODERS.keys():
+        return list(map(_inverted, encode_each(parts)))
+    return [_encode_part(Desc(part), 0) for part in parts]
+
+
 def encode_each(parts: Sequence[Any]) -> list[bytes]:
     """Return `encode((part,))` for each of some parts. This is quicker if all have the same class."""
     kinds = set(map(type, parts))
     if kinds == {str} and "".join(parts).isprintable():
         return [f"\x02{part}\0".encode() for part in parts]
+    if kinds == {int} and min(parts) == max(parts):
+        # In a page of an index, the leading columns often have a single value.
+        return [encode_int(parts[0])] * len(parts)
     if len(kinds) == 1 and kinds <= _ENCODERS.keys():
         return list(map(_ENCODERS[kinds.pop()], parts))
     return list(map(encode, zip(parts, strict=True)))
 
 
-def encode_all(rows: Collection[Sequence[Any]]) -> list[bytes]:
-    """Return `encode` of each of some tuples of one length."""
+def encode_all(rows: Collection[Sequence[Any]], descending: Sequence[bool] = ()) -> list[bytes]:
+    """Return `encode` of each of some tuples of one length, or `encode_ordered` if `descending` is given."""
     if len(rows) < _MANY_ROWS:
-        return list(map(encode, rows))
-    columns = list(map(encode_each, zip(*rows, strict=True)))
+        return [encode_ordered(row, descending) for row in rows] if descending else list(map(encode, rows))
+    columns = [
+        _encode_each_descending(column) if descending and descending[at] else encode_each(column)
+        for at, column in enumerate(zip(*rows, strict=True))
+    ]
     return list(map(b"".join, zip(*columns, strict=True)))
 
 
@@ -144,8 +179,7 @@ def _encode_part(part: Any, depth: int, end: bytes = b"\0") -> bytes:
     if isinstance(part, Desc):
         if isinstance(part.value, Desc):
             raise InvalidArgument("Desc cannot contain another Desc")
-        inner = _encode_part(part.value, depth, b"\0\x01")
-        return bytes((_DESCENDING - inner[0],)) + inner[1:].translate(_INVERT)
+        return _inverted(_encode_part(part.value, depth, b"\0\x01"))
     if isinstance(part, enum.Enum):
         return _encode_part(part.value, depth, end)
     if isinstance(part, tuple):

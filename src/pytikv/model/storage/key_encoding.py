@@ -47,8 +47,9 @@ class KeyEncoding:
         self._schema = schema
         self._records = records
         paths = [(None, schema.key), *((name, index.parts) for name, index in schema.indexes.items())]
-        self._descending = {name for name, parts in paths if any(part.is_descending for part in parts)}
-        """The names of the indexes that have a descending part, plus None if the table's key has such a part."""
+        flags = {name: tuple(part.is_descending for part in parts) for name, parts in paths}
+        self._descending = {name: of_parts for name, of_parts in flags.items() if any(of_parts)}
+        """Which parts are descending, by the name of each index that has such a part. None stands for the key."""
 
     def parts_of(self, index: IndexSchema | None) -> tuple[Part, ...]:
         """Return the parts of an index, or of the key (None)."""
@@ -56,21 +57,20 @@ class KeyEncoding:
 
     def encode(self, index: IndexSchema | None, values: Sequence[Any]) -> bytes:
         """Encode the leading values of an index, or of the table's key if `index` is None. Raises RowError."""
-        if (None if index is None else index.name) in self._descending:
-            pairs = zip(self.parts_of(index), values, strict=False)
-            values = [Desc(value) if part.is_descending else value for part, value in pairs]
+        descending = self._descending.get(None if index is None else index.name)
         try:
-            return tuples.encode(values)
+            return tuples.encode_ordered(values, descending) if descending else tuples.encode(values)
         except InvalidArgument as error:
+            if descending:
+                values = [Desc(value) if flag else value for value, flag in zip(values, descending, strict=False)]
             raise self._records.error(f"cannot store {shown(tuple(values))} in {path_name(index)}: {error}") from error
 
     def encode_all(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[bytes]:
         """Return `encode` of each of some rows of values."""
-        if (None if index is None else index.name) not in self._descending:
-            try:
-                return tuples.encode_all(rows)
-            except InvalidArgument:
-                pass  # the call below names the value
+        try:
+            return tuples.encode_all(rows, self._descending.get(None if index is None else index.name, ()))
+        except InvalidArgument:
+            pass  # the call below names the value
         return [self.encode(index, values) for values in rows]
 
     # --- ranges -------------------------------------------------------------------------------------------------------
