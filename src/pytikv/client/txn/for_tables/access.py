@@ -496,13 +496,13 @@ def guard_read(txn: AsyncTransaction, key: bytes, owner: bytes) -> None:
     The caller has just read the key. If that gave the transaction's own write, it says nothing about the stored key.
     """
     if txn._writes.log is not None and not has_written(txn, key):
-        txn._writes.log.owners[key] = owner
+        txn._writes.log.note_owner(key, owner)
 
 
 def note_presence(txn: AsyncTransaction, key: bytes, *, exists: bool) -> None:
     """Let a serializable transaction check whether a key exists, after a read through `snapshot_at` has shown it."""
     if txn._writes.log is not None:
-        txn._writes.log.presences.add((key, exists))
+        txn._writes.log.note_presence(key, exists)
 
 
 def note_later_read(txn: AsyncTransaction) -> None:

@@ -182,7 +182,9 @@ class LongRead:
         finally:
             reset_variable(token)
         if is_last or result is None:
-            await self._end()
+            self._has_ended = True
+            if self._barrier is not None:
+                await self._end()
         return result
 
     def is_due(self, now: float) -> bool:

@@ -240,9 +240,11 @@ class TransactionWrites:
             found = await locks.lock(keys, wish, self.backend.call(end))
         except KeyExists as error:
             if error.key is not None:
-                log.presences.add((error.key, True))
+                log.note_presence(error.key, True)
             raise
-        log.presences.update((key, False) for key in unlocked if not self.buffer.flags(key) & LOCKED)
+        for key in unlocked:
+            if not self.buffer.flags(key) & LOCKED:
+                log.note_presence(key, False)
         return found
 
     def locked_pairs(self, keys: Sequence[bytes], found: Mapping[bytes, engine.Found]) -> dict[bytes, bytes]:

@@ -248,11 +248,11 @@ IsVoid = Callable[[], bool]
 class Reads:
     """Some reads at the transaction's timestamp. `unused` returns those of them that do not count."""
 
-    __slots__ = ("_is_void", "_room", "_twice", "keys", "pages", "unused")
+    __slots__ = ("_is_void", "_twice", "keys", "pages", "room", "unused")
 
     def __init__(self, room: _Room, unused: Callable[[], Unused] | None = None, is_void: IsVoid | None = None) -> None:
         self._is_void = is_void
-        self._room = room
+        self.room = room
         self._twice: set[bytes] = set()
         """A query may have used the first read of these keys, and name only the second one as unused."""
         self.keys: dict[bytes, Seen] = {}
@@ -262,7 +262,7 @@ class Reads:
     def note_key(self, key: bytes, value: bytes | None) -> None:
         """Note the value of a key, or None for a missing one."""
         if key not in self.keys:
-            self.keys[key] = None if value is None else self._room.keep_value(value)
+            self.keys[key] = None if value is None else self.room.keep_value(value)
             return
         known = self.keys[key]
         if type(known) is Parts:
@@ -271,13 +271,13 @@ class Reads:
             self._twice.add(key)
 
     def _note_parts(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: ValuePart) -> None:
-        self._room.has_parts = True
+        self.room.has_parts = True
         # All values that are kept share this mapping.
         lazy = {part: None}
         for key in keys:
             value = found.get(key)
             if key not in self.keys:
-                self.keys[key] = None if value is None else _with_part(self._room.keep_value(value), value, lazy)
+                self.keys[key] = None if value is None else _with_part(self.room.keep_value(value), value, lazy)
                 continue
             known = self.keys[key]
             if value is not None and isinstance(known, Parts) and part not in known.digests:
@@ -293,7 +293,7 @@ class Reads:
         if part is not None:
             self._note_parts(keys, found, part)
             return
-        if self.keys.keys().isdisjoint(keys) and self._room.keep_values(found.values()):
+        if self.keys.keys().isdisjoint(keys) and self.room.keep_values(found.values()):
             self.keys.update(dict.fromkeys(keys))
             self.keys.update(found)
             return
@@ -302,9 +302,9 @@ class Reads:
 
     def note_page(self, kind: Kind, bounds: Range, pairs: list[Pair], own: list[bytes], *, reverse: bool) -> SeenPage:
         """Note a page of a scan. `own`: the keys in its range that the transaction had written, in ascending order."""
-        page = SeenPage(kind, bounds, pairs, self._room.keep_own(bounds, own), reverse=reverse)
+        page = SeenPage(kind, bounds, pairs, self.room.keep_own(bounds, own), reverse=reverse)
         self.pages.append(page)
-        self._room.keep_page(page, self._is_void)
+        self.room.keep_page(page, self._is_void)
         return page
 
     def used(self) -> tuple[Mapping[bytes, Seen], list[SeenPage], list[Range]]:
@@ -396,12 +396,14 @@ class _Room:
 
 
 class ReadLog:
-    """The reads of a transaction that reads at `read_ts`."""
+    """The reads of a transaction that reads at `read_ts`.
+
+    Many transactions only write, so each container is created when it gets its first item.
+    """
 
     __slots__ = (
+        "_direct",
         "_queries",
-        "_room",
-        "direct",
         "first_expiry",
         "has_later_reads",
         "owners",
@@ -411,27 +413,47 @@ class ReadLog:
 
     def __init__(self, read_ts: int) -> None:
         self.read_ts = read_ts
-        self._room = _Room()
-        self._queries: list[Reads] = []
-        self.direct = Reads(self._room)
-        """The reads that always count."""
-        self.owners: dict[bytes, bytes] = {}
+        self._direct: Reads | None = None
+        self._queries: list[Reads] | None = None
+        self.owners: dict[bytes, bytes] | None = None
         """For a stored key that only changes together with another one: that other key. No rollback affects this."""
         self.first_expiry: tuple[int, bytes] | None = None
         """The first timestamp at which something that was read has expired, and its key."""
-        self.presences: set[tuple[bytes, bool]] = set()
+        self.presences: set[tuple[bytes, bool]] | None = None
         """Keys with whether they exist, as a later timestamp has shown. No lock of theirs keeps them so."""
         self.has_later_reads = False
         """Whether the program has learned something at a later timestamp that the transaction's locks keep true."""
 
+    @property
+    def direct(self) -> Reads:
+        """The reads that always count."""
+        if self._direct is None:
+            self._direct = Reads(_Room())
+        return self._direct
+
     def new_query(self, unused: Callable[[], Unused], is_void: IsVoid | None = None) -> Reads:
         """Return the place for the reads of a query."""
-        self._queries.append(Reads(self._room, unused, is_void))
+        if self._queries is None:
+            self._queries = []
+        self._queries.append(Reads(self.direct.room, unused, is_void))
         return self._queries[-1]
+
+    def note_owner(self, key: bytes, owner: bytes) -> None:
+        """Add a pair to `owners`."""
+        if self.owners is None:
+            self.owners = {}
+        self.owners[key] = owner
+
+    def note_presence(self, key: bytes, exists: bool) -> None:
+        """Add a pair to `presences`."""
+        if self.presences is None:
+            self.presences = set()
+        self.presences.add((key, exists))
 
     def has_key(self, key: bytes) -> bool:
         """Tell whether a key was read directly, and not only as a part of a range."""
-        return key in self.direct.keys or (key, False) in self.presences or (key, True) in self.presences
+        presences = self.presences or ()
+        return key in self.direct.keys or (key, False) in presences or (key, True) in presences
 
     def note_expiry(self, key: bytes, ts: int) -> None:
         """Note that a read of a key would give something else from a timestamp on, even if nobody writes it."""
@@ -445,17 +467,20 @@ class ReadLog:
 
     def used(self) -> tuple[list[tuple[bytes, Seen]], list[Stretch]]:
         """Return all that counts. A key comes more than once only if it has `presences`."""
-        keys = dict(self.direct.keys)
-        pages: list[tuple[SeenPage, list[Range]]] = [(page, []) for page in self.direct.pages]
-        for reads in self._queries:
+        direct, presences = self._direct, sorted(self.presences) if self.presences else ()
+        if direct is None:
+            return [*presences], []
+        keys = dict(direct.keys)
+        pages: list[tuple[SeenPage, list[Range]]] = [(page, []) for page in direct.pages]
+        for reads in self._queries or ():
             more_keys, more_pages, unused = reads.used()
-            if self._room.has_parts:
+            if direct.room.has_parts:
                 more_keys = {key: both(keys[key], seen) if key in keys else seen for key, seen in more_keys.items()}
             keys.update(more_keys)
             pages += [(page, unused) for page in more_pages]
-        digests = self._room.digests
+        digests = direct.room.digests
         stretches = joined(digests + _stretches_of(pages)) if pages or digests else []
-        return [*keys.items(), *sorted(self.presences)], stretches
+        return [*keys.items(), *presences], stretches
 
 
 def _stretches_of(pages: list[tuple[SeenPage, list[Range]]]) -> list[Stretch]:

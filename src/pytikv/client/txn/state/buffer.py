@@ -31,7 +31,7 @@ import itertools
 import sys
 import weakref
 from bisect import bisect_left, insort
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from pytikv.errors import InvalidArgument, TransactionTooLarge, format_key
@@ -144,7 +144,7 @@ class WriteBuffer:
                 found[key] = None if flags & DELETED else self._values[key]
         return found
 
-    def flagged(self) -> Iterable[tuple[bytes, int]]:
+    def flagged(self) -> Collection[tuple[bytes, int]]:
         """Return keys with their flags, in the order of their first flag. All other keys are plain puts."""
         return self._flags.items()
 

@@ -399,8 +399,10 @@ def check_of(
 ) -> ReadCheck | None:
     """Return the check that a commit needs, or None if its locks guard all its reads. Raises ReadConflict."""
     keys, stretches = log.used()
+    if not (keys or stretches or buffer.flagged()):
+        return None
     if locks is None:
-        keys = _left_by_prewrite(keys, buffer, log.owners)
+        keys = _left_by_prewrite(keys, buffer, log.owners or {})
     else:
         keys = unguarded(keys, buffer, partial(_guard_of_lock, locks, log.read_ts), log.read_ts)
     if not keys and not stretches:

@@ -55,13 +55,20 @@ table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", defau
 class Tracker:
     """Follows the callers of one transaction."""
 
-    __slots__ = ("_first", "_has_warned", "_is_shared", "ledger")
+    __slots__ = ("_first", "_has_warned", "_is_shared", "_ledger")
 
     def __init__(self) -> None:
-        self.ledger = Ledger()
+        self._ledger: Ledger | None = None
         self._first: object = None
         self._is_shared = False
         self._has_warned = False
+
+    @property
+    def ledger(self) -> Ledger:
+        """The reads and writes so far. A transaction that only writes never creates it."""
+        if self._ledger is None:
+            self._ledger = Ledger()
+        return self._ledger
 
     def _call(self) -> tuple[Caller, Intent]:
         """Return the caller and the intent of the running operation."""
@@ -89,7 +96,8 @@ class Tracker:
         """Note a read of keys as they are now, or were at a moment."""
         caller, intent = self._call()
         if not intent.writes:
-            self.ledger.note_keys(caller, keys, self.ledger.now if moment is None else moment)
+            ledger = self.ledger
+            ledger.note_keys(caller, keys, ledger.now if moment is None else moment)
 
     def read_range(self, start: bytes, end: bytes, moment: int) -> None:
         """Note a scan of `[start, end)`."""
