@@ -51,7 +51,7 @@ class Has(Relation):
             own, others = reference.fields, related._queries.rows.schema.key_fields
 
         query = related._query._replace(fields=others, max_distinct=None)
-        source = related._with(query, _value=others[0], _relatives=())
+        source = related._with_results(query, others[0])
         return in_query([outer._queries.types.of(field) for field in own], source, may_only_ask=True)
 
     def matches(self, read: Read) -> bool:

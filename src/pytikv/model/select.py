@@ -33,7 +33,7 @@ from pytikv.model.queries.language.arguments import (
 )
 from pytikv.model.queries.language.columns import Column, V_co, name_of
 from pytikv.model.queries.language.conditions import Condition, spelled
-from pytikv.model.queries.language.query import Query, pieces_of_query
+from pytikv.model.queries.language.query import ALL_ROWS, Query, pieces_of_query
 from pytikv.model.queries.language.subqueries import Row, Subquery
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.related import (
@@ -87,28 +87,26 @@ class Select(Subquery, Generic[T]):
     the order of their keys, and with `reverse` in the opposite order. Without these, rows come in any order.
     """
 
-    # The defaults select all rows. `_with` copies what an instance has set.
-    _query = Query()
-    _value: str | None = None
-    """The field of `values`."""
-    _relatives: tuple[Relative, ...] = ()
-
-    def __init__(self, table: _Table) -> None:
+    def __init__(
+        self, table: _Table, query: Query = ALL_ROWS, value: str | None = None, relatives: tuple[Relative, ...] = ()
+    ) -> None:
         """Use `Table.select` instead: this is for the library itself."""
         self._table = table
+        self._query = query
+        self._value = value
+        """The field of `values`."""
+        self._relatives = relatives
 
     @property
     def _queries(self) -> Queries[Any]:
         return self._table.queries
 
-    def _with(self, query: Query, **attributes: object) -> Self:
-        changed = type(self)(self._table)
-        vars(changed).update(vars(self), _query=query, **attributes)
-        return changed
+    def _with(self, query: Query) -> Self:
+        return type(self)(self._table, query, self._value, self._relatives)
 
-    def _with_results(self, query: Query, **attributes: object) -> Select[Any]:
+    def _with_results(self, query: Query, value: str | None, relatives: tuple[Relative, ...] = ()) -> Select[Any]:
         """Like `_with`, for a query whose results have another type."""
-        return self._with(query, **attributes)
+        return type(self)(self._table, query, value, relatives)
 
     def __repr__(self) -> str:
         return spelled(self._pieces())
@@ -134,15 +132,16 @@ class Select(Subquery, Generic[T]):
             conditions: Expressions on the fields of `Table.c`, or functions of a record, which no index can search.
             fields: The value that each of these fields must equal. A keyword has no other meaning.
         """
-        return self._with(with_conditions(self._queries.types, self, self._query, conditions, fields))
+        return self._with(with_conditions(self._table.queries.types, self, self._query, conditions, fields))
 
     def order_by(self, *fields: str | Column | Desc) -> Self:
         """Replace the order. `Desc(field)` sorts downward. None is below all values, and ties go by the table's key.
 
         The key or an index must give this order, unless the query has `allow_sort`.
         """
-        check_choice(self._queries.types, "order_by", fields, takes_properties=True)
-        return self._with(_with_one_order(self._query._replace(order=checked_order(self._queries.types, fields))))
+        types = self._queries.types
+        check_choice(types, "order_by", fields, takes_properties=True)
+        return self._with(_with_one_order(self._query._replace(order=checked_order(types, fields))))
 
     def reverse(self) -> Self:
         """Return the rows in the reverse order of their stored keys, or with `using` in that of the index.
@@ -189,14 +188,14 @@ class Select(Subquery, Generic[T]):
             raise InvalidArgument("only needs at least one field")
         check_choice(self._queries.types, "only", fields, takes_properties=False)
         names = checked_fields(self._queries.rows.records, fields)
-        return self._with_results(self._query._replace(fields=names), _value=None)
+        return self._with_results(self._query._replace(fields=names), None)
 
     def values(self, field: str | Column[V_co, Any]) -> Select[V_co]:
         """Return the value of one field for each row. Such a query can be the argument of `in_`."""
         self._refuse_relatives("values")
         check_choice(self._queries.types, "values", (field,), takes_properties=False)
         names = checked_fields(self._queries.rows.records, (field,))
-        return self._with_results(self._query._replace(fields=names), _value=name_of(field))
+        return self._with_results(self._query._replace(fields=names), name_of(field))
 
     def distinct(self, max_rows: int = 100_000) -> Self:
         """Return equal rows of `values` or `only` once, sorted by their fields.
@@ -268,7 +267,7 @@ class Select(Subquery, Generic[T]):
 
     def _with_relative(self, relative: Relative) -> Select[Any]:
         check_relative(relative, self._query, gives_values=self._value is not None)
-        return self._with_results(self._query, _relatives=(*self._relatives, relative))
+        return self._with_results(self._query, self._value, (*self._relatives, relative))
 
     def _refuse_relatives(self, method: str) -> None:
         if self._relatives:
@@ -282,7 +281,7 @@ class Select(Subquery, Generic[T]):
     def all(self, txn: AsyncReadable) -> Coroutine[Any, Any, list[T]]: ...
     def all(self, txn: object) -> object:
         """Return the rows as a list."""
-        return self._read("all", txn, self._queries.all, self._query, self._finish)
+        return self._read("all", txn, self._table.queries.all, self._query, self._finish)
 
     @overload  # generated
     def iter(self, txn: Readable) -> Iterator[T]: ...
@@ -412,10 +411,10 @@ class Select(Subquery, Generic[T]):
         return arrow_rows(snapshot, self._queries.rows, self._queries.plan(self._query), self._query, types)
 
     def _read(self, operation: str, txn: object, work: Work[object], *args: object) -> object:
-        return reading(self._queries.rows.schema, operation, txn, work, *args)
+        return reading(self._table.queries.rows.schema, operation, txn, work, *args)
 
     def _read_long(self, operation: str, txn: object, work: Work[object], *args: object) -> object:
-        return reading_long(self._queries.rows.schema, operation, txn, work, *args)
+        return reading_long(self._table.queries.rows.schema, operation, txn, work, *args)
 
     async def _finish(self, reads: Reads, rows: Sequence[Any]) -> Sequence[Any]:
         """Turn rows into results."""

@@ -38,10 +38,11 @@ from pytikv.errors import WrongType
 from pytikv.model.declared_catalog import DeclaredCatalog
 from pytikv.model.errors import read_only, shown
 from pytikv.model.expressions.nodes import Expression
-from pytikv.model.queries.language.arguments import check_unique_values
+from pytikv.model.queries.language.arguments import check_unique_values, with_conditions
 from pytikv.model.queries.language.columns import Column, Columns
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.formulas import Assignments
+from pytikv.model.queries.language.query import ALL_ROWS
 from pytikv.model.queries.language.rules import declared_checks, declared_indexes
 from pytikv.model.queries.per_table import Page, Queries
 from pytikv.model.queries.unique import row_by, row_by_for_update
@@ -280,8 +281,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
 
         It takes the arguments of `Select.where`. Nothing is read until an ending such as `all` runs the query.
         """
-        everything: Select[R] = Select(self)
-        return everything.where(*conditions, **fields)
+        return Select(self, with_conditions(self.queries.types, Select(self), ALL_ROWS, conditions, fields))
 
     @overload  # generated
     def get(self, txn: Readable, key: object) -> R | None: ...

@@ -2,6 +2,7 @@
 
 import dataclasses
 import random
+import typing
 
 import pytest
 
@@ -188,3 +189,18 @@ def test_the_last_winner_is_not_read_after_its_index_was_dropped(db, tickets, pr
     without.drop_index(db, "owner")
     without.put(db, Ticket(500, 4))
     assert ids(tickets.select(state="open", owner=4), db) == [12, 13, 14, 500]
+
+
+def test_an_accepted_keyword_does_not_let_later_values_skip_their_checks():
+    @dataclasses.dataclass
+    class Order:
+        id: int
+        state: typing.Literal["open", "paid"]
+        price: float
+
+    orders = Table("order", Order, key="id")
+    for _ in range(2):
+        assert repr(orders.select(id=1, state="open", price=2)).endswith("1, c.state == 'open', c.price == 2.0)")
+        for wrong in ({"id": "1"}, {"state": "lost"}, {"price": "2"}):
+            with pytest.raises(RowError):
+                orders.select(**wrong)

@@ -168,7 +168,9 @@ class Queries(Generic[R]):
         """Return the number of rows."""
         if query.is_distinct:
             return len(await self.grouping.distinct(txn, query))
-        pages = RowPages(txn, self.rows, self.optimizer.plan(query), query._replace(fields=()))
+        pages = RowPages(
+            txn, self.rows, self.optimizer.plan(query), query if query.fields == () else query._replace(fields=())
+        )
         return await noted(pages, pages.count())
 
     async def exists(self, txn: Reader, query: Query) -> bool:

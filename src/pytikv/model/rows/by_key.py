@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import functools
 import itertools
+import operator
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 
 from pytikv._support.dates import datetime
 from pytikv.client.txn.backend.interface import TxnBackend
@@ -46,6 +47,8 @@ from pytikv.model.storage.table_schema import DeclaredTable
 __all__ = ["NewRow", "Reader", "Rows"]
 
 R = TypeVar("R")
+
+_value_of: Final = operator.itemgetter(1)
 
 
 class Rows(Generic[R]):
@@ -244,7 +247,7 @@ class Rows(Generic[R]):
 
     def records_of(self, txn: Reader, found: Sequence[tuple[bytes, bytes]]) -> list[R]:
         """Like `record`, for a page of stored keys and values of a table without groups."""
-        records = self.codec.decode_page([value for _, value in found])
+        records = self.codec.decode_page(list(map(_value_of, found)))
         if records is None:
             return [self.record(txn, row_key, (value,)) for row_key, value in found]
         if (checks := self.catalog.record_checks) is not None:
@@ -277,7 +280,8 @@ class Rows(Generic[R]):
             now = await time_of(txn)
             return [self._if_alive(txn, key, values, self._expiry, now) if values else None for key, values in rows]
         found = await read(row_keys)
-        records: list[Any] = self.records_of(txn, [(key, found[key]) for key in row_keys if key in found])
+        present = list(filter(found.__contains__, row_keys))
+        records: list[Any] = self.records_of(txn, list(zip(present, map(found.__getitem__, present), strict=True)))
         if len(records) == len(row_keys):
             return records
         rest = iter(records)

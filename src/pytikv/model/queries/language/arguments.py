@@ -17,7 +17,7 @@ from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.columns import Column, FieldTypes, has_elements, name_of
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation
 from pytikv.model.queries.language.formulas import check_subjects, refuse_method, subjects_of
-from pytikv.model.queries.language.leaves import HasElement, Leaf, OneOf
+from pytikv.model.queries.language.leaves import SIMPLE, HasElement, Leaf, OneOf
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import Subquery, related_to
 from pytikv.model.records.classes import Records
@@ -64,7 +64,9 @@ def with_conditions(
             )
     for field, value in fields.items():
         found.append(equality(types, field, value))
-    return query._replace(conditions=tuple(found), where=where)
+    if where is not query.where:
+        query = query._replace(where=where)
+    return query.with_conditions(tuple(found))
 
 
 def check_constants(types: FieldTypes[R], condition: Condition) -> None:
@@ -91,6 +93,17 @@ def functions_of(where: object) -> tuple[Callable[[Any], object], ...]:
 
 def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
     """Return the condition of a keyword of `select`."""
+    if (subject := types.accepted.get((field, type(value)))) is not None:
+        return OneOf(subject, (value,))
+    condition = _checked_equality(types, field, value)
+    # For such a class and field, the result of each check is independent of the value.
+    kind = types.of(field)
+    if type(value) in SIMPLE & kind.exact and kind.choices is None and not kind.may_object:
+        types.accepted[field, type(value)] = kind.subject
+    return condition
+
+
+def _checked_equality(types: FieldTypes[R], field: str, value: object) -> Condition:
     if field in _METHODS and types.records.part(field) is None:
         raise types.records.error(
             f"has no field {field!r}. Options are methods: call {_METHODS[field]}(...) on the query"

@@ -509,6 +509,8 @@ class FieldTypes(Generic[R]):
         """The fields that are indexed by their elements."""
         self.plain: set[str] = set()
         """Those fields that `of` has seen whose keys hold the whole value, in a single class."""
+        self.accepted: dict[tuple[str, type], Subject] = {}
+        """The fields and classes for which `equality` has found that no value needs a conversion or a check."""
         whole = [one for one in indexes if one.where is None]
         self._in_keys = {*key_fields, *(field for index in whole for field in index.fields)}
         self._types: dict[str, ValueType] = {}

@@ -10,7 +10,7 @@ import functools
 import operator
 import typing
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from types import MethodType
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
@@ -110,10 +110,13 @@ class Formula(Operand):
         """Use the operators of a column instead: this is for the library itself."""
         self._sides = (left, right)
         self._symbol = symbol
-        self.depth: int = 1 + max([side.depth for side in self._sides if isinstance(side, Formula)], default=0)
+        self.depth: int = 1
+        for side in self._sides:
+            if isinstance(side, Formula) and side.depth >= self.depth:
+                self.depth = side.depth + 1
         if self.depth > MAX_DEPTH:
             raise InvalidArgument(f"a formula can be nested at most {MAX_DEPTH} deep: use a property of the class")
-        if any(isinstance(side, Condition) for side in self._sides):
+        if isinstance(left, Condition) or isinstance(right, Condition):
             raise WrongType(f"{symbol} takes fields and values, not a condition")
         refuse_method(left)
         refuse_method(right)
@@ -122,9 +125,9 @@ class Formula(Operand):
         left, right = self._sides
         return _OPERATORS[self._symbol](value_of(left, read), value_of(right, read))
 
-    def _subjects(self) -> Iterator[Subject]:
-        for side in self._sides:
-            yield from subjects_of(side)
+    def _subjects(self) -> Iterable[Subject]:
+        left, right = self._sides
+        return (*subjects_of(left), *subjects_of(right))
 
     def __repr__(self) -> str:
         left, right = map(_spelled, self._sides)
@@ -212,16 +215,19 @@ class Assignments(Generic[R]):
 
     def __init__(self, records: Records[R], changes: Mapping[str, object]) -> None:
         self._records = records
-        self.given = records.reusable(changes)
+        self.given: dict[str, Any] = {}
         """The values that are the same for all rows."""
         self.formulas: dict[str, Operand] = {}
         for name, value in changes.items():
             if isinstance(value, Operand):
                 check_subjects(records, subjects_of(value), "a value from")
                 self.formulas[name] = value
-                del self.given[name]
-        for value in self.given.values():
-            refuse_method(value)
+            else:
+                self.given[name] = value
+        if self.given:
+            self.given = records.reusable(self.given)
+            for value in self.given.values():
+                refuse_method(value)
         if self.formulas:
             records.refuse_unknown(self.formulas)
 
@@ -233,15 +239,19 @@ class Assignments(Generic[R]):
     def computed_for(self, record: R) -> dict[str, object]:
         """Return the values of the formulas. They all see the row as it was before the update. Raises RowError."""
         read = functools.partial(self._records.get, record)
-        return {name: self._computed(name, formula, read) for name, formula in self.formulas.items()}
+        computed = {}
+        for name, formula in self.formulas.items():
+            try:
+                computed[name] = value_of(formula, read)
+            except (TypeError, ArithmeticError) as error:
+                raise self._refusal(name, read, error) from error
+        return computed
 
-    def _computed(self, name: str, formula: Operand, read: Read) -> object:
-        try:
-            return value_of(formula, read)
-        except (TypeError, ArithmeticError) as error:
-            fields = dict.fromkeys(subject.field for subject in subjects_of(formula))
-            row = " and ".join(f"{field}={shown(read(field))}" for field in fields)
-            raise self._records.error(f"cannot be {shown(formula)} in a row with {row}: {error}", name) from error
+    def _refusal(self, name: str, read: Read, error: Exception) -> RowError:
+        formula = self.formulas[name]
+        fields = dict.fromkeys(subject.field for subject in subjects_of(formula))
+        row = " and ".join(f"{field}={shown(read(field))}" for field in fields)
+        return self._records.error(f"cannot be {shown(formula)} in a row with {row}: {error}", name)
 
 
 def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -> None:

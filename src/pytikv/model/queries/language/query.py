@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pytikv.model.queries.language.conditions import Condition, separated
 from pytikv.model.records.terms import Term
@@ -72,10 +72,10 @@ class Query(NamedTuple):
     @property
     def breaks_ties(self) -> bool:
         """Whether rows that are equal in `order` must come in the order of their keys, whichever index is used."""
-        if self.takes_any_rows or self.follows_path:
+        if not (self.order or self.reverse or self.offset) and self.limit is None:
             return False
         # Whoever names an index has chosen its order.
-        return bool(self.order) or ((self.is_sliced or self.reverse) and self.named is None)
+        return not (self.takes_any_rows or self.follows_path) and (self.named is None or bool(self.order))
 
     @property
     def needs_order(self) -> bool:
@@ -95,6 +95,10 @@ class Query(NamedTuple):
         if self.where is not None or (index is not None and index.where is not None):
             return True
         return not all(condition.constant() for condition in self.conditions)
+
+    def with_conditions(self, conditions: tuple[Condition, ...]) -> Query:
+        """Return the query with other conditions. Each query needs this, and `_replace` takes three times as long."""
+        return tuple.__new__(Query, (conditions, *self[1:]))
 
     def at_most(self, rows: int) -> Query:
         """Return the query with a limit of `rows`, unless its own is lower."""
@@ -119,6 +123,9 @@ class Query(NamedTuple):
         if not self.is_distinct:
             return self
         return self._replace(order=(), offset=0, limit=None, max_distinct=None, takes_any_rows=True)
+
+
+ALL_ROWS: Final = Query()
 
 
 def spelled_part(part: Part) -> str:

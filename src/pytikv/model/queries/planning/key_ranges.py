@@ -92,15 +92,16 @@ class PlanBuilder(Generic[R]):
         layout, index = self._layout, path.index
         name = None if index is None else index.name
         served = list(map(searches.__getitem__, path.searched))
-        ranges, points = self._one_range(path, served) if path.has_one_value else self._ranges(request, path, served)
         is_reversed, ties = query.reverse != path.is_backward, path.ties
+        ranges, points = self._one_range(path, served) if path.has_one_value else self._ranges(request, path, served)
+        has_several = len(ranges) > 1
         if query.reverse and ties is not None:
             ties = ties._replace(reverse=not ties.reverse)
         plan = QueryPlan(
             layout,
             path,
             index,
-            layout.groups_of(name, sorted(ranges, reverse=is_reversed), points),
+            layout.groups_of(name, sorted(ranges, reverse=is_reversed) if has_several else ranges, points),
             self._filters(query, name, served),
             is_reversed,
             self.facts[name],
@@ -118,12 +119,13 @@ class PlanBuilder(Generic[R]):
             plan.has_repeats = at >= len(served) or served[at].kind != "value"
         if path.merged and ranges:
             self._merge(path, plan, ranges)
-        plan.may_coalesce = len(ranges) > 1 and not is_reversed and self._may_coalesce(path)
+        if has_several and not is_reversed:
+            plan.may_coalesce = self._may_coalesce(path)
         if path.needs_sort:
             plan.sort, plan.max_sorted = query.order, query.max_sorted
         elif plan.filters and query.breaks_ties:
             plan.ties = ties_across_classes(plan) or plan.ties
-        if len(ranges) <= MAX_RANGES:
+        if points and len(ranges) <= MAX_RANGES:
             plan.point_shards = layout.schema.shards or 1
         return plan
 
@@ -140,9 +142,10 @@ class PlanBuilder(Generic[R]):
 
     def _one_range(self, path: AccessPath, served: Sequence[Search]) -> tuple[_Ranges, frozenset[bytes]]:
         """Like `_ranges`, for searches of single values, which no limit concerns."""
-        values = tuple(itertools.chain(*map(_values_of, served)))
-        one = self._layout.encoding.equals(path.index, values)
-        ranges = {one: values}
+        values: tuple[object, ...] = ()
+        for search in served:
+            values += (search.values[0],)
+        ranges = {self._layout.encoding.equals(path.index, values): values}
         return ranges, self._points(path, ranges) if path.finds_single_keys else _NO_POINTS
 
     def _points(self, path: AccessPath, ranges: _Ranges) -> frozenset[bytes]:

@@ -83,7 +83,7 @@ class Optimizer(Generic[R]):
         if query.named is not None:
             return self._with_named_index(query)
         try:
-            plan = self._planner.plan(query, left_out)
+            plan = self._planner.without_fallback(query, left_out)
         except RowError:
             plan = self._planner.whole_table(query)
             if self._tree(query, plan.sort is not None, False, left_out) is None:
@@ -104,7 +104,7 @@ class Optimizer(Generic[R]):
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
             # A subquery may be asked about single rows instead, and the others are not the query as it was written.
             is_as_written = not (may_be_asked or query.has_results or left_out)
-            if plan.index.condition is not None and not plan.path.served and is_as_written and not query.scan:
+            if not plan.path.served and plan.index.condition is not None and is_as_written and not query.scan:
                 self._planner.warn_of_scan(query, plan.index.name, functools.partial(self._can_search, query))
         return plan
 

@@ -75,6 +75,12 @@ class Planner(Generic[R]):
             return self._with_pending(query, functools.partial(self._best, left_out))
         return self._best(left_out, query, False)
 
+    def without_fallback(self, query: Query, left_out: frozenset[str]) -> QueryPlan:
+        """Like `plan`, for a caller that sets `QueryPlan.fallback` itself."""
+        if subqueries_in(query):
+            return self.plan(query, left_out)
+        return self._with_fewest_ranges(self._request(query, False, left_out))
+
     def whole_table(self, query: Query) -> QueryPlan:
         """Return the plan that checks every row of the table, and sorts if the query needs an order."""
         path = AccessPath(None, self._layout.schema.key, 0, False, needs_sort=query.needs_order)
@@ -198,7 +204,7 @@ class Planner(Generic[R]):
 
     def _within_limit(self, request: Request) -> QueryPlan:
         try:
-            return self._plan(request, self._shape(request))
+            return self._plan(request)
         except TooManyRanges as error:
             # An index must not make a query fail that works without it, so the field becomes a filter.
             try:
@@ -266,7 +272,8 @@ class Planner(Generic[R]):
         optional -= types.by_element
         return frozenset(field for field in optional if field not in searches or searches[field].finds_none())
 
-    def _plan(self, request: Request, shape: Shape) -> QueryPlan:
+    def _plan(self, request: Request) -> QueryPlan:
+        shape = self._shape(request)
         compiled = self._compiled.get(shape) or self._compile(shape)
         # An error is not kept, because each caller must get one of its own.
         path = compiled.fixed or PathChoice(self._layout, self._records, shape).best()

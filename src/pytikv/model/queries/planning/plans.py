@@ -179,7 +179,7 @@ class QueryPlan:
     def has_many_terms(self) -> bool:
         """Tell whether the filters have so many comparisons that preparing the values of a row pays off."""
         if self._terms is None:
-            self._terms = sum(1 for one in self.filters for _ in one.subjects())
+            self._terms = len([subject for one in self.filters for subject in one.subjects()])
         return self._terms > _MANY_TERMS
 
     def describe(self, *, is_pending: bool = False) -> str:

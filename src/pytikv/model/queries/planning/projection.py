@@ -33,16 +33,19 @@ def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entrie
     """Return what a query must read. `trusts_entries` is false if the reader may see entries that no row has."""
     if query.fields is None:
         return RECORDS
-    index, declared = plan.index, rows.records.fields.keys()
+    index = plan.index
     wants_nothing = not query.fields and plan.sort is None and not may_drop_rows(rows, plan, query)
     if index is None and wants_nothing:
         return Projection((), keys_only=True)
 
     # A validator may change any field, and a function or a property may read any.
-    filtered = plan.filtered_fields() if plan.filters else []
-    filtered += [part.field for part in plan.sort or ()]
-    fields = (*query.fields, *filtered)
-    if query.where is not None or not declared >= set(filtered) or not _are_exact(rows, plan, fields):
+    fields = query.fields
+    if plan.filters or plan.sort:
+        filtered = [*plan.filtered_fields(), *[part.field for part in plan.sort or ()]]
+        if not rows.records.fields.keys() >= set(filtered):
+            return RECORDS
+        fields = (*fields, *filtered)
+    if query.where is not None or not _are_exact(rows, plan, fields):
         return RECORDS
     if index is None:
         return Projection(_unique(fields))

@@ -9,12 +9,13 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
+import operator
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv.client.txn.for_tables.access import Reader, ReadsAhead, can_read_ahead, is_serializable, reads_newest
 from pytikv.model.errors import RowError, SchemaError
-from pytikv.model.queries.language.query import Query
+from pytikv.model.queries.language.query import ALL_ROWS, Query
 from pytikv.model.queries.language.subqueries import Results, Row, Use
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, QueryPlan, Tree, UnionOf
 from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, plan_near, position_of, rank_of
@@ -48,7 +49,7 @@ R = TypeVar("R")
 Finish = Callable[[Reads, Sequence[Any]], Awaitable[Sequence[Any]]]
 """Turns some rows into as many results. It may read more, and then sees what their query has seen."""
 
-_ALL_ROWS: Final = Query()
+_rows_read: Final = operator.attrgetter("rows_read")
 
 
 class RowPages(Generic[R]):
@@ -69,7 +70,7 @@ class RowPages(Generic[R]):
         txn: Reader,
         rows: Rows[R],
         plan: QueryPlan,
-        query: Query = _ALL_ROWS,
+        query: Query = ALL_ROWS,
         *,
         after: bytes | None = None,
         reads_all: bool = False,
@@ -108,7 +109,7 @@ class RowPages(Generic[R]):
     @property
     def rows_read(self) -> int:
         """The number of stored rows or index entries that were looked at."""
-        return sum([run.rows_read for run in self.runs])
+        return sum(map(_rows_read, self.runs))
 
     @property
     def last_key(self) -> bytes | None:
@@ -158,24 +159,24 @@ class RowPages(Generic[R]):
         self._reads_all = True
         pairs: list[Found] = []
         rows: list[object] = []
-        last = END
+        last, at = END, 0
         while self._left and (page := await self._next_rows()).rows:
             if len(rows) < count:
-                last = page.between(0, count - len(rows))
+                last, at = page, count - len(rows) - 1
             pairs += page.pairs
             rows += page.rows
 
-        position = self._position_after(last) if len(rows) > count else None
+        position = self._position_of(last, at) if len(rows) > count else None
         del pairs[count:], rows[count:]
         self.rows_returned = len(rows)
         return pairs, rows, position
 
-    def _position_after(self, page: RowBatch) -> bytes | None:
-        """Return the position that the last row of a page has in the fixed plan."""
+    def _position_of(self, page: RowBatch, at: int) -> bytes | None:
+        """Return the position that a row of a page has in the fixed plan."""
         plan, tree = self.plan, self._tree
         if tree is None or tree.order is None:
-            return page.pairs[-1][0][(page.plan or plan).head_size :] if page.ranks is None else page.ranks[-1]
-        (rank,) = ranks_of(page.between(-1, None), tree.order)
+            return page.pairs[at][0][(page.plan or plan).head_size :] if page.ranks is None else page.ranks[at]
+        (rank,) = ranks_of(page.between(at, at + 1), tree.order)
         return position_of(plan, {**tree.constants, **mark_of_rank(plan.layout, tree.order, rank)}, tree.order)
 
     async def count(self) -> int:
@@ -232,7 +233,8 @@ class RowPages(Generic[R]):
         while (page := await step.next_page()).rows:
             if self._errors.by_key:
                 page = self._without_errors(page)
-            page = self._within_slice(page)
+            if self._to_skip or self._left is not None:
+                page = self._within_slice(page)
             if page.rows:
                 break
         if not page.rows and self._takes_any_rows():

@@ -227,7 +227,8 @@ class IndexScan(Generic[R]):
         page.plan, page.usage = self.plan, self.usage
         if self._filter is not None:
             page = await self._filter.matching(page)
-        page.rows = in_form(self._rows.records, page.rows, self.projection.fields, self._query.fields)
+        if self._query.fields is not None:
+            page.rows = in_form(self._rows.records, page.rows, self.projection.fields, self._query.fields)
         return page
 
     def without_rows(self, pairs: Sequence[Found]) -> Sequence[Found]:
@@ -371,7 +372,7 @@ class Filter:
         self._asking: Sequence[Condition] = ()
         if plan.asks_subqueries:
             self._filters, self._asking = _before_and_after_asking(plan.filters, self._filters)
-        self._semi_join = SemiJoin(reads, query)
+            self._semi_join = SemiJoin(reads, query)
         self._plan = plan
         self._read = reader_of_fields(records, fields)
         self._errors = errors

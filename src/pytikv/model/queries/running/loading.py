@@ -14,7 +14,7 @@ import functools
 import itertools
 import operator
 import types
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
 from pytikv._support.dates import datetime
@@ -135,11 +135,11 @@ class Loader(Generic[R]):
 
     # --- by the key ---------------------------------------------------------------------------------------------------
 
-    async def _fetched(self, encoded_keys: Sequence[bytes]) -> Sequence[Any]:
+    def _fetched(self, encoded_keys: Sequence[bytes]) -> Awaitable[Sequence[Any]]:
         """Return the records or the needed fields of rows, from one read. None for missing rows."""
         if self._projection.fields is None:
-            return await self._rows.load(self._txn, encoded_keys, self._read)
-        return await self._rows.load_fields(self._txn, self._read, encoded_keys, self._projection.fields)
+            return self._rows.load(self._txn, encoded_keys, self._read)
+        return self._rows.load_fields(self._txn, self._read, encoded_keys, self._projection.fields)
 
     async def _fields(self, pairs: Sequence[Found], fields: Sequence[str]) -> RowBatch:
         """Decode some fields, and read only the groups that have them."""

@@ -261,7 +261,9 @@ class OneRange(OpenRange):
 
     async def next_page(self, most: int | None) -> Sequence[Found]:
         if self.can_fetch and not self.held:
-            await _fetch(self._reads, [self])
+            await self._reads.run([self.fetch])
+            if self._reads.meter is not None:
+                self._reads.meter.spend(self.fetched_bytes())
         return self.take(most)
 
 
