@@ -120,3 +120,14 @@ def test_large_values_are_kept_as_digests(db, monkeypatch):
     txn.put(b"out", b"")
     with pytest.raises(ReadConflict, match="key b'k4'"):
         txn.commit()
+
+
+def test_a_transaction_that_only_writes_creates_nothing_for_its_reads(db, monkeypatch):
+    created, real = [], read_log.Reads
+    monkeypatch.setattr(read_log, "Reads", lambda *arguments: created.append(1) or real(*arguments))
+    with db.begin(isolation="serializable") as txn:
+        txn.put(b"key", b"value")
+    assert not created
+    with db.begin(isolation="serializable") as txn:
+        txn.put(b"copy", txn.get(b"key"))
+    assert len(created) == 1
