@@ -77,14 +77,15 @@ class Witness:
             if activity := _current.get():
                 activity.transactions.append(txn)
 
-        async def following(job: BackfillJob, schema: Any, function: Any, *arguments: Any) -> Any:
+        async def following(job: BackfillJob, schema: Any, step: Any, *arguments: Any) -> Any:
+            function = step.function
             # A repeated conversion changes no row; see `Repository.add_repetitions`.
             if function.name_in_truth is None:
-                return await backfill(job, schema, function, *arguments)
+                return await backfill(job, schema, step, *arguments)
             if function.name_in_truth not in self._backfills:
                 raise Disagreement(f"the backfill {function.name_in_truth} runs, although it is not due")
             with self.following(self._backfills[function.name_in_truth]):
-                return await backfill(job, schema, function, *arguments)
+                return await backfill(job, schema, step, *arguments)
 
         with (
             mock.patch.object(AsyncTransaction, "__init__", noting),
