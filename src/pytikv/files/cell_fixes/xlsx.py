@@ -106,7 +106,7 @@ def _of_number(text: str, style: str, codes: Mapping[int, CodeFormat]) -> object
     try:
         return of_number(float(text), codes.get(int(style or 0)))
     except ValueError:
-        return None  # some programs write texts without a type, and calamine reads them as texts
+        return None  # some tools write strings without a type, and calamine reads these correctly
 
 
 @functools.lru_cache(1024)

@@ -91,7 +91,7 @@ def _with_sign(text: str) -> str:
 
 
 def marks_of(text: str) -> set[DecimalMark]:
-    """Return the possible decimal marks of a number. The set is empty for other texts."""
+    """Return the possible decimal marks of a number. The set is empty if the string is not a number."""
     text = _GROUP_SPACE.sub("", _with_sign(text))
     found: set[DecimalMark] = set()
     if not text.strip("+-.,"):

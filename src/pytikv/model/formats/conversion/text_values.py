@@ -216,7 +216,7 @@ def chosen(text: str, choices: Sequence[object]) -> object:
 
 
 def message_reader(cls: Any, field: Field, form: ValueFormat) -> Reader:
-    """Return a function that converts a text to the value of a protobuf field."""
+    """Return a function that converts a string cell to the value of a protobuf field."""
     described = cls.DESCRIPTOR.fields_by_name[field.name]
     # `classes` is None for repeated fields and nested messages, which are read as JSON.
     if field.classes is None:

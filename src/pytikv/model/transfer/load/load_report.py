@@ -33,10 +33,10 @@ class LoadReport:
         skipped: Number of rows that an earlier run had written.
         acknowledged: Number of rows, from the start of the source, that need not be read again.
         errors: The refused rows, in order.
-        error: The error that stopped the load. An error of the store is NOT_APPLIED only if no row was written.
+        error: The error that stopped the load. A database error is NOT_APPLIED only if no row was written.
         done_bytes: Number of bytes read from the file.
         size_bytes: Size of the file, or None if unknown.
-        notes: Remarks on how the source was read, such as fields that have no column. Each is logged as a warning,
+        notes: Warnings on how the source was read, such as fields that have no column. Each is logged as a warning,
             without the cells that it quotes.
         duplicates: Number of rows whose key an earlier row of the source had, without the skipped rows.
     """
