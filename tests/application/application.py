@@ -37,7 +37,7 @@ from tests.application.workload.tables import (
     has_pauses,
     has_plain_tables,
     has_releases,
-    is_managed,
+    with_migrations,
 )
 from tests.application.workload.writes import first_rows
 
@@ -93,7 +93,7 @@ class Application:
         self._record_class = draw_class(draw)
         self._common_fields = _draw_common_fields(draw)
         self._builds = builds(draw)
-        self._is_managed = is_managed(draw)
+        self._with_migrations = with_migrations(draw)
         self._work_left = focus.pieces_of_work
         self.releases = Releases()
         self.log: list[str] = []
@@ -108,7 +108,7 @@ class Application:
     def __str__(self) -> str:
         if self.releases:
             return "\n".join([f"limits: {self.limits}", str(self.repository), *self.log])
-        return f"managed: {self._is_managed}, limits: {self.limits}\n{self._declarations(with_new_indexes=True)}"
+        return f"managed: {self._with_migrations}, limits: {self.limits}\n{self._declarations(with_new_indexes=True)}"
 
     def _declarations(self, *, with_new_indexes: bool) -> str:
         tables = [declaration(table, with_new_indexes=with_new_indexes) for table in self.schema.tables.values()]
@@ -148,7 +148,7 @@ class Application:
         self.witness.latest_ts = await client.db.current_timestamp()
         if self.releases:
             client = self.client(client.name, client.db, client.rt, self.releases.whole_view(0))
-        has_first_file = self._is_managed and not self.releases.first_migrated
+        has_first_file = self._with_migrations and not self.releases.first_migrated
         is_adopted = has_first_file and client.draw.has("adoption", 0.25)
         if has_first_file and not is_adopted:
             await self._first_migration().apply(client.db)

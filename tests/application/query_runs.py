@@ -30,7 +30,7 @@ from tests.application.truth.schema import CHECKS, INDEX_CONDITIONS
 from tests.application.workload.close_values import CloseDraw
 from tests.application.workload.focus import Focus
 from tests.application.workload.query_tables import draw_query_schema, field_declarations
-from tests.application.workload.tables import declaration, is_managed
+from tests.application.workload.tables import declaration, with_migrations
 
 _FOCUS = Focus(
     shares={"UNSET": 0.15, "few codes": 0.3, "text keys": 0.13, "field behind the order": 0.25, "releases": 0},
@@ -118,7 +118,7 @@ class _Run:
         self._seed = seed
         self._tables = list(draw_query_schema(draw).tables.values())
         self._record_class = draw_class(draw)
-        self._is_managed = is_managed(draw) and draw.chance(0.6)
+        self._with_migrations = with_migrations(draw) and draw.chance(0.6)
 
     def play(self, world: World) -> BaseException | None:
         if not self.draw.has("slow paths", 0.75):
@@ -133,7 +133,7 @@ class _Run:
         rt.blocking_max_s = 0
         async with await AsyncTransactionClient._open(rt, "embedded://:memory:", {}) as db:
             session = self.session = Session(self.draw, self._program(with_new_indexes=False), db, rt)
-            if self._is_managed:
+            if self._with_migrations:
                 await self._migrate(session.program, db)
             await session.fill()
             if any(index.is_new for table in self._tables for index in table.indexes):
@@ -161,7 +161,7 @@ class _Run:
         yield from (declaration(table, with_new_indexes=with_new_indexes) for table in self._tables)
 
     def describe(self, error: BaseException) -> Iterator[str]:
-        yield f"seed {self._seed}, managed: {self._is_managed}, limits: {self.draw.limits}"
+        yield f"seed {self._seed}, managed: {self._with_migrations}, limits: {self.draw.limits}"
         yield from self._declarations(with_new_indexes=True)
         yield from self.session.last_piece() if self.session else ()
         if isinstance(error, Disagreement):

@@ -22,13 +22,13 @@ from tests.support.seed_order import starting_at
 
 
 def write_stays_encoded_for_the_last_schema(monkeypatch):
-    take_over, follow_duty, guessed = Writer.take_over, changes.follow_duty, set()
+    take_over, follow_write_plan, guessed = Writer.take_over, changes.follow_write_plan, set()
 
     def keep_rows(writer, write):
         if not (write.records and write.rows):
             take_over(writer, write)
             return
-        follow_duty(write)
+        follow_write_plan(write)
         rows = write.rows
         take_over(writer, write)
         write.rows = rows
@@ -37,7 +37,7 @@ def write_stays_encoded_for_the_last_schema(monkeypatch):
     monkeypatch.setattr(Writer, "take_over", keep_rows)
     # This step would give the rows the entries of the present schema.
     for module in (changes, writes):
-        monkeypatch.setattr(module, "follow_duty", lambda write: write in guessed or follow_duty(write))
+        monkeypatch.setattr(module, "follow_write_plan", lambda write: write in guessed or follow_write_plan(write))
 
 
 def view_of_an_old_timestamp_gets_a_new_lease(monkeypatch):

@@ -22,7 +22,7 @@ from pytikv.backup.plan.tables import PartIndex
 from pytikv.backup.spans import Span, joined
 from pytikv.client.txn.admin.followers import Note
 from pytikv.errors import WrongType
-from pytikv.model.upkeep.footprint import Place
+from pytikv.model.upkeep.footprint import TableLocation
 from tests.backup.plan_samples import ALL, END, LOG, MANIFEST, MARKER, MIDDLE, ORIGIN, START
 
 PLAN = MANIFEST.plan
@@ -118,7 +118,7 @@ def test_only_the_moments_that_are_affected_get_a_warning(to, ended, half):
 
 @pytest.mark.parametrize("is_text", [False, True])
 def test_latest_continues_only_the_restore_of_the_same_table_and_backup(is_text):
-    head = Place("user", b"a/", is_text).head
+    head = TableLocation("user", b"a/", is_text).head
     begun = Unfinished("restore", "", [Span("txn", head, head + b"x")], f"id@{MIDDLE}", MIDDLE, tables=["user"])
 
     def chosen(marker, prefix=b"a/"):

@@ -22,7 +22,7 @@ from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, choose_moment, moment_in, plan_restore, select
 from pytikv.backup.spans import Span, joined, pieces
-from pytikv.model.upkeep.footprint import Place, footprint
+from pytikv.model.upkeep.footprint import TableLocation, footprint
 from tests.backup.plan_samples import ALL, END, LOG, MANIFEST, MARKER, MIDDLE, ORIGIN, PARTS, START, USER
 from tests.support.paths import ROOT
 
@@ -175,7 +175,7 @@ def check_plan(case, plan):
         assert not case.continues, case
         assert set(plan.tasks) <= set(plan.checks), case
     if case.table and case.marker != "foreign":
-        head = Place(case.name, b"", is_text=False).head
+        head = TableLocation(case.name, b"", is_text=False).head
         assert all(span.start.startswith(head) for span in [*doomed, *entry.marker.spans]), case
     if not case.continues:
         assert [key for key in keys if any(span.contains(key) for span in entry.marker.spans)] in ([], deleted), case

@@ -13,11 +13,11 @@ from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.table_search import all_tables, essentials, lost_sequences, point, refuse_cut_tables
 from pytikv.backup.spans import Span, meet
 from pytikv.model import Sequence, Table
-from pytikv.model.upkeep.footprint import ROWS, Place, footprint, sequence_key
+from pytikv.model.upkeep.footprint import ROWS, TableLocation, footprint, sequence_key
 
 ALL = Span("txn", b"", b"")
 PLAIN, INDEXED = b'{"indexes": {}}', b'{"indexes": {"age": "ready"}}'
-USER, TEXT = Place("user", b"", is_text=False), Place("user", b"", is_text=True)
+USER, TEXT = TableLocation("user", b"", is_text=False), TableLocation("user", b"", is_text=True)
 
 
 def row(place, key=b"1"):
@@ -40,8 +40,12 @@ def scan_of(pairs, *damaged):
 
 
 def test_a_search_finds_each_table_once_also_without_its_catalog_row():
-    old, nested = Place("old", b"", is_text=False), Place("user", b"z/", is_text=False)
-    seeming = {Place("none", b"", is_text=False).catalog_key: b"", b"catalog_none": b"no catalog", b"none_1": b""}
+    old, nested = TableLocation("old", b"", is_text=False), TableLocation("user", b"z/", is_text=False)
+    seeming = {
+        TableLocation("none", b"", is_text=False).catalog_key: b"",
+        b"catalog_none": b"no catalog",
+        b"none_1": b"",
+    }
     scan = scan_of(stored(USER, TEXT, nested) | stored(old, catalog=None) | seeming)
     assert [table.place for table in all_tables(scan)] == [old, USER, TEXT, nested]
     assert [table.place for table in all_tables(scan, Span("txn", b"x", b""))] == [nested]
@@ -141,7 +145,7 @@ class Bill:
     id: int | None = None
 
 
-BILLS = [Place(name, b"firm/", is_text=False) for name in "abc"]
+BILLS = [TableLocation(name, b"firm/", is_text=False) for name in "abc"]
 FIRM = Span("txn", b"firm/", b"firm0")
 SEQUENCE = sequence_key("bills", b"")
 

@@ -11,7 +11,7 @@ from pytikv.keys import Subspace, pack
 from pytikv.model import Table
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep.discovery import stored_tables
-from pytikv.model.upkeep.footprint import ROWS, Place
+from pytikv.model.upkeep.footprint import ROWS, TableLocation
 
 APP = Subspace(("drive",))
 
@@ -79,7 +79,7 @@ def test_binary_values_that_begin_like_rows_are_no_tables(db, start):
 
 @pytest.mark.parametrize("row", [b'\x01\x00{"id":1}', b"\x02\x00\x81\xa2id\x01", b"\x03\x80\x01\x08\x01"])
 def test_a_table_without_a_catalog_row_is_found_and_reflected_beside_other_keys(db, row):
-    place = Place("old", b"", is_text=False)
+    place = TableLocation("old", b"", is_text=False)
     db.run(lambda txn: txn.batch_put({place.head + ROWS + pack((1,)): row, pack(("old", 1)): b"no group"}))
     assert found_in(db) == [("old", b"")]
     assert Table.reflect(db, "old").name == "old"

@@ -138,7 +138,7 @@ KINDS = {
     "bound": bound,
     "recursive": recursive,
 }
-Case = collections.namedtuple("Case", "label table record operation is_managed")
+Case = collections.namedtuple("Case", "label table record operation with_migrations")
 
 
 def cases():
@@ -146,16 +146,16 @@ def cases():
     chosen = [(kind, codec, "get", False) for kind in KINDS for codec in ("json", "msgpack")]
     chosen += [(kind, "json", "get", True) for kind in ("dataclass", "nested", "typed_dict", "tagged")]
     chosen += itertools.product(("dataclass", "nested"), ["json"], ("select", "update", "load"), (False, True))
-    for number, (kind, codec, operation, is_managed) in enumerate(chosen):
+    for number, (kind, codec, operation, with_migrations) in enumerate(chosen):
         record = KINDS[kind](sys.intern(f"{next(WORDS)}_{number}"))
-        label = f"{kind} {codec} {operation}" + " managed" * is_managed
-        yield Case(label, Table(f"t{number}", type(record), key="id", codec=codec), record, operation, is_managed)
+        label = f"{kind} {codec} {operation}" + " managed" * with_migrations
+        yield Case(label, Table(f"t{number}", type(record), key="id", codec=codec), record, operation, with_migrations)
 
 
 def write(db, folder):
     chosen = list(cases())
     migrations = Migrations(folder / "migrations")
-    migrations.make([case.table for case in chosen if case.is_managed], "initial")
+    migrations.make([case.table for case in chosen if case.with_migrations], "initial")
     migrations.apply(db)
     for case in chosen:
         if case.operation == "load":

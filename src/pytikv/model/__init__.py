@@ -31,7 +31,7 @@ from pytikv.model.queries.language.query import QueryWarning
 from pytikv.model.queries.language.rules import columns
 from pytikv.model.queries.writing.returning import Returning
 from pytikv.model.references.declaration import Ref
-from pytikv.model.schema.catalog.duties import IndexStatus
+from pytikv.model.schema.catalog.write_plans import IndexStatus
 from pytikv.model.select import Select
 from pytikv.model.storage.table_schema import Index
 from pytikv.model.storage.walk import Progress

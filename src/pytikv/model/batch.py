@@ -148,6 +148,6 @@ def _marks(txn: AsyncReader, rows: Rows[Any], encoded_keys: Sequence[bytes]) -> 
     # A pessimistic transaction checks a parent at a later timestamp.
     if not isinstance(txn, AsyncTransaction) or txn.is_pessimistic:
         return []
-    if not rows.catalog.duty_of(rows.bindings.leases(txn).latest).children:
+    if not rows.catalog.write_plan_of(rows.bindings.leases(txn).latest).children:
         return []
     return [mark_key(rows.schema.place, row_key) for row_key in rows.layout.row_keys(encoded_keys)]

@@ -15,12 +15,12 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import snapshot_at
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.sql_rules import sql_rules
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.ignored_rules import IgnoredRules
 from pytikv.model.schema.catalog.leases import Leases, View
 from pytikv.model.schema.catalog.rules import Rules
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.stored_description import decode
 from pytikv.observe.redaction import free_of_values
 
@@ -77,14 +77,14 @@ class _UnstoredRules(Rules):
         return reason
 
     async def fits(self, backend: TxnBackend, view: View) -> bool:
-        return not self._catalog.duty_of(view).moved and not await self._misread(backend, view)
+        return not self._catalog.write_plan_of(view).moved and not await self._misread(backend, view)
 
     async def refuse_misfit(self, backend: TxnBackend, view: View) -> None:
         if await self.fits(backend, view):
             return
         if await is_empty(snapshot_at(backend, None), self._declaration.layout.everything()):
             return
-        self._catalog.refuse_moved(self._catalog.duty_of(view).moved)
+        self._catalog.refuse_moved(self._catalog.write_plan_of(view).moved)
         table, reason = self._declaration.schema.name, await self._misread(backend, view)
         raise free_of_values(SchemaError(f"table {table!r} cannot be read with this class: {reason}"))
 

@@ -59,7 +59,7 @@ from pytikv.model.rows.bindings import AutomaticSchemas
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.ids import IdSequence
 from pytikv.model.rows.new_rows import Encoder
-from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.description import Description
 from pytikv.model.schema.definition.stored_description import fields_digest
 from pytikv.model.select import Select
@@ -79,7 +79,7 @@ from pytikv.model.storage.dispatch import (
     writing,
     writing_many,
 )
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.registry import register
 from pytikv.model.storage.stored_rows import StoredRows
 from pytikv.model.storage.table_schema import DeclaredTable, FieldSpec, Index, KeySpec, refuse_tuple, table_schema
@@ -517,7 +517,7 @@ def _first_use(relations: Relations, arguments: dict[str, Any]) -> AutomaticSche
     return FirstUse(relations, arguments)
 
 
-async def _indexed_rows(txn: AsyncReader, place: Place) -> Rows[Any]:
+async def _indexed_rows(txn: AsyncReader, place: TableLocation) -> Rows[Any]:
     from pytikv.model.binding.binding import indexed_rows
 
     return await indexed_rows(txn, place)

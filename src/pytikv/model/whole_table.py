@@ -17,8 +17,8 @@ from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import InvalidArgument
 from pytikv.jobs.arguments import check_name
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.schema.catalog.duties import IndexStatus
 from pytikv.model.schema.catalog.transitions import refuse_owned
+from pytikv.model.schema.catalog.write_plans import IndexStatus
 from pytikv.model.storage.dispatch import Work, on_whole_table
 from pytikv.model.storage.walk import BATCH, OnProgress, Pace, Progress
 

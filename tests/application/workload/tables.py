@@ -30,14 +30,14 @@ def with_condition(draw: Draw, index: Index) -> Index:
     return dataclasses.replace(index, where=where)
 
 
-def is_managed(draw: Draw) -> bool:
+def with_migrations(draw: Draw) -> bool:
     """Tell whether a migration creates the tables of a seed."""
     return draw.has("migrations", 0.5)
 
 
 def has_releases(draw: Draw) -> bool:
     """Tell whether further migrations change them."""
-    return is_managed(draw) and draw.has("releases", 0.4)
+    return with_migrations(draw) and draw.has("releases", 0.4)
 
 
 def has_faults(draw: Draw) -> bool:
@@ -148,7 +148,7 @@ def _indexes(draw: Draw) -> Iterator[Index]:
     if _has_nested_index(draw):
         wanted.append(('meta["floor"]', *draw.some(["size"], 0, 1)))
     for number, fields in enumerate(dict.fromkeys(wanted)):
-        is_new = draw.has("new indexes", 0.4) and draw.chance(0.4) and not is_managed(draw)
+        is_new = draw.has("new indexes", 0.4) and draw.chance(0.4) and not with_migrations(draw)
         parts = draw.directed(fields)
         yield Index(f"i{number}", parts, False, _covering(draw, fields), is_new, _only_open_rows(draw, 0.1))
     # A union over these two has an order, like that of the messages that somebody has sent or received.

@@ -10,10 +10,10 @@ from pytikv.client.txn.for_tables.access import backend_of
 from pytikv.model import Table
 from pytikv.model.binding.binding import rows_of
 from pytikv.model.migrations.runner.catalog_rows import link_of
-from pytikv.model.schema.catalog.duties import first_rows
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.stored_schema import read_schema, write_schema
+from pytikv.model.schema.catalog.write_plans import first_rows
 from pytikv.model.schema.definition.declared import schema_of
 from pytikv.model.storage.dispatch import in_client
 from tests.support.table_parts import inner_table

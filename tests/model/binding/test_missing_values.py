@@ -10,7 +10,7 @@ import pydantic
 import pytest
 
 from pytikv.model import Migrations, Table
-from pytikv.model.binding.codec import ManagedCodec
+from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.schema.definition.declared import schema_of
 from pytikv.model.schema.definition.fit import fit
 from tests.model.binding.stores import dataclass, model, users, validating_model
@@ -67,7 +67,7 @@ def test_records_that_differ_only_in_types_get_the_right_tags(db, tmp_path):
 def test_a_table_that_began_with_tags_or_exact_defaults_needs_no_translation(field):
     table = users(model, pays=field)
     schema = schema_of(table)
-    assert not ManagedCodec(record_access_of(table), schema, fit(schema, schema)).is_translated
+    assert not BoundCodec(record_access_of(table), schema, fit(schema, schema)).is_translated
 
 
 @pytest.mark.parametrize("kind", [dataclass, model, validating_model])

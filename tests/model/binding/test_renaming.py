@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pytikv.model.binding.codec import ManagedCodec
+from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.migrations import AddField, DropField, RenameField
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.schema.definition.declared import schema_of
@@ -41,7 +41,7 @@ def codec_of(kind, shape, steps, codec):
     Line = kind("Line", note=str, n=(int, 0), tags=dict[str, int])
     table = users(kind, options, lines=around(Line))
     record = table.cls(id=1, lines=SHAPES[shape][1](Line(note='"note":', tags={"note": 1})))
-    return ManagedCodec(record_access_of(table), schema, fit(schema_of(table), schema)), record
+    return BoundCodec(record_access_of(table), schema, fit(schema_of(table), schema)), record
 
 
 @pytest.mark.long(after=2)
@@ -85,7 +85,7 @@ def renamed_codec(kind, outer="c", outer_type=str, default=()):
     old = users(dataclass, lines=list[dataclass("Line", a=str | None)], **{outer: outer_type})
     schema = RenameField("user", "lines.a", "b").apply(schema_of(old))
     table = users(kind, lines=list[Line], **{outer: outer_type})
-    return ManagedCodec(record_access_of(table), schema, fit(schema_of(table), schema)), table.cls, Line
+    return BoundCodec(record_access_of(table), schema, fit(schema_of(table), schema)), table.cls, Line
 
 
 @pytest.mark.long

@@ -244,11 +244,11 @@ def test_a_class_cannot_declare_a_field_whose_drop_has_begun(db):
 def test_a_write_under_the_schema_from_before_a_migration_is_aborted(db):
     table = managed(db, users(n=int))
     catalog = rows_of(schema_of(table)).catalog
-    in_client(db, lambda client: client.run(catalog.duty))
+    in_client(db, lambda client: client.run(catalog.write_plan))
     change(db, table, AddField("user", "plan", str, missing="free"))
 
     async def begin_to_write(txn):
         with pytest.raises(TransactionAborted, match="the schema of table 'user' changed"):
-            await catalog.duty(txn)
+            await catalog.write_plan(txn)
 
     in_client(db, lambda client: client.run(begin_to_write))

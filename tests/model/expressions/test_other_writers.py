@@ -120,8 +120,8 @@ def test_entries_of_an_unknown_form_are_neither_read_nor_maintained(db, edit):
     users = filled(db)
     row = CatalogRow.decode(db.snapshot().get(catalog_key_of(users)))
     edit(row.forms)
-    duty = catalog_of(users).declaration.duty(row)
-    assert (list(duty.usable), list(duty.blocked)) == ([], ["login"])
+    write_plan = catalog_of(users).declaration.write_plan(row)
+    assert (list(write_plan.usable), list(write_plan.blocked)) == ([], ["login"])
 
 
 EARLIER_PROGRAM = """

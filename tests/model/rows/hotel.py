@@ -39,7 +39,7 @@ class Hotel(NamedTuple):
     bookings: Table
 
 
-async def open_hotel(db, rt, *, is_managed=False, rows=10):
+async def open_hotel(db, rt, *, with_migrations=False, rows=10):
     """Return the tables. Each has the keys from 1 to `rows`, and booking n is that of guest n in room n."""
     prefix = b"hotel"
     guests = Table("guest", Guest, key="id", unique=["email"], prefix=prefix)
@@ -47,7 +47,7 @@ async def open_hotel(db, rt, *, is_managed=False, rows=10):
     refs = {"guest": Ref(guests), "room": Ref(rooms)}
     bookings = Table("booking", Booking, key="id", unique=["code"], index=["guest", "room"], refs=refs, prefix=prefix)
     await db.split([prefix + encode((name,)) for name in ("guest", "room")])
-    if is_managed:
+    if with_migrations:
         await create(db, guests, rooms, bookings)
     ids = range(1, rows + 1)
     await guests.insert_many(db, [Guest(id, f"g{id}") for id in ids])

@@ -62,7 +62,7 @@ def decided(table, store, kind, given, changes=None, ts=NOW_TS, has_new_id=False
     rows, steps = inner_table(table), writer_of(table).way.steps
     write = rows.writer.request(kind, options=Write.Options(changes or {}))
     # Without a catalog, no index counts as built.
-    write.duty = write.duty._replace(unchecked=frozenset())
+    write.write_plan = write.write_plan._replace(unchecked=frozenset())
     write.start_ts, write.now_ts, write.seen = ts, NOW_TS, dict(store)
     if kind in (PUT, INSERT):
         write.rows = [write.encoded(record, has_new_id) for record in given]

@@ -127,12 +127,12 @@ def outcome(place, name, job):
 def test_a_job_ends_alike_with_and_without_plain_updates(new_place, monkeypatch, name, job):
     verdicts, are_possible = [], PlainUpdates.are_possible
 
-    def noting(self, duty):
-        verdicts.append(are_possible(self, duty))
+    def noting(self, write_plan):
+        verdicts.append(are_possible(self, write_plan))
         return verdicts[-1]
 
     monkeypatch.setattr(PlainUpdates, "are_possible", noting)
     quick = outcome(new_place(), name, job)
     assert any(verdicts)
-    monkeypatch.setattr(PlainUpdates, "are_possible", lambda self, duty: False)
+    monkeypatch.setattr(PlainUpdates, "are_possible", lambda self, write_plan: False)
     assert quick == outcome(new_place(), name, job)

@@ -213,11 +213,11 @@ HOTEL_TRIPS = {
 
 
 @pytest.mark.long(after=1)
-@pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
+@pytest.mark.parametrize("with_migrations", [True, False], ids=["with migrations", "without"])
 @pytest.mark.parametrize("pause_s", [PAUSE_S, 0], ids=["after a pause", "busy"])
-def test_the_trips_of_related_tables(is_managed, pause_s):
+def test_the_trips_of_related_tables(with_migrations, pause_s):
     async def work(db, rt):
-        calls = hotel_calls(db, await open_hotel(db, rt, is_managed=is_managed))
+        calls = hotel_calls(db, await open_hotel(db, rt, with_migrations=with_migrations))
         # The first calls compare the declarations with the catalog.
         for call in calls.values():
             await call(1)
@@ -263,8 +263,8 @@ LATER_CALLS = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("isolation", ["serializable", "SI"])
-@pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
-def test_an_optimistic_transaction_fetches_no_row_twice(is_managed, isolation):
+@pytest.mark.parametrize("with_migrations", [True, False], ids=["with migrations", "without"])
+def test_an_optimistic_transaction_fetches_no_row_twice(with_migrations, isolation):
     async def trips_after(db, rt, hotel, read, later, row):
         txn = await db.begin(isolation=isolation)
         await multi_get(txn, {hotel.guests: [row.guest], hotel.rooms: [row.room]})
@@ -279,7 +279,7 @@ def test_an_optimistic_transaction_fetches_no_row_twice(is_managed, isolation):
         return trips
 
     async def work(db, rt):
-        hotel = await open_hotel(db, rt, is_managed=is_managed, rows=40)
+        hotel = await open_hotel(db, rt, with_migrations=with_migrations, rows=40)
         stored, absent = await hotel.bookings.get(db, 40), Booking(99, 1, 1)
         # A range does not name the keys that it lacks.
         cases = [(read, stored) for read in READS] + [(read, absent) for read in READS.keys() - {"range", "index"}]

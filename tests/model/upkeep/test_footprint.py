@@ -7,11 +7,11 @@ from pytikv.errors import InvalidArgument
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.upkeep import sizes
-from pytikv.model.upkeep.footprint import Place, footprint, later_sequence, renamed, sequence_name
+from pytikv.model.upkeep.footprint import TableLocation, footprint, later_sequence, renamed, sequence_name
 from tests.support.table_parts import key_ranges_of
 from tests.support.user_releases import NAME, filled, release
 
-TUPLES, TEXTS = Place("user", b"", is_text=False), Place("user", b"", is_text=True)
+TUPLES, TEXTS = TableLocation("user", b"", is_text=False), TableLocation("user", b"", is_text=True)
 CATALOG = CatalogRow({"name": "ready"}, {"build age": b"key"}).encode()
 
 

@@ -30,13 +30,13 @@ def small_rows(shop, orders_of):
     return rows
 
 
-async def both_forms(shop, db, rows, *, is_managed=False):
+async def both_forms(shop, db, rows, *, with_migrations=False):
     """Return the plain shop and the one that reads ahead, each with tables of its own."""
     forms = {b"plain/": shop.on_pytikv.TRANSACTIONS, b"ahead/": shop.reading_ahead.form(db)}
     shops = []
     for prefix, form in forms.items():
         tables = shop.on_pytikv.Tables(prefix)
-        if is_managed:
+        if with_migrations:
             await create(db, *tables.by_kind.values())
         shops.append(shop.on_pytikv.PytikvShop(db, tables, form))
         await shops[-1].load(rows)
@@ -106,8 +106,8 @@ def test_reading_ahead_saves_round_trips(shop) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_managed", [True, False], ids=["with migrations", "without"])
-def test_a_pause_costs_new_order_no_trip(shop, is_managed) -> None:
+@pytest.mark.parametrize("with_migrations", [True, False], ids=["with migrations", "without"])
+def test_a_pause_costs_new_order_no_trip(shop, with_migrations) -> None:
     rows, call = small_rows(shop, lambda district: range(11, 12)), each_call(shop.calls)["new-order"]
 
     async def trips(rt, one):
@@ -117,6 +117,6 @@ def test_a_pause_costs_new_order_no_trip(shop, is_managed) -> None:
         return [await trips_of(rt, run(one, call), after_s) for after_s in (0, PAUSE_S)]
 
     async def work(db, rt):
-        return [await trips(rt, one) for one in await both_forms(shop, db, rows, is_managed=is_managed)]
+        return [await trips(rt, one) for one in await both_forms(shop, db, rows, with_migrations=with_migrations)]
 
     assert simulate(work) == [[13, 13], [7, 7]]

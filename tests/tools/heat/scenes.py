@@ -8,7 +8,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from pytikv.codec import memcomparable
 from pytikv.codec.tuples import encode
-from pytikv.model.upkeep.footprint import Place
+from pytikv.model.upkeep.footprint import TableLocation
 from pytikv.tools.heat import recording
 from pytikv.tools.heat.atlas import END, Atlas, table_parts
 from pytikv.tools.heat.history import Repeats
@@ -23,7 +23,7 @@ def border(*parts):
 
 
 def table(name, *indexes, shards=0, keyspace=""):
-    parts = table_parts(Place(name, b"", False), indexes, shards, has_groups=False)
+    parts = table_parts(TableLocation(name, b"", False), indexes, shards, has_groups=False)
     encoded = memcomparable.encode
     return [part._replace(start=encoded(part.start), end=encoded(part.end), keyspace=keyspace) for part in parts]
 

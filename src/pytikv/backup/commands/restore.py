@@ -38,7 +38,7 @@ from pytikv.backup.store.tables import raise_sequences, write_catalogs
 from pytikv.backup.store.writer import FOR_DAMAGE, Writer
 from pytikv.backup.waves import reiterable, waves
 from pytikv.client.base import ConnectTarget
-from pytikv.model.upkeep.footprint import Footprint, Place
+from pytikv.model.upkeep.footprint import Footprint, TableLocation
 
 _FOR_CUT_TABLE: Final = (
     "restore it with --table {name}, or add --allow-partial and then run `pytikv table check --tables MODULE --repair`"
@@ -307,7 +307,7 @@ def _skipped_writes(plan: RestorePlan, source: Source) -> list[Task]:
     return sorted(skipped, key=lambda task: task.span)
 
 
-def _lost_tables(plan: RestorePlan, source: Source) -> list[Place]:
+def _lost_tables(plan: RestorePlan, source: Source) -> list[TableLocation]:
     """Return the tables that have keys in the skipped parts."""
     if plan.moves:
         return places_in(plan.moves, [task.source for task in source.skipped])

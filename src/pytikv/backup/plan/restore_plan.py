@@ -21,7 +21,7 @@ from pytikv.backup.plan.tables import Move, PartIndex, Route, Task, extras_of, p
 from pytikv.backup.spans import Span
 from pytikv.backup.waves import reiterable
 from pytikv.client.arguments import prefix_end
-from pytikv.model.upkeep.footprint import Footprint, Place
+from pytikv.model.upkeep.footprint import Footprint, TableLocation
 from pytikv.types import KeyRange, Timestamp
 
 T = TypeVar("T")
@@ -286,7 +286,7 @@ def _is_in_range(marker: Unfinished, request: RestoreRequest) -> bool:
     """Return whether a marker may have keys that the request writes. Tables of one name differ in their prefixes."""
     prefix, wanted = request.scope.prefix, [request.scope.keys]
     if request.names and prefix is not None:
-        places = [Place(name, prefix, is_text) for name in request.names.values() for is_text in (False, True)]
+        places = [TableLocation(name, prefix, is_text) for name in request.names.values() for is_text in (False, True)]
         wanted = [KeyRange(place.head, prefix_end(place.head)) for place in places]
     return any(span.within(*keys) for span in marker.spans for keys in wanted)
 

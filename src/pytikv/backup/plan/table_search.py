@@ -15,7 +15,7 @@ from pytikv.model.upkeep.footprint import (
     ROWS,
     TEXT_CATALOGS,
     Footprint,
-    Place,
+    TableLocation,
     Walk,
     footprint,
     is_catalog,
@@ -45,7 +45,7 @@ def essentials(table: Footprint) -> list[Span]:
     return [*spans_of(table.data), point(table.place.catalog_key)]
 
 
-def label(place: Place) -> str:
+def label(place: TableLocation) -> str:
     """Name a table in a message."""
     return f"{place.name!r}" + (f" with the prefix {format_key(place.prefix)}" if place.prefix else "")
 
@@ -54,7 +54,7 @@ def _get(scan: Scan, key: bytes) -> bytes | None:
     return dict(scan(point(key))).get(key)
 
 
-def table_at(scan: Scan, place: Place) -> Footprint | None:
+def table_at(scan: Scan, place: TableLocation) -> Footprint | None:
     """Return the table at a place, if there is its catalog row or, without text keys, one of its rows."""
     catalog = _get(scan, place.catalog_key)
     if is_catalog(catalog):
@@ -147,7 +147,7 @@ def _may_have_pairs(scan: Scan, span: Span) -> bool:
         return True
 
 
-def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> list[Place]:
+def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> list[TableLocation]:
     """Return the tables that have keys in `spans`, as far as `catalogs` and the keys outside show."""
     tables = _tables_around(scan, spans, catalogs)
     return sorted({one.place for one in tables if meet(essentials(one), spans)})
@@ -156,7 +156,7 @@ def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> l
 # --- sequences --------------------------------------------------------------------------------------------------------
 
 _EVERYTHING: Final = (Span("txn", b"", b""),)
-_UNPREFIXED: Final = spans_of(footprint(Place("any", b"", is_text=False), None).sequences)[0]
+_UNPREFIXED: Final = spans_of(footprint(TableLocation("any", b"", is_text=False), None).sequences)[0]
 
 
 def lost_sequences(
@@ -169,7 +169,7 @@ def lost_sequences(
     """
     if not _UNPREFIXED.without(taken):
         return []
-    users: dict[str, list[Place]] = {}
+    users: dict[str, list[TableLocation]] = {}
     for place in filter(None, map(place_of_catalog, catalogs)):
         with contextlib.suppress(BackupDamaged):
             if _has(taken, place.catalog_key) and (name := _outside_sequence(scan, place, taken)):
@@ -181,7 +181,7 @@ def _has(spans: Sequence[Span], key: bytes) -> bool:
     return any(map(point(key).overlaps, spans))
 
 
-def _outside_sequence(scan: Scan, place: Place, taken: Sequence[Span]) -> str | None:
+def _outside_sequence(scan: Scan, place: TableLocation, taken: Sequence[Span]) -> str | None:
     """Return the name of a table's sequence, unless `taken` has it. The description does not tell its prefix."""
     name = sequence_name(place, _get(scan, place.description_key), _get(scan, place.schema_key))
     if name is None or _has(taken, sequence_key(name, b"")):
@@ -192,7 +192,7 @@ def _outside_sequence(scan: Scan, place: Place, taken: Sequence[Span]) -> str | 
     return name
 
 
-def _warnings(scan: Scan, users: dict[str, list[Place]], held: Sequence[Span]) -> Iterator[str]:
+def _warnings(scan: Scan, users: dict[str, list[TableLocation]], held: Sequence[Span]) -> Iterator[str]:
     for name, places in users.items():
         key = sequence_key(name, b"")
         with contextlib.suppress(BackupDamaged):

@@ -13,7 +13,7 @@ from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.table_search import Scan, all_tables, essentials, label, point, spans_of, table_at
 from pytikv.backup.spans import Span, joined, meet
 from pytikv.errors import InvalidArgument
-from pytikv.model.upkeep.footprint import Footprint, Place, footprint, place_of_catalog, renamed
+from pytikv.model.upkeep.footprint import Footprint, TableLocation, footprint, place_of_catalog, renamed
 
 _NAMES_SHOWN: Final = 20
 
@@ -37,12 +37,12 @@ class Move(NamedTuple):
         # The spans identify a run. Without jobs, they are those of a restore that pytikv 0.4 has begun.
         if self.saved.has_jobs:
             routes.append(Route(_jobs_of(old), old.jobs_head, new.jobs_head))
-        if self.saved.is_managed:
+        if self.saved.has_stored_schema:
             routes.append(Route(Span("txn", old.schema_key, old.schema_key + b"\xff"), old.schema_key, new.schema_key))
         return routes
 
 
-def _jobs_of(place: Place) -> Span:
+def _jobs_of(place: TableLocation) -> Span:
     return Span("txn", place.jobs_head, place.jobs_head + b"\xff")
 
 
@@ -72,12 +72,12 @@ def find_table(scan: Scan, catalogs: Iterable[bytes], name: str, prefix: bytes |
 
 def _at_prefix(scan: Scan, name: str, prefix: bytes) -> Footprint | None:
     try:
-        table = table_at(scan, Place(name, prefix, is_text=False))
+        table = table_at(scan, TableLocation(name, prefix, is_text=False))
     except BackupDamaged:
         # The table may have text keys, and no key in the damaged part.
-        if (table := table_at(scan, Place(name, prefix, is_text=True))) is None:
+        if (table := table_at(scan, TableLocation(name, prefix, is_text=True))) is None:
             raise
-    return table or table_at(scan, Place(name, prefix, is_text=True))
+    return table or table_at(scan, TableLocation(name, prefix, is_text=True))
 
 
 def plan_moves(tables: Iterable[Footprint], names: Mapping[str, str], saved: Sequence[Span]) -> list[Move]:
@@ -115,7 +115,7 @@ def extras_of(moves: Sequence[Move]) -> list[Route]:
     return [Route(span) for span in (*sequences_of(moves), *catalogs)]
 
 
-def places_in(moves: Iterable[Move], spans: Sequence[Span]) -> list[Place]:
+def places_in(moves: Iterable[Move], spans: Sequence[Span]) -> list[TableLocation]:
     """Return the new places of the tables that have keys in some spans of the backup."""
     return [restored.place for saved, restored in moves if meet(essentials(saved), spans)]
 
@@ -128,7 +128,7 @@ def table_clears(moves: Sequence[Move], target: TargetFacts, *, replace: bool) -
         data = spans_of([*move.restored.data, *live.data])
         # A table that was emptied still has its notes.
         notes = spans_of(live.notes)
-        if live.is_managed and not live.place.is_text:
+        if live.has_stored_schema and not live.place.is_text:
             notes.insert(0, point(live.place.lockout_key))
         for span in [*data, *notes] if replace else notes:
             found += span.without(found)
@@ -137,7 +137,7 @@ def table_clears(moves: Sequence[Move], target: TargetFacts, *, replace: bool) -
     return joined(found)
 
 
-def _refuse_shared_indexes(place: Place, data: Sequence[Span], target: TargetFacts) -> None:
+def _refuse_shared_indexes(place: TableLocation, data: Sequence[Span], target: TargetFacts) -> None:
     """Text keys of entries do not name their table, so two programs may have given their indexes the same keys."""
     for other in target.text_tables:
         is_neighbour = other.place != place and other.place.prefix == place.prefix

@@ -25,7 +25,7 @@ from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.client.txn.for_tables.range_deletes import delete_first
 from pytikv.errors import format_key
-from pytikv.model.upkeep.footprint import Footprint, Place, footprint, is_catalog
+from pytikv.model.upkeep.footprint import Footprint, TableLocation, footprint, is_catalog
 
 _CONFIRMED_AT_ONCE: Final = 16
 """So many receipts are confirmed together. A spot check asks about the first of each such group."""
@@ -58,7 +58,7 @@ def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footpri
     )
 
 
-def _as_stored(store: Store, place: Place) -> Footprint:
+def _as_stored(store: Store, place: TableLocation) -> Footprint:
     catalog = patiently(partial(store.view("txn").get, place.catalog_key))
     return footprint(place, catalog if is_catalog(catalog) else None)
 

@@ -24,7 +24,7 @@ from pytikv.model.schema.catalog.restored_links import (
     removed_links,
     torn_pairs,
 )
-from pytikv.model.upkeep.footprint import Footprint, Place, footprint
+from pytikv.model.upkeep.footprint import Footprint, TableLocation, footprint
 
 _EVERYTHING: Final = Span("txn", b"", b"")
 
@@ -47,7 +47,7 @@ class References:
         self._pairs: set[Pair] = set()
         self._replaced: list[Footprint] = []
         """The tables that the run overwrites."""
-        self._is_damaged: Callable[[Place], bool] = lambda place: False
+        self._is_damaged: Callable[[TableLocation], bool] = lambda place: False
 
     def before(self, saved: Iterable[Footprint] = ()) -> None:
         """Call this before the first change. Without `moves`, `saved` has the source's tables in the spans."""
@@ -61,7 +61,7 @@ class References:
         self._replaced = present
         self._change(before_restore, self._spans)
 
-    def lose(self, places: Collection[Place], *, is_any: bool) -> None:
+    def lose(self, places: Collection[TableLocation], *, is_any: bool) -> None:
         """Note that some tables, or any, lack keys because the backup is damaged."""
         self._is_damaged = lambda place: is_any or place in places
         if not self._moves and (places or is_any):
@@ -90,7 +90,7 @@ class References:
     def _note(self, tables: Iterable[Footprint]) -> None:
         self._pairs |= torn_pairs([(table.place, table.catalog) for table in tables], self._is_whole)
 
-    def _is_whole(self, place: Place) -> bool:
+    def _is_whole(self, place: TableLocation) -> bool:
         if self._is_damaged(place):
             return False
         if self._moves:

@@ -38,7 +38,7 @@ from pytikv.model.schema.definition.schema import Reference, StoredSchema
 from pytikv.model.schema.definition.stored_form import decode, digest_of, encode
 from pytikv.model.schema.definition.types import Type, arms_within
 from pytikv.model.storage.layout import given_key
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.stored_rows import StoredRow
 
 R = TypeVar("R")
@@ -95,7 +95,7 @@ def _bound_again(declared: Rows[R], schema: StoredSchema) -> Rows[R]:
     return declared.bindings.to(digest_of(schema), schema)
 
 
-def _with_references(rows: BoundRows[R], children: Mapping[Place, Relations]) -> BoundRows[R]:
+def _with_references(rows: BoundRows[R], children: Mapping[TableLocation, Relations]) -> BoundRows[R]:
     rows.catalog.declaration.children_by_name = functools.partial(children_of, rows.schema.place)
     rows.writer.add(References(rows.catalog, children, indexed_rows))
     return rows
@@ -161,11 +161,11 @@ def shared_rows(schema: StoredSchema) -> Rows[Any]:
 
 
 @functools.lru_cache(256)
-def _rows_at(place: Place, encoded: bytes) -> Rows[Any]:
+def _rows_at(place: TableLocation, encoded: bytes) -> Rows[Any]:
     return rows_of(decode(encoded, place))
 
 
-async def indexed_rows(txn: Reader, place: Place) -> Rows[Any]:
+async def indexed_rows(txn: Reader, place: TableLocation) -> Rows[Any]:
     """Return the rows of a managed table with only its indexed fields, for a cascade, a sweep or a truncation.
 
     They serve one transaction. If a migration takes one of these fields meanwhile, they raise TransactionAborted.
@@ -182,7 +182,7 @@ async def indexed_rows(txn: Reader, place: Place) -> Rows[Any]:
     return await bindings.on(txn)
 
 
-def _overtaken(place: Place) -> TransactionAborted:
+def _overtaken(place: TableLocation) -> TransactionAborted:
     return TransactionAborted(
         f"table {place.name!r} was migrated, dropped or restored while the transaction ran: retry it"
     )
@@ -229,7 +229,7 @@ class EndingReferences(Participant):
         declared = {ref for view in views for ref in self._references_of(view)}
         # A program without the table has no rule of its own.
         ending = {(ref.fields, ref.on_delete) for ref in stored.announced.ending_refs if views and ref not in declared}
-        return [link for link in write.duty.links if (link.fields, link.on_delete) in ending]
+        return [link for link in write.write_plan.links if (link.fields, link.on_delete) in ending]
 
     def _references_of(self, table: AnyTable) -> tuple[Reference, ...]:
         if table not in self._declared:

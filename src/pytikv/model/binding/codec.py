@@ -226,7 +226,7 @@ class TranslatedBody(Body[R]):
         return list(map(self.join, parts.values()))
 
 
-class ManagedCodec(RowCodec[R]):
+class BoundCodec(RowCodec[R]):
     """The codec of one class under one schema."""
 
     def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pytikv.model.binding.codec import ManagedCodec
+from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.binding.message_constraints import MessageTypes
 from pytikv.model.binding.messages import MessageCodec
 from pytikv.model.binding.structs import hint_of, struct_of
@@ -69,7 +69,7 @@ class Constraints:
             self._codec = MessageCodec(records, schema)
             self._types = MessageTypes(schema.name, self._fields, self._codec)
         else:
-            self._codec = codec = ManagedCodec(records, schema, fit(declared, schema))
+            self._codec = codec = BoundCodec(records, schema, fit(declared, schema))
             self._types = _MemberTypes(schema, self._fields, codec, advice)
         # Only the records know that a protobuf field is unset.
         get = records.get if schema.codec == "protobuf" else getattr
@@ -93,7 +93,7 @@ class Constraints:
 class _MemberTypes:
     """The types of some fields of rows in JSON or MessagePack."""
 
-    def __init__(self, schema: StoredSchema, fields: Sequence[Field], codec: ManagedCodec[Any], advice: str) -> None:
+    def __init__(self, schema: StoredSchema, fields: Sequence[Field], codec: BoundCodec[Any], advice: str) -> None:
         self._table = schema.name
         self._advice = advice
         self._fields = fields

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, TypeVar
 
-from pytikv.model.binding.codec import ManagedCodec, groups_in_use, has_stored_values
+from pytikv.model.binding.codec import BoundCodec, groups_in_use, has_stored_values
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.binding.messages import MessageCodec
 from pytikv.model.binding.structs import struct_of
@@ -32,9 +32,9 @@ def indexed_fields(schema: StoredSchema) -> set[str]:
     return {field for index in schema.indexes.values() for field in index.read_fields}
 
 
-def codec_of(records: Records[R], schema: StoredSchema, view: Fit) -> ManagedCodec[R] | MessageCodec[R]:
+def codec_of(records: Records[R], schema: StoredSchema, view: Fit) -> BoundCodec[R] | MessageCodec[R]:
     """Return the codec of a class under a schema."""
-    return MessageCodec(records, schema) if schema.codec == "protobuf" else ManagedCodec(records, schema, view)
+    return MessageCodec(records, schema) if schema.codec == "protobuf" else BoundCodec(records, schema, view)
 
 
 def layout_of(
@@ -69,10 +69,10 @@ def encoder_of(
         return IndirectEncoder(records, codec, schema, view)
     own = {name: declared for declared, name in view.names.items()}
     layout = layout_of(records, codec, schema, view, {name: one.renamed(own) for name, one in schema.indexes.items()})
-    return Encoder(records, codec, layout, _ManagedRows(layout, records, codec, schema, view))
+    return Encoder(records, codec, layout, _BoundStoredRows(layout, records, codec, schema, view))
 
 
-class _ManagedRows(StoredRows[R]):
+class _BoundStoredRows(StoredRows[R]):
     """Stored rows whose missing values are fixed."""
 
     def __init__(
@@ -92,7 +92,7 @@ class IndirectEncoder(Encoder[R]):
 
     def __init__(self, records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit) -> None:
         layout = layout_of(records, codec, schema, view, {})
-        super().__init__(records, codec, layout, _ManagedRows(layout, records, codec, schema, view))
+        super().__init__(records, codec, layout, _BoundStoredRows(layout, records, codec, schema, view))
         self.is_direct = False
         self._stored_schema = schema
         self._names = view.names
@@ -102,7 +102,7 @@ class IndirectEncoder(Encoder[R]):
         its_view = fit(declared, main)
         its_codec = codec_of(struct, main, its_view)
         self.entry_layout = layout_of(struct, its_codec, main, its_view, schema.indexes)
-        self.entry_rows = _ManagedRows(self.entry_layout, struct, its_codec, main, its_view)
+        self.entry_rows = _BoundStoredRows(self.entry_layout, struct, its_codec, main, its_view)
 
     def with_entries(self, row: NewRow[R], layout: Layout) -> NewRow[R]:
         """Give a row the entries of its main value. This changes the row, so that its caller sees them too."""

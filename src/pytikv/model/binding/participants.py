@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pytikv._support.dates import datetime
-from pytikv.model.binding.codec import ManagedCodec
+from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.binding.translation import Members
 from pytikv.model.errors import CheckViolation, RowError
@@ -18,7 +18,7 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.rows.stamps import Updated, time_of_write
-from pytikv.model.schema.catalog.duties import Duty
+from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.schema.definition.fields import Field
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -31,7 +31,7 @@ def _with_values(new: NewRow[Any], values: Iterable[tuple[bytes, bytes]]) -> New
     return new
 
 
-def _stored_members(codec: ManagedCodec[Any], values: Iterable[bytes | None]) -> Members | None:
+def _stored_members(codec: BoundCodec[Any], values: Iterable[bytes | None]) -> Members | None:
     """Return the members of an old row, or None if it is damaged. A put can replace such a row."""
     try:
         return codec.translated.members(map(codec.opened, filter(None, values)))
@@ -46,7 +46,7 @@ class OmittedFields(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def __init__(self, codec: ManagedCodec[Any], omits_fields: bool) -> None:
+    def __init__(self, codec: BoundCodec[Any], omits_fields: bool) -> None:
         self._codec = codec
         self._omits_fields = omits_fields
 
@@ -131,7 +131,7 @@ class OmittedStamps(Participant):
 
     sees_records = False
 
-    def __init__(self, codec: ManagedCodec[Any], revision: Field | None, updated: Field | None) -> None:
+    def __init__(self, codec: BoundCodec[Any], revision: Field | None, updated: Field | None) -> None:
         self._codec = codec
         self._revision = revision
         self._updated = updated
@@ -186,8 +186,8 @@ class ZonedExpiry(Participant):
         self._field = field
         self._index = index
 
-    def takes_part(self, duty: Duty) -> bool:
-        return self._index not in duty.live
+    def takes_part(self, write_plan: WritePlan) -> bool:
+        return self._index not in write_plan.live
 
     def decide(self, write: Write[Any]) -> None:
         for _, new in write.written() if write.source != UPKEEP else ():

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from pytikv.model.binding.codec import ManagedCodec
+from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.binding.rows import BoundRows
 from pytikv.model.records.dropped_keys import may_have_extras
 from pytikv.model.rows.by_key import Rows
@@ -32,8 +32,8 @@ def recoder_of(declared: Rows[Any], rows: BoundRows[Any], fit: Fit) -> Recoder |
 
 def _translation_of(rows: BoundRows[Any]) -> Callable[[bytes], bytes] | None:
     """Return the function that gives a body its stored names, or None if the class writes these itself."""
-    codec = rows.managed_codec
-    if isinstance(codec, ManagedCodec) and codec.translated.translates_writes:
+    codec = rows.bound_codec
+    if isinstance(codec, BoundCodec) and codec.translated.translates_writes:
         return codec.translated.written
     return None
 
@@ -49,7 +49,7 @@ class _Renaming(Recoder):
 
     def __init__(self, declared: Rows[Any], rows: BoundRows[Any], fit: Fit) -> None:
         self.source = declared.writer.encoder
-        self._codec = rows.managed_codec
+        self._codec = rows.bound_codec
         self._written = _translation_of(rows)
         head_of = declared.schema.place.index_head
         self._moved = {

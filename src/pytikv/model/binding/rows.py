@@ -12,7 +12,7 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.binding import codec
-from pytikv.model.binding.codec import ManagedCodec
+from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.binding.encoders import codec_of, encoder_of, layout_of
 from pytikv.model.binding.messages import MessageCodec, message_hooks, wider_fields
@@ -37,7 +37,6 @@ from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.rows.stamps import Updated
 from pytikv.model.schema.catalog import groups
-from pytikv.model.schema.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.schema.catalog.followed import Followed
 from pytikv.model.schema.catalog.index_forms import IndexForm
 from pytikv.model.schema.catalog.leases import Leases, View, share
@@ -46,6 +45,7 @@ from pytikv.model.schema.catalog.row import READY, CatalogRow
 from pytikv.model.schema.catalog.rules import Rules
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.transitions import SchemaChanged, Transitions
+from pytikv.model.schema.catalog.write_plans import Declaration, IndexStatus, WritePlan
 from pytikv.model.schema.definition.fields import Field
 from pytikv.model.schema.definition.fit import Fit, in_names_of
 from pytikv.model.schema.definition.schema import StoredSchema
@@ -90,7 +90,7 @@ class BoundRows(Rows[R]):
         self.stored_schema = schema
         self.schema_in_store = schema
         """Differs from `stored_schema` if that is provisional: it has additions that no write has stored yet."""
-        self.managed_codec = codec = codec_of(records, schema, fit)
+        self.bound_codec = codec = codec_of(records, schema, fit)
         encoder = encoder_of(records, codec, schema, fit, has_unbuilt_index=has_unbuilt_index)
         encoder.declared_indexes = {name: own for own, name in fit.indexes.items()}
         layout = encoder.layout
@@ -107,7 +107,7 @@ class BoundRows(Rows[R]):
         for participant in self._participants(declared, fit, KeptUpdated if keeps_updated else Updated):
             self.writer.add(participant)
         self._validators: ValidatorCheck | None = None
-        if self._has_program_class and records.runs_code and isinstance(codec, ManagedCodec):
+        if self._has_program_class and records.runs_code and isinstance(codec, BoundCodec):
             catalog.record_checks = self._validators = ValidatorCheck(encoder, codec, layout, declared, schema, fit)
 
     def validator_error(self, row: StoredRow, record: R) -> RowError | None:
@@ -136,19 +136,19 @@ class BoundRows(Rows[R]):
 
     def _for_omitted_fields(self, fit: Fit) -> Iterator[Participant]:
         schema, records = self.stored_schema, self.records
-        if isinstance(self.managed_codec, MessageCodec):
-            yield from message_hooks(self.managed_codec, records, schema, fit)
+        if isinstance(self.bound_codec, MessageCodec):
+            yield from message_hooks(self.bound_codec, records, schema, fit)
             return
         omits_fields = codec.omits_fields(records, fit, schema)
         if omits_fields or codec.nested_in(fit):
-            yield OmittedFields(self.managed_codec, omits_fields)
+            yield OmittedFields(self.bound_codec, omits_fields)
         omitted = {field.name: field for field in fit.record.omitted}
         revision, updated = omitted.get(schema.revision or ""), omitted.get(schema.updated or "")
         if revision or updated:
-            yield OmittedStamps(self.managed_codec, revision, updated)
+            yield OmittedStamps(self.bound_codec, revision, updated)
 
     def _unproven_fields(self, fit: Fit) -> list[str]:
-        if isinstance(self.managed_codec, MessageCodec):
+        if isinstance(self.bound_codec, MessageCodec):
             return wider_fields(fit)
         return codec.unproven_fields(self.records, fit)
 
@@ -239,7 +239,7 @@ class BoundDeclaration(Declaration):
             return IndexStatus("unbuilt", "the table had rows before the index was declared, or it was dropped")
         return IndexStatus("unbuilt", "its migration has not built it")
 
-    def duty(self, row: CatalogRow) -> Duty:
+    def write_plan(self, row: CatalogRow) -> WritePlan:
         layout, decoder = self._encoder.entry_layout, self._encoder.entry_rows
         live = {name: index for name, index in layout.schema.indexes.items() if name in row.live()}
         ready = frozenset(name for name in live if row.indexes[name] == READY)
@@ -254,7 +254,7 @@ class BoundDeclaration(Declaration):
         kept = {name: index for name, index in layout.schema.indexes.items() if name in live or name in unchecked}
         if len(kept) < len(layout.schema.indexes):
             layout = type(layout)(dataclasses.replace(layout.schema, indexes=kept), decoder.records, decoder.codec)
-        return Duty(
+        return WritePlan(
             layout=layout,
             live=frozenset(live),
             ready=ready,
@@ -313,38 +313,38 @@ class _BoundRules(Rules):
         if misfit := self._misfit(view.row):
             raise self._declaration.stored_schema.error(misfit)
 
-    def known_duty(self, view: View, duty: Duty) -> Duty | None:
-        if duty.blocked or (view.row.new_fields and self._writes_new_fields(view.row)):
+    def known_write_plan(self, view: View, write_plan: WritePlan) -> WritePlan | None:
+        if write_plan.blocked or (view.row.new_fields and self._writes_new_fields(view.row)):
             return None
-        return duty
+        return write_plan
 
     def _writes_new_fields(self, row: CatalogRow) -> bool:
         return not self._declaration.all_names.isdisjoint(row.new_fields)
 
-    async def prepare_writes(self, backend: TxnBackend, view: View, duty: Duty) -> tuple[View, Duty]:
+    async def prepare_writes(self, backend: TxnBackend, view: View, write_plan: WritePlan) -> tuple[View, WritePlan]:
         """Wait until no program can commit under a schema that lacks a field of this class."""
         own = self._declaration
-        if duty.blocked:
+        if write_plan.blocked:
             view = await Leases.of(backend, own.layout.catalog_key).read(backend)
-            duty = own.duty(view.row)
-        for name in sorted(duty.blocked) if view.row.schema == own.digest else ():
+            write_plan = own.write_plan(view.row)
+        for name in sorted(write_plan.blocked) if view.row.schema == own.digest else ():
             raise own.stored_schema.error(
                 f"an earlier version of pytikv has added the index {name!r}, which its schema lacks, so nothing was "
                 f"written: run table.build_index(db, {name!r}) with a class that declares it, or else drop_index"
             )
         if view.row.schema != own.digest or not self._writes_new_fields(view.row):
-            return view, duty
+            return view, write_plan
         leases = Leases.of(backend, own.layout.catalog_key)
 
         async def end_wait(txn: AsyncTransaction, row: CatalogRow) -> None:
             row.new_fields = []
 
         await leases.outwait(backend, ("new fields", own.digest))
-        # The caller notices a later schema in the duty.
+        # The caller notices a later schema in the write plan.
         with contextlib.suppress(SchemaChanged, Followed):
             await share(backend, (leases, own.digest), lambda: Transitions(own, backend).change(end_wait))
         view = await leases.read(backend)
-        return view, own.duty(view.row)
+        return view, own.write_plan(view.row)
 
     def digest(self) -> str:
         return self._declaration.digest

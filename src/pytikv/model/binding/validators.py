@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.model.binding.codec import ManagedCodec
+from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.errors import RowError
 from pytikv.model.records.terms import Term
 from pytikv.model.rows.new_rows import Encoder
@@ -47,7 +47,7 @@ class ValidatorCheck(RecordChecks):
     def __init__(
         self,
         encoder: Encoder[Any],
-        codec: ManagedCodec[Any],
+        codec: BoundCodec[Any],
         layout: Layout,
         declared: StoredSchema,
         schema: StoredSchema,

@@ -24,7 +24,7 @@ from pytikv.model.migrations.steps.renames import DropName, RenameField
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.schema.definition.evolution import check_parents, check_reads, check_schema, check_unions
 from pytikv.model.schema.definition.schema import StoredSchema
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -32,7 +32,7 @@ FILE_NAME: Final = re.compile(r"[0-9]+(_[\w-]+)?")
 SQUASHED: Final = "_squashed"
 """`squash` names its migration like the last one that it replaces, with this suffix."""
 
-_last_places: Final[dict[tuple[Path, ...], list[list[Place]]]] = {}
+_last_places: Final[dict[tuple[Path, ...], list[list[TableLocation]]]] = {}
 """For the files of a folder that compute them, the tables with which its modules have last run."""
 
 
@@ -175,13 +175,13 @@ def _read_all(paths: Sequence[Path]) -> list[Migration]:
         return found
 
 
-def _present_places(path: Path, source: ModuleSource) -> list[Place]:
+def _present_places(path: Path, source: ModuleSource) -> list[TableLocation]:
     # The copy gets a module of its own, because a running job may yet send the file's functions to its workers.
     copy = source._replace(source=source.source + b"\n")
     return _places(_read(path, copy, again=True))
 
 
-def _places(migration: Migration) -> list[Place]:
+def _places(migration: Migration) -> list[TableLocation]:
     return [step.schema.place for step in migration.steps if isinstance(step, CreateTable)]
 
 

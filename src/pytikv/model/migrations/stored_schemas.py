@@ -8,10 +8,10 @@ from pytikv.client.txn.for_tables.access import Reader
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.stored_schema import read_schema
 from pytikv.model.schema.definition.schema import StoredSchema
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 
-async def automatic_schemas(reader: Reader, places: Iterable[Place]) -> dict[Place, StoredSchema]:
+async def automatic_schemas(reader: Reader, places: Iterable[TableLocation]) -> dict[TableLocation, StoredSchema]:
     """Return the stored schemas of those tables that have one and that no migration owns."""
     found = {}
     for place in dict.fromkeys(places):

@@ -40,13 +40,13 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.rows.participants import Pending
 from pytikv.model.schema.catalog import link_refusals
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.links import CASCADE, RESTRICT, Link
 from pytikv.model.schema.catalog.referrers import Referrer, referrers
 from pytikv.model.schema.catalog.table_catalog import Catalog
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.layout import Layout, given_key
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.stored_rows import Held, StoredRow
 
 # With these limits, the changes of a cascade fit into the default buffer of a watch.
@@ -57,7 +57,7 @@ _PAGE: Final = 1024
 _FIRST_PAGE_TO_REFUSE: Final = 8
 """One live child is enough for a refusal, and a pessimistic transaction locks the rows that it looks at."""
 
-ManagedRows = Callable[[Reader, Place], Awaitable[Rows[Any]]]
+RowsFromSchema = Callable[[Reader, TableLocation], Awaitable[Rows[Any]]]
 """Returns rows of a managed table that need no class."""
 
 
@@ -65,8 +65,8 @@ class ParentTable(NamedTuple):
     """A table whose rows may have children, and the child tables that this program declares."""
 
     catalog: Catalog
-    children: Mapping[Place, Relations]
-    managed_rows: ManagedRows
+    children: Mapping[TableLocation, Relations]
+    rows_from_schema: RowsFromSchema
 
 
 class _Search(NamedTuple):
@@ -123,11 +123,11 @@ class Cascade:
 
     async def _search(self, table: ParentTable, referrer: Referrer, keys: Sequence[tuple[Any, ...]]) -> _Search:
         place = referrer.link.child
-        if referrer.is_managed:
+        if referrer.has_stored_schema:
             await self._restore_wiped_schema(table, place)
-            rows = await table.managed_rows(self._txn, place)
+            rows = await table.rows_from_schema(self._txn, place)
             # The fields may have been renamed since the link was stored.
-            present = referrer.link.among((await rows.catalog.duty(self._txn)).links) or referrer.link
+            present = referrer.link.among((await rows.catalog.write_plan(self._txn)).links) or referrer.link
             link = referrer.link._replace(fields=present.fields)
             link = await self._rules.allowed(self._txn, link, table.children)
             return _Search(table, dataclasses.replace(referrer, link=link), rows, keys)
@@ -137,7 +137,7 @@ class Cascade:
         await self._require_index(child.rows, referrer.index)
         return _Search(table, referrer, child.rows, keys)
 
-    async def _restore_wiped_schema(self, table: ParentTable, place: Place) -> None:
+    async def _restore_wiped_schema(self, table: ParentTable, place: TableLocation) -> None:
         """Store the schema of a child again if a test suite has deleted it with all other keys."""
         is_wiped = Leases.of(backend_of(self._txn), place.catalog_key).latest.value is None
         if is_wiped and (child := table.children.get(place) or declared_at(place)):
@@ -148,7 +148,7 @@ class Cascade:
         if rows.stored.upgrades is not None and index is not None and index in rows.schema.indexes:
             await rows.catalog.require(self._txn, index)
 
-    async def _guard(self, table: Place, rows: Sequence[StoredRow]) -> None:
+    async def _guard(self, table: TableLocation, rows: Sequence[StoredRow]) -> None:
         refuse_unguarded(self._txn, table.name)
         # Under steady inserts, an optimistic attempt would never commit.
         ask_for_locks(self._txn)
@@ -171,10 +171,10 @@ class Cascade:
         if hits and rows.awaits_schema:
             # This is the first write of the child table.
             await rows.bindings.for_writing(self._txn)
-            rows = await search.table.managed_rows(self._txn, search.referrer.link.child)
+            rows = await search.table.rows_from_schema(self._txn, search.referrer.link.child)
         for at in range(0, len(hits), _PAGE):
             await self._change(search, rows, hits[at : at + _PAGE])
-        if hits and search.referrer.is_managed:
+        if hits and search.referrer.has_stored_schema:
             await self._require_same_rule(search.referrer.link, rows)
 
     async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
@@ -182,7 +182,7 @@ class Cascade:
 
         `binding.binding` cannot refuse such a cascade, because it checks only rules that are still stored.
         """
-        present = link.among((await rows.catalog.duty(self._txn)).links)
+        present = link.among((await rows.catalog.write_plan(self._txn)).links)
         if present is None or present.on_delete != link.on_delete:
             raise TransactionAborted(
                 f"the reference of {link.name!r} in table {link.child.name!r} was changed while the transaction ran: "
@@ -393,11 +393,11 @@ async def children_at(pending: Pending, rows: Rows[Any], referrer: Referrer, hit
     The call itself may have changed a row since the search, and in a pessimistic transaction so may others.
     """
     if rows.awaits_schema:
-        layout = rows.catalog.duty_of(await rows.catalog.load(backend_of(pending.txn))).layout
+        layout = rows.catalog.write_plan_of(await rows.catalog.load(backend_of(pending.txn))).layout
     else:
-        layout = (await rows.catalog.duty(pending.txn)).layout
+        layout = (await rows.catalog.write_plan(pending.txn)).layout
     if referrer.index is not None and referrer.index not in layout.schema.indexes:
-        if referrer.is_managed:
+        if referrer.has_stored_schema:
             raise TransactionAborted(
                 f"index {referrer.index!r} of table {rows.schema.name!r} was dropped while the transaction ran: "
                 "retry it"
@@ -448,10 +448,10 @@ class DeclaredRules:
 
     def __init__(self, table: Declaration) -> None:
         self._table = table
-        self._children: dict[Place, Mapping[Place, Relations]] = {}
+        self._children: dict[TableLocation, Mapping[TableLocation, Relations]] = {}
         """The declared children of the tables that were reached. The rows of a nested delete do not know them."""
 
-    async def allowed(self, txn: Reader, link: Link, children: Mapping[Place, Relations]) -> Link:
+    async def allowed(self, txn: Reader, link: Link, children: Mapping[TableLocation, Relations]) -> Link:
         """Return a stored link, changed to `restrict` if the child's class declares that.
 
         Raises SchemaError if the class lacks the stored rule and does not fit the schema, as happens before `apply`.

@@ -42,7 +42,7 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import encode
 from pytikv.errors import InvalidArgument, KeyLocked, WriteConflict
-from pytikv.model.storage.place import GUARDS, Place
+from pytikv.model.storage.location import GUARDS, TableLocation
 from pytikv.types import MAX_TIMESTAMP
 
 # These are part of the table format.
@@ -57,7 +57,7 @@ _SLOW_S: Final = 1.0
 """A quicker attempt gets its guard by the locks of its turn (`retries.turns`)."""
 
 
-def mark_key(table: Place, row_key: bytes) -> bytes:
+def mark_key(table: TableLocation, row_key: bytes) -> bytes:
     """Return the key of a row's mark."""
     return table.head + GUARDS + row_key[len(table.rows_head) :]
 

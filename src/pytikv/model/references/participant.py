@@ -12,18 +12,18 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from pytikv.model.errors import ReferenceViolation
-from pytikv.model.references.cascade import Cascade, ManagedRows, ParentTable
+from pytikv.model.references.cascade import Cascade, ParentTable, RowsFromSchema
 from pytikv.model.references.guards import mark_key
 from pytikv.model.references.parents import Parent, hold_parents, keys_to_read, missing, parent_at
 from pytikv.model.references.relations import Relations
 from pytikv.model.rows.changes import DELETE, PUT, UPDATE, RowChange, Write
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant, Pending
-from pytikv.model.schema.catalog.duties import Declaration, Duty
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.table_catalog import Catalog
+from pytikv.model.schema.catalog.write_plans import Declaration, WritePlan
 from pytikv.model.storage.layout import Entry
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 _Paths = Collection[str | None]
 """The names of the indexes that begin with the fields of a reference, and None if the key does."""
@@ -56,31 +56,33 @@ class References(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def __init__(self, catalog: Catalog, children: Mapping[Place, Relations], managed_rows: ManagedRows) -> None:
-        self._table = ParentTable(catalog, children, managed_rows)
+    def __init__(
+        self, catalog: Catalog, children: Mapping[TableLocation, Relations], rows_from_schema: RowsFromSchema
+    ) -> None:
+        self._table = ParentTable(catalog, children, rows_from_schema)
         self._place = catalog.declaration.schema.place
 
-    def takes_part(self, duty: Duty) -> bool:
-        return bool(duty.links or duty.children)
+    def takes_part(self, write_plan: WritePlan) -> bool:
+        return bool(write_plan.links or write_plan.children)
 
     def may_skip_read(self, write: Write[Any]) -> bool:
-        return not write.duty.links
+        return not write.write_plan.links
 
     def keys_ahead(self, write: Write[Any]) -> Iterable[bytes]:
         """Return the marks of deleted rows, or the parents of written ones with their marks."""
         if write.kind == DELETE:
-            return [mark_key(self._place, row.row_key) for row in write.rows] if write.duty.children else ()
+            return [mark_key(self._place, row.row_key) for row in write.rows] if write.write_plan.children else ()
         # An update has its new rows only after its first read.
         if write.kind == UPDATE and not write.written():
             given = list(map(write.encoder.in_entry_names, write.given_changes()))
-            named = [self._parent_in(link, write, fields) for link in write.duty.links for fields in given]
+            named = [self._parent_in(link, write, fields) for link in write.write_plan.links for fields in given]
             return keys_to_read(filter(None, named))
         return keys_to_read(self._new_parents(write))
 
     async def follow(self, write: Write[Any], pending: Pending) -> None:
         """Check the parents of written rows, and handle the children of deleted ones. Raises ReferenceViolation."""
         parents = self._new_parents(write)
-        deleted = [row.old for row in write.rows if row.old and row.new is None] if write.duty.children else []
+        deleted = [row.old for row in write.rows if row.old and row.new is None] if write.write_plan.children else []
         if not parents and not deleted:
             return
 
@@ -104,7 +106,7 @@ class References(Participant):
                 del pending.shared[_Consequences]
 
     def own_parents(self, write: Write[Any], new: NewRow[Any]) -> Iterator[bytes]:
-        for link in write.duty.links:
+        for link in write.write_plan.links:
             if link.target.place == link.child:
                 paths = write.encoder.layout.paths_by_prefix.get(link.fields, ())
                 parent = parent_at(link, _new_reference(write, link, paths, new))
@@ -123,7 +125,7 @@ class References(Participant):
     def _new_parents(self, write: Write[Any]) -> list[Parent]:
         """Return the parents that the written rows refer to, unless they did so before."""
         found: list[Parent] = []
-        for link in write.duty.links:
+        for link in write.write_plan.links:
             if changed := _changed_references(write, link):
                 found += filter(None, [parent_at(link, key) for key in dict.fromkeys(changed.values())])
         return found
@@ -131,7 +133,7 @@ class References(Participant):
 
 def _changed_references(write: Write[Any], link: Link) -> dict[RowChange[Any], tuple[Any, ...]]:
     """Return the written rows with the values of a reference, unless they had these values before."""
-    paths = write.duty.layout.paths_by_prefix.get(link.fields, ())
+    paths = write.write_plan.layout.paths_by_prefix.get(link.fields, ())
     changed = {}
     for row in write.rows:
         if row.new is None:
@@ -172,7 +174,7 @@ def _stored_reference(
 def _orphans(write: Write[Any], stored: Collection[bytes]) -> dict[bytes, tuple[bytes, ReferenceViolation]]:
     """Return the rows of a put whose parent is neither stored nor can be written, with its key and the error."""
     children: dict[bytes, list[tuple[bytes, Parent]]] = collections.defaultdict(list)
-    for link in write.duty.links:
+    for link in write.write_plan.links:
         for row, key in _changed_references(write, link).items():
             parent = parent_at(link, key)
             if parent is not None and parent.row_key not in stored:

@@ -15,8 +15,8 @@ from typing import Final
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.references.declaration import AnyTable, Ref, Reference, parent_name, refusal_of
-from pytikv.model.schema.catalog.duties import Declaration
-from pytikv.model.storage.place import Place
+from pytikv.model.schema.catalog.write_plans import Declaration
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable
 
 _numbers: Final = itertools.count()
@@ -33,7 +33,7 @@ class Relations:
         self._table = weakref.ref(table)
         self._refs = refs
         self._resolved: dict[tuple[str, ...], Reference] = {}
-        self.children: weakref.WeakValueDictionary[Place, Relations] = weakref.WeakValueDictionary()
+        self.children: weakref.WeakValueDictionary[TableLocation, Relations] = weakref.WeakValueDictionary()
         """The tables that declare a reference to this one."""
         self._awaited = {ref.parent for ref in refs.values() if isinstance(ref.parent, str)} - {table.schema.name}
         """The names of parents that were not declared after this table. An earlier namesake may stand in."""
@@ -105,10 +105,10 @@ class Relations:
         parent.children[self.rows.schema.place] = self
         self.rows.catalog.add_link(reference.link, parent.rows.catalog)
         for bound in parent.rows.bindings.all():
-            bound.catalog.forget_duty()
+            bound.catalog.forget_write_plan()
 
 
-def declared_at(place: Place) -> Relations | None:
+def declared_at(place: TableLocation) -> Relations | None:
     """Return the latest declaration of a stored table in this program."""
     for one in reversed(_all()):
         if (one.rows.schema.name, one.rows.schema.prefix) == (place.name, place.prefix):
@@ -121,7 +121,7 @@ def declared_tables() -> list[AnyTable]:
     return [table for one in _all() if (table := one._table()) is not None]
 
 
-def children_of(parent: Place) -> dict[Place, Declaration]:
+def children_of(parent: TableLocation) -> dict[TableLocation, Declaration]:
     """Return the tables whose latest declaration refers to a stored table."""
     latest = {one.rows.schema.place: one.rows.catalog.declaration for one in _all()}
     return {place: one for place, one in latest.items() if any(link.target.place == parent for link in one.parents)}

@@ -26,7 +26,7 @@ from pytikv.model.schema.definition.description import Description, FieldDescrip
 from pytikv.model.schema.definition.field_types import NULL, TOP, Schema, union
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.stored_description import parts_of
-from pytikv.model.storage.place import GROUPS, Place
+from pytikv.model.storage.location import GROUPS, TableLocation
 from pytikv.model.storage.table_schema import Part, check_name
 
 _SAMPLE: Final = 256
@@ -42,7 +42,7 @@ async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflecti
     snapshot = await db.snapshot()
     # With text keys, a name with '_' would stand for the key of something else.
     for is_text in (False,) if "_" in name else (False, True):
-        if (found := await _at(snapshot, Place(name, prefix, is_text))) is not None:
+        if (found := await _at(snapshot, TableLocation(name, prefix, is_text))) is not None:
             return found
     raise SchemaError(
         f"the store has no table {name!r}{f' with the prefix {prefix!r}' if prefix else ''}: pytikv table ls lists "
@@ -50,7 +50,7 @@ async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflecti
     )
 
 
-async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
+async def _at(snapshot: AsyncSnapshot, place: TableLocation) -> Reflection | None:
     value = await snapshot.get(place.catalog_key)
     catalog = CatalogRow.decode(value if is_catalog(value) else None)
     if catalog.schema and (schema := await read_schema(snapshot, place)):
@@ -73,7 +73,7 @@ async def _at(snapshot: AsyncSnapshot, place: Place) -> Reflection | None:
     return _guessed(place, catalog, pairs, groups)
 
 
-def _refs(place: Place, catalog: CatalogRow) -> tuple[RefDescription, ...]:
+def _refs(place: TableLocation, catalog: CatalogRow) -> tuple[RefDescription, ...]:
     """Return the references that writers keep. A description may be that of an earlier version, or of the original."""
     links = catalog.links_of(place)
     return tuple(sorted(RefDescription(link.fields, link.target.place.name, link.on_delete) for link in links))
@@ -111,7 +111,7 @@ def _is_current(description: Description, catalog: CatalogRow) -> bool:
     return not catalog.rows or key_shape(catalog.rows) == (directions, description.shards)
 
 
-async def _groups(snapshot: AsyncSnapshot, place: Place) -> dict[str, bytes]:
+async def _groups(snapshot: AsyncSnapshot, place: TableLocation) -> dict[str, bytes]:
     """Return the groups of the first rows, each with one of its values."""
     low, high = prefix_range(place.head + GROUPS)
     keys: dict[str, bytes] = {}
@@ -126,7 +126,7 @@ async def _groups(snapshot: AsyncSnapshot, place: Place) -> dict[str, bytes]:
 
 
 def _guessed(
-    place: Place, catalog: CatalogRow, pairs: Sequence[tuple[bytes, bytes]], groups: dict[str, bytes]
+    place: TableLocation, catalog: CatalogRow, pairs: Sequence[tuple[bytes, bytes]], groups: dict[str, bytes]
 ) -> Reflection:
     """Describe a table by its catalog row, the keys and values of its first rows, and a value of each group."""
     bare = Description(

@@ -16,12 +16,12 @@ from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
 from pytikv.model.reflection.managed import require_fit, translation_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import Encoder
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.index_forms import IndexForm, described_index
 from pytikv.model.schema.catalog.leases import Leases, View
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.rules import Rules
 from pytikv.model.schema.catalog.table_catalog import Catalog
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.description import Description
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.stored_description import checksum
@@ -52,7 +52,9 @@ def key_shape(rows: IndexForm) -> tuple[list[bool], int]:
 
 def reflected_rows(reflection: Reflection) -> Rows[Row]:
     """Return the rows of a table."""
-    rows = _described_rows(reflection) if reflection.schema is None else _managed_rows(reflection, reflection.schema)
+    rows = (
+        _described_rows(reflection) if reflection.schema is None else _rows_from_schema(reflection, reflection.schema)
+    )
 
     def bind(schema: StoredSchema) -> Rows[Row]:
         require_fit(reflection.description, rows.schema, schema)
@@ -62,7 +64,7 @@ def reflected_rows(reflection: Reflection) -> Rows[Row]:
     return rows
 
 
-def _managed_rows(reflection: Reflection, stored_schema: StoredSchema) -> Rows[Row]:
+def _rows_from_schema(reflection: Reflection, stored_schema: StoredSchema) -> Rows[Row]:
     one, catalog = reflection.description, reflection.catalog
     records = DictRecords(one, has_extras=one.has_extras or reflection.has_others)
     codec = DictCodec(one, records, translation_of(stored_schema))
@@ -70,11 +72,11 @@ def _managed_rows(reflection: Reflection, stored_schema: StoredSchema) -> Rows[R
     schema = dataclasses.replace(_without_indexes(one, catalog, one.expires), indexes=indexes)
     layout = (TextLayout if schema.is_text else Layout)(schema, records, codec)
     stored = _StoredDicts(layout, records, codec, range(sys.maxsize))
-    own = _Catalog(_ManagedDeclaration(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
+    own = _Catalog(_SchemaDeclaration(layout, records, codec, 0), lambda _: _Rules(schema, reflection))
     return Rows(Encoder(records, codec, layout, stored), own)
 
 
-class _ManagedDeclaration(Declaration):
+class _SchemaDeclaration(Declaration):
     def change(self, row: CatalogRow, name: str) -> str:
         # The form of an index keeps the names that its fields had when it was built.
         return ""
@@ -201,5 +203,5 @@ class _Catalog(Catalog):
     async def doubt(self, txn: Reader, index: str) -> None:
         """Do nothing. The class may compute an entry from other values than those that are stored."""
 
-    def known_duty(self, txn: AsyncTransaction) -> NoReturn:
+    def known_write_plan(self, txn: AsyncTransaction) -> NoReturn:
         raise read_only(self._schema.name)

@@ -23,7 +23,7 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.schema.catalog.closed_tables import refuse_closed
 from pytikv.model.schema.catalog.leases import Leases, View, renewing, share
 from pytikv.model.schema.catalog.row import CatalogRow
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 if TYPE_CHECKING:
     from pytikv.model.schema.definition.schema import StoredSchema
@@ -73,7 +73,7 @@ class Bindings(Generic[T]):
     `bind` makes them, and raises SchemaError if the class does not fit. It gets None for a table without a schema.
     """
 
-    def __init__(self, place: Place, bind: Callable[[StoredSchema | None], T]) -> None:
+    def __init__(self, place: TableLocation, bind: Callable[[StoredSchema | None], T]) -> None:
         self._place = place
         self._key = place.catalog_key
         self._beside = (place.schema_key, place.description_key)

@@ -9,7 +9,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from pytikv.errors import TransactionTooLarge
 from pytikv.model.errors import RowError, RowExists, shown
 from pytikv.model.rows.new_rows import Encoder, NewRow
-from pytikv.model.schema.catalog.duties import Duty
+from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
@@ -114,7 +114,7 @@ class Write(Generic[R]):
     is_serializable = False
 
     def __init__(
-        self, kind: str, source: str, records: Sequence[R], options: Options, encoder: Encoder[R], duty: Duty
+        self, kind: str, source: str, records: Sequence[R], options: Options, encoder: Encoder[R], write_plan: WritePlan
     ) -> None:
         self.kind: Final = kind
         self.source: Final = source
@@ -122,7 +122,7 @@ class Write(Generic[R]):
         """The records of a put or insert, unless its rows come encoded."""
         self.options = options
         self.encoder = encoder
-        self.duty = duty
+        self.write_plan = write_plan
         self.rows: list[RowChange[R]] = []
         self.seen: dict[bytes, bytes | None] = {}
         """The values that were read. None: the key does not exist."""
@@ -145,7 +145,7 @@ class Write(Generic[R]):
 
     def find_old_rows(self) -> None:
         """Give each row whose key was read its old form."""
-        encoder, decodes = self.encoder, bool(self.duty.layout.schema.indexes)
+        encoder, decodes = self.encoder, bool(self.write_plan.layout.schema.indexes)
         decodes = decodes and (encoder.is_direct or self.kind == UPDATE)
         seen = self.seen
         found = [row for row in self.rows if seen.get(row.row_key) is not None]
@@ -179,11 +179,11 @@ class Write(Generic[R]):
 
     def owner(self, index: str, key: bytes, value: bytes) -> bytes:
         """Return the encoded key of an entry's row. It is empty if the entry cannot be read."""
-        layout = self.duty.layout
+        layout = self.write_plan.layout
         try:
             return layout.encoded_key(layout.read_entry(layout.schema.indexes[index], key, value)[0])
         except RowError:
-            if index in self.duty.ready:
+            if index in self.write_plan.ready:
                 raise
             return b""  # the entry was written for another declaration
 
@@ -245,7 +245,7 @@ def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
 
 def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
     """Make the new rows final, one for each key, or raise a refusal. Return them all in the order of the request."""
-    encoder, duty = write.encoder, write.duty
+    encoder, write_plan = write.encoder, write.write_plan
     if write.kind == INSERT:
         _refuse_existing(write)
     for rule in rules:
@@ -254,8 +254,8 @@ def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
     requested = [row.new for row in write.rows if row.new is not None]
     if len(write.rows) > 1:
         write.rows = list({row.row_key: row for row in write.rows}.values())
-    if duty.layout is not encoder.layout:
-        follow_duty(write)
+    if write_plan.layout is not encoder.layout:
+        follow_write_plan(write)
     return requested
 
 
@@ -269,10 +269,10 @@ def _refuse_existing(write: Write[R]) -> None:
         taken.add(row.row_key)
 
 
-def follow_duty(write: Write[R]) -> None:
+def follow_write_plan(write: Write[R]) -> None:
     """Give the new rows the entries that the catalog asks for, instead of the declared ones."""
     for row, new in write.written():
-        row.new = write.encoder.with_entries(new, write.duty.layout)
+        row.new = write.encoder.with_entries(new, write.write_plan.layout)
 
 
 def decide(write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:
@@ -281,10 +281,10 @@ def decide(write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:
         rule(write)
 
     pairs: dict[bytes, bytes | None] = {}
-    has_groups = write.encoder.schema.groups or write.duty.other_groups
+    has_groups = write.encoder.schema.groups or write.write_plan.other_groups
     for row in write.rows:
         if row.new is None and has_groups:
-            pairs |= dict.fromkeys(write.encoder.all_places(row.encoded_key, write.duty))
+            pairs |= dict.fromkeys(write.encoder.all_places(row.encoded_key, write.write_plan))
         elif row.new is None:
             pairs[row.row_key] = None
         for key in row.deletes:

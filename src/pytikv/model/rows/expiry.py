@@ -158,7 +158,7 @@ class Expiry(Participant):
                 if (value := write.seen[entry.key]) is not None and not self._is_past(write, new):
                     taken[entry.key] = write.owner(entry.index_name, entry.key, value)
         owners = set(taken.values()) - {b"", *(row.encoded_key for row in write.rows)}
-        if await self._delete_expired(pending.txn, write.duty.layout.row_keys(sorted(owners)), within=pending):
+        if await self._delete_expired(pending.txn, write.write_plan.layout.row_keys(sorted(owners)), within=pending):
             write.seen |= {key: None for key in taken if key in pending.writes and pending.writes[key] is None}
 
     def _rely_on_extended(self, write: Write[Any], txn: AsyncTransaction) -> None:
@@ -184,7 +184,7 @@ class Expiry(Participant):
         entries = [entry for row, new in written for entry in new.entries if entry.key not in row.kept]
         write.changes |= late_notes(layout, write.start_ts, entries)
         # A row that replaces an expired one must not inherit the groups that only other releases write.
-        for group in write.duty.other_groups:
+        for group in write.write_plan.other_groups:
             write.changes |= {layout.group_key(row.encoded_key, group): None for row, _ in written if row.is_expired}
 
     def _give_way(self, write: Write[Any]) -> None:

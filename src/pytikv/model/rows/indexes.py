@@ -25,7 +25,7 @@ from pytikv.model.errors import SchemaError, UniqueViolation, shown
 from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE
 from pytikv.model.rows.participants import Participant, Pending
-from pytikv.model.schema.catalog.duties import Duty
+from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
 
@@ -52,8 +52,8 @@ class Indexes(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def takes_part(self, duty: Duty) -> bool:
-        return bool(duty.indexes)
+    def takes_part(self, write_plan: WritePlan) -> bool:
+        return bool(write_plan.indexes)
 
     def keys(self, write: Write[Any]) -> list[bytes]:
         if write.is_pessimistic or write.kind == DELETE:
@@ -93,11 +93,11 @@ async def _old_entries(write: Write[Any], pending: Pending, rows: list[RowChange
 
 def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[bytes, list[Entry]]:
     """Like `_old_entries`, for those rows whose indexed fields keep their values. Their new entries are the answer."""
-    duty, layout = write.duty, write.duty.layout
+    write_plan, layout = write.write_plan, write.write_plan.layout
     # The program may have changed the record of a batch since its entries were computed.
     if (write.kind != UPDATE and not write.records) or not write.encoder.is_direct:
         return {}
-    if layout.sees_records or len(duty.ready) < len(layout.schema.indexes):
+    if layout.sees_records or len(write_plan.ready) < len(layout.schema.indexes):
         return {}
     found = {}
     for row in rows:
@@ -114,7 +114,7 @@ def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
     for row in write.rows:
         for entry in row.before:
             is_read = write.seen.get(entry.key) == entry.value and entry.key not in pending.writes
-            if is_read and entry.index_name in write.duty.ready:
+            if is_read and entry.index_name in write.write_plan.ready:
                 guard_read(pending.txn, entry.key, row.row_key)
 
 
@@ -140,8 +140,8 @@ class UniqueValues(Participant):
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def takes_part(self, duty: Duty) -> bool:
-        return any(index.is_unique for index in duty.indexes.values())
+    def takes_part(self, write_plan: WritePlan) -> bool:
+        return any(index.is_unique for index in write_plan.indexes.values())
 
     def decide(self, write: Write[Any]) -> None:
         freed: set[bytes] = set()
@@ -161,14 +161,14 @@ class UncheckedValues(Participant):
 
     sees_records = False
 
-    def takes_part(self, duty: Duty) -> bool:
-        return bool(duty.unchecked)
+    def takes_part(self, write_plan: WritePlan) -> bool:
+        return bool(write_plan.unchecked)
 
     def decide(self, write: Write[Any]) -> None:
         if write.source == UPKEEP or not write.written():
             return
         claimed = {entry.index_name for row in write.rows for entry in row.claims}
-        for name in sorted(write.duty.unchecked & claimed):
+        for name in sorted(write.write_plan.unchecked & claimed):
             raise _not_built(write.encoder.schema.name, name)
 
 
@@ -185,11 +185,11 @@ class UnsettledValues(Participant):
 
     sees_records = False
 
-    def takes_part(self, duty: Duty) -> bool:
-        return bool(duty.unsettled)
+    def takes_part(self, write_plan: WritePlan) -> bool:
+        return bool(write_plan.unsettled)
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        names = write.duty.unsettled
+        names = write.write_plan.unsettled
         shared = [one for row in write.rows for one in row.before if one.is_exclusive and one.index_name in names]
         await pending.fetch(write, [entry.key for entry in shared])
         for row in write.rows:
@@ -200,7 +200,7 @@ class UnsettledValues(Participant):
 
     def decide(self, write: Write[Any]) -> None:
         for row in write.rows:
-            shared = [one for one in row.before if one.is_exclusive and one.index_name in write.duty.unsettled]
+            shared = [one for one in row.before if one.is_exclusive and one.index_name in write.write_plan.unsettled]
             if foreign := {entry.key for entry in shared if write.is_foreign(entry, row)}:
                 row.deletes = [key for key in row.deletes if key not in foreign]
                 row.kept = foreign.union(row.kept)
@@ -211,7 +211,7 @@ async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
 
     Such an entry remains if a program changes or deletes the row while the index is missing.
     """
-    layout, stored = write.duty.layout, write.encoder.entry_rows
+    layout, stored = write.write_plan.layout, write.encoder.entry_rows
     owner = write.owner(entry.index_name, entry.key, write.seen[entry.key] or b"")
     place = layout.row_key(owner)
     value = owner and (await pending.read([place])).get(place)
@@ -225,13 +225,13 @@ async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
 
 
 class OldEntries:
-    """Finds the index entries of one write's old rows in the indexes of its duty."""
+    """Finds the index entries of one write's old rows in the indexes of its write plan."""
 
     def __init__(self, write: Write[Any], pending: Pending) -> None:
         self._txn, self._read = pending.txn, pending.read
         self._pending = pending
         self._rows, self._stored = write.encoder, write.encoder.entry_rows
-        self._duty, self._layout, self._owner = write.duty, write.duty.layout, write.owner
+        self._write_plan, self._layout, self._owner = write.write_plan, write.write_plan.layout, write.owner
 
     async def of(self, rows: Sequence[StoredRow]) -> dict[bytes, list[Entry]]:
         """Return the entries that stored rows have, by the stored keys of the rows."""
@@ -243,7 +243,7 @@ class OldEntries:
             entries[row.row_key] = held.entries
             if held.is_guess:
                 guessed.append((row, held.unknown))
-        if not self._duty.ready.issuperset(self._layout.schema.indexes):
+        if not self._write_plan.ready.issuperset(self._layout.schema.indexes):
             await self._leave_out_refused(entries)
         if guessed:
             await self._confirm(guessed, entries)
@@ -271,7 +271,7 @@ class OldEntries:
 
         An index that is not ready may lack entries anyway, and its build deletes stale ones.
         """
-        snapshot, ready = snapshot_at(backend_of(self._txn), None), self._duty.ready
+        snapshot, ready = snapshot_at(backend_of(self._txn), None), self._write_plan.ready
         there = await snapshot.batch_get([one.key for row, _ in guessed for one in entries[row.row_key]])
         wanted: dict[str, dict[bytes, list[Entry]]] = {}
         for row, unknown in guessed:

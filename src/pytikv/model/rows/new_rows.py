@@ -14,7 +14,7 @@ from pytikv.client.txn.state.buffer import MAX_KEY_BYTES
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.schema.catalog.duties import Duty
+from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.stored_rows import StoredRow, StoredRows, stored_row
 
@@ -159,9 +159,9 @@ class Encoder(Generic[R]):
                     f"the stored key would have {len(stored)} bytes, the limit is {MAX_KEY}"
                 )
 
-    def all_places(self, encoded_key: bytes, duty: Duty) -> list[bytes]:
+    def all_places(self, encoded_key: bytes, write_plan: WritePlan) -> list[bytes]:
         """Return the stored keys of a row's values, also in the groups that only other releases declare."""
-        others = [self.layout.group_key(encoded_key, group) for group in duty.other_groups]
+        others = [self.layout.group_key(encoded_key, group) for group in write_plan.other_groups]
         return self.stored.places(encoded_key) + others
 
     def old_row(self, key: tuple[Any, ...], encoded_key: bytes, row_key: bytes, seen: Seen, decodes: bool) -> StoredRow:

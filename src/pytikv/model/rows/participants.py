@@ -18,7 +18,7 @@ from pytikv.client.txn.for_tables.access import (
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.rows.changes import DELETE, PROGRAM, PUT, UPDATE, Write
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.schema.catalog.duties import Duty
+from pytikv.model.schema.catalog.write_plans import WritePlan
 
 
 class Participant:
@@ -39,7 +39,7 @@ class Participant:
     allows_plain_updates = False
     """Whether an update that changes no key, entry or reference needs no hook but `stamp`; see `plain_updates`."""
 
-    def takes_part(self, duty: Duty) -> bool:
+    def takes_part(self, write_plan: WritePlan) -> bool:
         """Tell whether the writes for a state of the catalog need this rule."""
         return True
 
@@ -65,7 +65,7 @@ class Participant:
     def keys(self, write: Write[Any]) -> Iterable[bytes]:
         """Return further keys for the one read. Without indexes or an `old_field`, a put reads no others.
 
-        An update or delete gets its duty only once it has found a row, so for them this is a mere prefetch.
+        An update or delete gets its write plan only once it has found a row, so for them this is a mere prefetch.
         """
         return ()
 
@@ -90,10 +90,10 @@ class Participant:
 
 
 class Steps:
-    """The hooks that the participants of a duty override, so that a write calls no others."""
+    """The hooks that the participants of a write plan override, so that a write calls no others."""
 
-    def __init__(self, participants: Sequence[Participant], duty: Duty) -> None:
-        self.duty = duty
+    def __init__(self, participants: Sequence[Participant], write_plan: WritePlan) -> None:
+        self.write_plan = write_plan
         self.participants = used = tuple(participants)
         self.old_fields = tuple(one.old_field for one in used if one.old_field is not None)
         self.prepare = [one.prepare for one in used if type(one).prepare is not Participant.prepare]
@@ -110,7 +110,7 @@ class Steps:
     def first_keys(self, write: Write[Any]) -> list[bytes]:
         """Return the keys of the one read: those of the old rows, and those that the participants name."""
         encoder, keys = write.encoder, []
-        if write.kind != PUT or self.old_fields or self.duty.indexes or write.options.reads_groups:
+        if write.kind != PUT or self.old_fields or self.write_plan.indexes or write.options.reads_groups:
             keys = [row.row_key for row in write.rows]
             if encoder.schema.groups and self._reads_groups(write):
                 keys += [place for row in write.rows for place in encoder.stored.places(row.encoded_key)[1:]]
@@ -148,7 +148,7 @@ def _shows_entries(write: Write[Any], index: str) -> bool:
 
     An index that is not ready may lack them, and the job that builds it must see that.
     """
-    return index in write.duty.ready or (write.source == PROGRAM and index not in write.duty.unsettled)
+    return index in write.write_plan.ready or (write.source == PROGRAM and index not in write.write_plan.unsettled)
 
 
 class Pending:

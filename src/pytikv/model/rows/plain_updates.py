@@ -17,7 +17,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import UPDATE, Write
 from pytikv.model.rows.expiry import is_expired, time_at
-from pytikv.model.schema.catalog.duties import Duty
+from pytikv.model.schema.catalog.write_plans import WritePlan
 
 R = TypeVar("R")
 
@@ -37,8 +37,8 @@ class PlainUpdates(Generic[R]):
         """The fields that a plain update does not change."""
         self._checked_names: tuple[str, ...] = ()
 
-    def are_possible(self, duty: Duty) -> bool:
-        """Tell whether the transaction can make plain updates under its duty."""
+    def are_possible(self, write_plan: WritePlan) -> bool:
+        """Tell whether the transaction can make plain updates under its write plan."""
         rows, schema = self._rows, self._rows.schema
         if self._txn.is_pessimistic:
             return False
@@ -48,13 +48,13 @@ class PlainUpdates(Generic[R]):
         if rows.layout.sees_records:
             return False
         # No other release may need anything from the write.
-        if duty.layout is not rows.layout or duty.other_groups:
+        if write_plan.layout is not rows.layout or write_plan.other_groups:
             return False
-        if not duty.ready.issuperset(schema.indexes):
+        if not write_plan.ready.issuperset(schema.indexes):
             return False
-        if any(field not in self._fixed for link in duty.links for field in link.fields):
+        if any(field not in self._fixed for link in write_plan.links for field in link.fields):
             return False
-        return all(one.allows_plain_updates for one in rows.writer.way.participants_for(duty))
+        return all(one.allows_plain_updates for one in rows.writer.way.participants_for(write_plan))
 
     async def change(
         self, values: Mapping[bytes, bytes], compute: Callable[[R], Changes]

@@ -18,7 +18,7 @@ from pytikv.model.rows.new_rows import Encoder, NewRow, Recoder
 from pytikv.model.rows.participants import Participant, Pending, read_to_write
 from pytikv.model.rows.stamps import Revisions
 from pytikv.model.rows.writes import Way
-from pytikv.model.schema.catalog.linking import managed_rank
+from pytikv.model.schema.catalog.linking import reference_rank
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.storage.layout import given_key
@@ -61,14 +61,14 @@ class Writer(Generic[R]):
         self, kind: str, source: str = PROGRAM, records: Sequence[R] = (), options: Write.Options = Write.PLAIN
     ) -> Write[R]:
         """Return a write without rows."""
-        write = Write(kind, source, records, options, self.encoder, self.way.steps.duty)
+        write = Write(kind, source, records, options, self.encoder, self.way.steps.write_plan)
         write.stamps = self.way.steps.stamp
         return write
 
     def take_over(self, write: Write[R]) -> None:
         """Adapt a write of the same class that was requested before its store was known; see `bindings`."""
         source, steps = write.encoder, self.way.steps
-        write.encoder, write.duty, write.stamps = self.encoder, steps.duty, steps.stamp
+        write.encoder, write.write_plan, write.stamps = self.encoder, steps.write_plan, steps.stamp
         if write.records:
             # The write encodes its records anew when it finds no rows.
             write.rows = []
@@ -274,7 +274,7 @@ class Writer(Generic[R]):
 
     async def rank_in(self, backend: TxnBackend) -> int:
         """Count this table and those that it refers to, directly or not. Return 0 if it has no references at all."""
-        return await managed_rank(backend, self.encoder.schema.place) or self._declared_rank()
+        return await reference_rank(backend, self.encoder.schema.place) or self._declared_rank()
 
     def _declared_rank(self) -> int:
         if not self._declaration.relatives and not self._declaration.children_by_name():
@@ -299,19 +299,19 @@ class Writer(Generic[R]):
             return {}
         rows, view = latest
         in_class = rows.catalog.declaration.link_in_class
-        return {stored.name: link for stored in rows.catalog.duty_of(view).links if (link := in_class(stored))}
+        return {stored.name: link for stored in rows.catalog.write_plan_of(view).links if (link := in_class(stored))}
 
     @property
     def own_links(self) -> dict[str, Link]:
         """The references from the table to itself that its latest write had to keep, by their names in errors."""
-        links = {link.name: link for link in self.way.steps.duty.links} | self.schema_links
+        links = {link.name: link for link in self.way.steps.write_plan.links} | self.schema_links
         return {name: link for name, link in links.items() if link.target.place == link.child}
 
     def own_parents(self, new: NewRow[R]) -> list[bytes]:
         """Return the stored keys of the rows in this table that a row of `put_operation` refers to."""
         write = self.request(PUT)
         if self._bindings.has_schemas:
-            write.duty = write.duty._replace(links=tuple(self.own_links.values()))
+            write.write_plan = write.write_plan._replace(links=tuple(self.own_links.values()))
         return [key for one in self.way.participants for key in one.own_parents(write, new)]
 
     def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:

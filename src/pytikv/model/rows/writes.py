@@ -32,15 +32,15 @@ from pytikv.model.rows.changes import (
     Write,
     apply_updates,
     decide,
-    follow_duty,
+    follow_write_plan,
     revise,
 )
 from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.rows.participants import Participant, Pending, Steps, read_ahead_to_write, read_to_write
-from pytikv.model.schema.catalog.duties import Duty
 from pytikv.model.schema.catalog.referrers import due_children
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.table_catalog import Catalog
+from pytikv.model.schema.catalog.write_plans import WritePlan
 
 R = TypeVar("R")
 
@@ -52,25 +52,25 @@ class Way:
         self.participants = participants
         self._bindings = bindings
         self._catalog = catalog
-        self.steps = self._new_steps(catalog.declaration.duty(CatalogRow({}, {})))
-        """The steps for the latest duty."""
+        self.steps = self._new_steps(catalog.declaration.write_plan(CatalogRow({}, {})))
+        """The steps for the latest write plan."""
 
     def add(self, participant: Participant) -> None:
         """Let a further rule take part, after those that were given."""
         self.participants = (*self.participants, participant)
-        self.steps = self._new_steps(self.steps.duty)
+        self.steps = self._new_steps(self.steps.write_plan)
 
-    def participants_for(self, duty: Duty) -> list[Participant]:
-        """Return the rules that take part in the writes of a duty, in their order."""
-        return [one for one in self.participants if one.takes_part(duty)]
+    def participants_for(self, write_plan: WritePlan) -> list[Participant]:
+        """Return the rules that take part in the writes of a write plan, in their order."""
+        return [one for one in self.participants if one.takes_part(write_plan)]
 
-    def _new_steps(self, duty: Duty) -> Steps:
-        return Steps(self.participants_for(duty), duty)
+    def _new_steps(self, write_plan: WritePlan) -> Steps:
+        return Steps(self.participants_for(write_plan), write_plan)
 
-    def _steps_for(self, duty: Duty) -> Steps:
+    def _steps_for(self, write_plan: WritePlan) -> Steps:
         steps = self.steps
-        if steps.duty is not duty:
-            steps = self.steps = self._new_steps(duty)
+        if steps.write_plan is not write_plan:
+            steps = self.steps = self._new_steps(write_plan)
         return steps
 
     async def run(self, txn: AsyncTransaction, write: Write[R], within: Pending | None = None) -> list[NewRow[R]]:
@@ -101,20 +101,20 @@ class Way:
             if not write.rows:
                 await _encode(write, steps, pending)
         elif not replaces:
-            # Taking a duty may change the catalog, so an update or delete first finds out if it has anything to write.
+            # Taking a write plan may change the catalog, so an update or delete first looks for a row to write.
             await way._read(write, steps, pending)
         if not write.rows:
             return []
 
-        write.duty = catalog.known_duty(txn) or await catalog.duty(txn)
-        steps = way._steps_for(write.duty)
+        write.write_plan = catalog.known_write_plan(txn) or await catalog.write_plan(txn)
+        steps = way._steps_for(write.write_plan)
         write.foresights = steps.keys_ahead
         if replaces:
             if not write.records:
                 _decode_records(write, steps.participants)
             # The read must have the unique entries of all indexes, declared or not.
-            if write.duty.layout is not write.encoder.layout:
-                follow_duty(write)
+            if write.write_plan.layout is not write.encoder.layout:
+                follow_write_plan(write)
             if steps.reads or write.kind == INSERT or write.options.reads_groups:
                 await way._read(write, steps, pending)
 
@@ -150,7 +150,7 @@ class Way:
             # The present schema decides whether the records fit.
             write.rows = [] if write.records else write.rows
             return
-        children = due_children(txn, guess.duty.children if write.kind == DELETE else ())
+        children = due_children(txn, guess.write_plan.children if write.kind == DELETE else ())
         await self._bindings.renew_beside(txn, read_ahead_to_write(txn, [*keys, *ahead]), children)
         await self._bindings.on(txn)
 
@@ -162,17 +162,17 @@ class Way:
             if not write.rows:
                 await _encode(write, self.steps, pending)
         guess = copy.copy(write)
-        guess.encoder, guess.duty = writer.encoder, self.steps.duty
+        guess.encoder, guess.write_plan = writer.encoder, self.steps.write_plan
         return guess
 
     def first_keys(self, txn: AsyncTransaction, write: Write[R]) -> tuple[list[bytes], list[bytes]]:
         """Return the keys that a write will probably read first, and those that it would read ahead with them."""
-        if write.duty.layout is not write.encoder.layout:
-            # The participants expect the entries of the duty. The write keeps its rows, since the duty may change.
+        if write.write_plan.layout is not write.encoder.layout:
+            # The participants expect the entries of the write plan. The write keeps its rows, as the plan may change.
             write = copy.copy(write)
             write.rows = list(map(copy.copy, write.rows))
-            follow_duty(write)
-        steps = self._steps_for(write.duty)
+            follow_write_plan(write)
+        steps = self._steps_for(write.write_plan)
         return _first_keys(txn, write, steps), [] if txn.is_pessimistic else write.keys_ahead()
 
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
@@ -204,13 +204,13 @@ class Way:
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""
-        write.start_ts, write.duty = txn.start_ts, await self._catalog.duty(txn)
-        steps = self._steps_for(write.duty)
+        write.start_ts, write.write_plan = txn.start_ts, await self._catalog.write_plan(txn)
+        steps = self._steps_for(write.write_plan)
         _decode_records(write, [one for one in steps.participants if one.sees_unread_records])
         if not all(one.may_skip_read(write) for one in steps.participants):
             raise KeyExists("a record of the batch needs a look at the stored rows")
         revise(write, steps.revise)
-        if any(index.is_unique for index in write.duty.layout.schema.indexes.values()):
+        if any(index.is_unique for index in write.write_plan.layout.schema.indexes.values()):
             # There are no old rows, so `RowChange.compare` would only set these claims.
             for row, new in write.written():
                 row.claims = [entry for entry in new.entries if entry.is_exclusive]
@@ -261,7 +261,7 @@ def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending
 def _decode_records(write: Write[R], rules: Iterable[Participant]) -> None:
     """Decode the records of a batch from its values, since the program may have changed them after `put`."""
     encoder = write.encoder
-    is_needed = (write.duty.layout is not encoder.layout and encoder.is_direct) or any(
+    is_needed = (write.write_plan.layout is not encoder.layout and encoder.is_direct) or any(
         one.sees_records for one in rules
     )
     if is_needed and not encoder.codec.is_deep:  # `settled` has decoded deep records

@@ -18,47 +18,47 @@ from pytikv.jobs.resuming import Restart
 from pytikv.jobs.stored import StoreLedger, cancel_jobs, forget_jobs
 from pytikv.jobs.stored_kinds import UNNAMED, CallLedger, OnceLedger
 from pytikv.jobs.table_notes import note_directory
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 _ALWAYS: Final = Restart()
 
 
-def label_of(place: Place, kind: str, detail: str, subject: str) -> Label:
+def label_of(place: TableLocation, kind: str, detail: str, subject: str) -> Label:
     """Return the label of a table's job, such as `build:user.age`."""
     return Label(f"{kind}:{table_label(place)}{detail}", kind, subject, table=table_label(place))
 
 
-def table_label(place: Place) -> str:
+def table_label(place: TableLocation) -> str:
     """Return the `Label.table` of a table's jobs."""
     return f"{place.prefix.hex()}/{place.name}" if place.prefix else place.name
 
 
-def scope_of(place: Place, *, has_files: bool = False) -> Scope:
+def scope_of(place: TableLocation, *, has_files: bool = False) -> Scope:
     """Return a table as the engine of jobs knows it."""
     return Scope(table_label(place), prefix_range(place.head), has_files)
 
 
-def directory_of(place: Place) -> Directory:
+def directory_of(place: TableLocation) -> Directory:
     """Return where a table keeps its jobs with `once`."""
     return Directory(place.jobs_head, place.head, table_label(place))
 
 
-def place_of(directory: Directory) -> Place | None:
+def place_of(directory: Directory) -> TableLocation | None:
     """The reverse of `directory_of`. Return None for a directory that belongs to no table."""
     prefix, _, name = directory.table.rpartition("/")
-    places = [Place(name, bytes.fromhex(prefix), is_text) for is_text in (False, True)]
+    places = [TableLocation(name, bytes.fromhex(prefix), is_text) for is_text in (False, True)]
     return next((place for place in places if directory_of(place) == directory), None)
 
 
 async def fence_of(
-    db: AsyncTransactionClient, place: Place, ts: int | None = None, related: Iterable[Place] = ()
+    db: AsyncTransactionClient, place: TableLocation, ts: int | None = None, related: Iterable[TableLocation] = ()
 ) -> Fence:
     """Return the fence for the life of a table at a timestamp (None: now). Raises RestoreUnfinished."""
     return await read_fence(db, scope_of(place)._replace(related=tuple(map(scope_of, related))), ts)
 
 
 @contextlib.asynccontextmanager
-async def emptying(db: AsyncTransactionClient, place: Place) -> AsyncIterator[None]:
+async def emptying(db: AsyncTransactionClient, place: TableLocation) -> AsyncIterator[None]:
     """End the life of a table, whose rows the block deletes, and with it the table's unfinished jobs."""
     table, reason = table_label(place), "its table was truncated or dropped"
     await begin_new_generation(db, table)
@@ -72,7 +72,7 @@ async def emptying(db: AsyncTransactionClient, place: Place) -> AsyncIterator[No
 
 
 async def stored_ledger(
-    db: AsyncTransactionClient, place: Place, label: Label, identity: object, restart: Restart | None = _ALWAYS
+    db: AsyncTransactionClient, place: TableLocation, label: Label, identity: object, restart: Restart | None = _ALWAYS
 ) -> StoreLedger:
     """Return the ledger of a table's job. With `restart=None`, the job never starts again by itself."""
     fence = await read_fence(db, scope_of(place, has_files=label.kind == "load"))
@@ -84,7 +84,7 @@ async def stored_ledger(
 
 
 async def named_ledger(
-    db: AsyncTransactionClient, place: Place, label: Label, identity: object, portable: object, *, once: bool
+    db: AsyncTransactionClient, place: TableLocation, label: Label, identity: object, portable: object, *, once: bool
 ) -> StoreLedger:
     """Return the ledger of a job that the user has named. `portable` is like `identity`, without the table's name.
 
@@ -106,7 +106,7 @@ async def named_ledger(
 
 async def call_ledger(
     db: AsyncTransactionClient,
-    place: Place,
+    place: TableLocation,
     operation: str,
     fence: Fence,
     executor: Executor | None,

@@ -20,8 +20,8 @@ from pytikv.jobs.slices import Work
 from pytikv.jobs.splitting import refine, split_by_region
 from pytikv.jobs.stored_kinds import OnceLedger
 from pytikv.model.storage.job_ledgers import call_ledger, fence_of, scope_of
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Repair, Stepping
-from pytikv.model.storage.place import Place
 from pytikv.model.storage.walk import (
     FinishedBefore,
     OnProgress,
@@ -96,8 +96,8 @@ class Walk:
         pace: Pace,
         on_progress: OnProgress | None = None,
         *,
-        place: Place | None = None,
-        related: Collection[Place] = (),
+        place: TableLocation | None = None,
+        related: Collection[TableLocation] = (),
         calls_program: bool = False,
         read: ReadStep = rows_of_step,
         small: bytes | None = None,

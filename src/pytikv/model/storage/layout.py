@@ -39,7 +39,7 @@ from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.records.loose import Loose
 from pytikv.model.storage.key_encoding import KeyEncoding, Range, without_desc
-from pytikv.model.storage.place import GROUPS, SWEEPS
+from pytikv.model.storage.location import GROUPS, SWEEPS
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, verdict
 from pytikv.model.storage.tuple_pages import cut, decode_column
 

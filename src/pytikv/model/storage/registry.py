@@ -9,7 +9,7 @@ from typing import Final
 
 from pytikv.introspection.import_log import IMPORT_LOG
 from pytikv.model.errors import SchemaError
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
 from pytikv.observe.key_owners import OWNER_FINDERS, RANGE_FINDERS
@@ -45,7 +45,7 @@ def register(schema: DeclaredTable) -> Registration:
     return found
 
 
-def is_registered(place: Place) -> bool:
+def is_registered(place: TableLocation) -> bool:
     """Tell whether this program declares a table."""
     return (place.prefix, place.name) in _registered
 

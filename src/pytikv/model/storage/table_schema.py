@@ -31,7 +31,7 @@ from pytikv.model.records.fields import ClassView, has_records, view_of
 from pytikv.model.records.hints import arms
 from pytikv.model.records.scalars import SCALARS
 from pytikv.model.records.terms import Term, as_field
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 FieldSpec = str | Desc
 KeySpec = FieldSpec | tuple[FieldSpec, ...]
@@ -216,9 +216,9 @@ class DeclaredTable:
     checks: Mapping[str, Expression] = dataclasses.field(default_factory=dict[str, Expression])
 
     @property
-    def place(self) -> Place:
+    def place(self) -> TableLocation:
         """Where the table is stored."""
-        return Place(self.name, self.prefix, self.is_text)
+        return TableLocation(self.name, self.prefix, self.is_text)
 
     def is_entry(self, key: bytes) -> bool:
         """Tell whether a stored key belongs to one of the indexes."""

@@ -37,8 +37,8 @@ from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.key_columns import entry_pairs
 from pytikv.model.storage.layout import Entry
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.passes import Pass
-from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress
 from pytikv.model.upkeep.claims import Claims
@@ -48,7 +48,7 @@ _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
 """The errors of a row that does not fit the index (RowError is an InvalidArgument), or the limits of the store."""
 
 
-def build_label(place: Place, index: str) -> Label:
+def build_label(place: TableLocation, index: str) -> Label:
     """Return the label of the job that builds an index."""
     return label_of(place, "build", f".{index}", f"index {index} of table {place.name}")
 

@@ -47,8 +47,8 @@ from pytikv.model.schema.catalog.transitions import SchemaChanged, require_own_s
 from pytikv.model.schema.definition.stored_description import fields_digest
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.layout import Entry, given_key
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.passes import Inspection, Repair
-from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, behind, repeatable
 from pytikv.model.upkeep.claims import Claims
@@ -203,7 +203,7 @@ class Check(TableJob):
             if self._declaration.moved(catalog):
                 await self._catalog.require_table(await self._db.snapshot())
         if finds_orphans:
-            self._links = self._declaration.duty(catalog).links
+            self._links = self._declaration.write_plan(catalog).links
         names = [name for name in indexes if self._declaration.state(catalog, name) == READY]
         report.skipped = [name for name in indexes if name not in names]
         if self._of_class is not None:
@@ -238,7 +238,7 @@ class Check(TableJob):
         raise InvalidArgument(f"{shown(after)} is no position of a check of table {self._schema.name!r}")
 
     @property
-    def _parents(self) -> list[Place]:
+    def _parents(self) -> list[TableLocation]:
         return [link.target.place for link in self._links]
 
     @property

@@ -15,7 +15,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec.tuples import prefix_range
 from pytikv.model.schema.catalog.row import CatalogRow
-from pytikv.model.upkeep.footprint import Place, Walk, is_row
+from pytikv.model.upkeep.footprint import TableLocation, Walk, is_row
 
 MAX_OTHER_KEYS: Final = 100_000
 """The search ends after this many keys that belong to no table."""
@@ -31,9 +31,9 @@ class StoredTable(NamedTuple):
     indexes: dict[str, str]
 
     @property
-    def place(self) -> Place:
+    def place(self) -> TableLocation:
         """Where its keys are."""
-        return Place(self.name, self.prefix, self.keys == "text")
+        return TableLocation(self.name, self.prefix, self.keys == "text")
 
 
 async def stored_tables(
@@ -83,14 +83,14 @@ def _end_of_range(ranges: Sequence[tuple[bytes, bytes]], key: bytes) -> bytes | 
     return None
 
 
-async def _first_table(snapshot: AsyncSnapshot, places: Sequence[Place]) -> StoredTable | None:
+async def _first_table(snapshot: AsyncSnapshot, places: Sequence[TableLocation]) -> StoredTable | None:
     for place in places:
         if table := await _table(snapshot, place):
             return table
     return None
 
 
-async def _table(snapshot: AsyncSnapshot, place: Place) -> StoredTable | None:
+async def _table(snapshot: AsyncSnapshot, place: TableLocation) -> StoredTable | None:
     """Return the table that a key seems to belong to, if the store has its catalog row or one of its rows."""
     value = await snapshot.get(place.catalog_key)
     if value is not None and value.startswith(b'{"indexes"'):

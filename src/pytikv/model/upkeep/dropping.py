@@ -32,7 +32,7 @@ from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.linking import Linking
 from pytikv.model.schema.catalog.links import CASCADE, Link
 from pytikv.model.schema.catalog.row import CatalogRow, marked_version
-from pytikv.model.schema.catalog.transitions import is_empty, is_managed, sharers
+from pytikv.model.schema.catalog.transitions import has_stored_schema, is_empty, sharers
 from pytikv.model.storage.job_ledgers import emptying, table_label
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
@@ -51,7 +51,7 @@ async def drop_table(
     stays, since others may share it. A migration passes `last`, which replaces the catalog row by a tombstone.
     """
     place, snapshot = rows.schema.place, await db.snapshot()
-    if last is None and await is_managed(snapshot, place):
+    if last is None and await has_stored_schema(snapshot, place):
         from pytikv.model.binding.binding import rows_of
         from pytikv.model.schema.catalog.stored_schema import read_schema
 
@@ -186,7 +186,7 @@ class Truncation(TableJob):
         links = await links_in_use(await self._db.snapshot(), declared)
         if declared is not self._declaration:
             # A migration may have renamed the fields of a link.
-            own = self._catalog.duty_of(await self._catalog.load(self._backend)).links
+            own = self._catalog.write_plan_of(await self._catalog.load(self._backend)).links
             links = {link.among(own) or link: is_declared for link, is_declared in links.items()}
         for link, is_declared in links.items():
             if link.child != self._schema.place or not (self._nullable(link) or _cascades(link, is_declared)):

@@ -21,8 +21,8 @@ from pytikv.model.schema.definition import stored_description as stored_form
 from pytikv.model.schema.definition.stored_form import decode as decode_schema
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import object_key
-from pytikv.model.storage.place import ROWS as ROWS
-from pytikv.model.storage.place import Place as Place
+from pytikv.model.storage.location import ROWS as ROWS
+from pytikv.model.storage.location import TableLocation as TableLocation
 from pytikv.model.storage.table_schema import NAME
 
 TEXT_CATALOGS: Final = b"catalog_"
@@ -42,7 +42,7 @@ _KEYS_BEFORE_LOOKUP: Final = 16
 class Footprint(NamedTuple):
     """The keys of a table, besides its catalog row."""
 
-    place: Place
+    place: TableLocation
     catalog: bytes | None
     """The value of the catalog row."""
     data: list[Range]
@@ -55,17 +55,17 @@ class Footprint(NamedTuple):
     """Whether the notes are known to include jobs with `once`."""
 
     @property
-    def is_managed(self) -> bool:
+    def has_stored_schema(self) -> bool:
         """Whether the notes include a schema."""
         return bool(CatalogRow.decode(self.catalog).schema)
 
     @property
     def is_owned(self) -> bool:
         """Whether a migration has created or adopted the table."""
-        return self.is_managed and not CatalogRow.decode(self.catalog).is_automatic
+        return self.has_stored_schema and not CatalogRow.decode(self.catalog).is_automatic
 
 
-def footprint(place: Place, catalog: bytes | None) -> Footprint:
+def footprint(place: TableLocation, catalog: bytes | None) -> Footprint:
     """Return the keys of a table that has this catalog row."""
     head = place.head
     sequences = [prefix_range(prefix + encode(("~sequence",))) for prefix in sorted({place.prefix, b""})]
@@ -106,21 +106,21 @@ def renamed(table: Footprint, name: str) -> Footprint:
     return footprint(table.place._replace(name=name), table.catalog and row.encode())
 
 
-def places_of(key: bytes) -> list[Place]:
+def places_of(key: bytes) -> list[TableLocation]:
     """Return the tables that a key may belong to, the likeliest first. Of text keys, only catalog rows show that.
 
     There may be several, because a prefix that is a packed tuple looks like the name of a table.
     """
     matches = [*_TUPLE_KEY.finditer(key), *_TEXT_CATALOG.finditer(key)]
-    return [Place(match[1].decode(), key[: match.start()], match.re is _TEXT_CATALOG) for match in matches]
+    return [TableLocation(match[1].decode(), key[: match.start()], match.re is _TEXT_CATALOG) for match in matches]
 
 
-def place_of_catalog(key: bytes) -> Place | None:
+def place_of_catalog(key: bytes) -> TableLocation | None:
     """Return the table whose catalog row would have this key."""
     return next((place for place in places_of(key) if place.catalog_key == key), None)
 
 
-def is_row(place: Place, key: bytes, value: bytes) -> bool:
+def is_row(place: TableLocation, key: bytes, value: bytes) -> bool:
     """Tell whether a pair that begins with `place.rows_head` is a row, and not a plain key that only looks like one."""
     frame = _FRAME.match(value)
     if frame is None or key == place.rows_head:
@@ -149,9 +149,9 @@ class Walk:
 
     def __init__(self) -> None:
         self.other_keys = 0
-        self._seen: dict[Place, int] = {}
+        self._seen: dict[TableLocation, int] = {}
 
-    def visit(self, key: bytes) -> list[Place]:
+    def visit(self, key: bytes) -> list[TableLocation]:
         """Count a key as one of no table, and return the places to look up."""
         self.other_keys += 1
         places = places_of(key)
@@ -161,12 +161,12 @@ class Walk:
         due = places[:1] if seen[places[0]] == 1 else []
         return due + [one for one in places[1:] if seen[one] == _KEYS_BEFORE_LOOKUP or one.catalog_key == key]
 
-    def found(self, place: Place) -> None:
+    def found(self, place: TableLocation) -> None:
         """Note that a place of the last key has a table."""
         self.other_keys -= self._seen.pop(place)
 
 
-def sequence_name(place: Place, description: bytes | None, schema: bytes | None = None) -> str | None:
+def sequence_name(place: TableLocation, description: bytes | None, schema: bytes | None = None) -> str | None:
     """Return the name of the sequence of a table's ids, if its stored schema or description is readable and has one."""
     try:
         if schema is not None:

@@ -18,17 +18,17 @@ from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.linking import Linking
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.referrers import Referrer, links_between
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.job_ledgers import label_of, scope_of, stored_ledger
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import given_key
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.passes import Pass
-from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.table_job import TableJob
@@ -67,7 +67,7 @@ async def orphans_among(
     return [orphan for key, orphan in wanted if key not in parents]
 
 
-def link_label(place: Place) -> Label:
+def link_label(place: TableLocation) -> Label:
     """Return the label of the job that checks the links of a table."""
     return label_of(place, "link", "", f"the references of table {place.name}")
 

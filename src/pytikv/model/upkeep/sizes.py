@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec.tuples import prefix_range
 from pytikv.model.schema.catalog.row import CatalogRow
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 _PAIRS_IN_SNAPSHOT: Final = 20_000
 """Then the count goes on in a new snapshot, so that garbage collection cannot end it."""
@@ -32,7 +32,9 @@ OnSize = Callable[[str | None, Size], None]
 """Takes the name of an index, or None for the rows, and what was counted so far."""
 
 
-async def measure(db: AsyncTransactionClient, place: Place, declared: Iterable[str], on_progress: OnSize) -> TableSizes:
+async def measure(
+    db: AsyncTransactionClient, place: TableLocation, declared: Iterable[str], on_progress: OnSize
+) -> TableSizes:
     """Return the sizes of a table's rows, and of the indexes that are `declared` or in its catalog."""
     catalog = CatalogRow.decode(await (await db.snapshot()).get(place.catalog_key))
     names = sorted({*declared, *catalog.index_states})

@@ -50,7 +50,7 @@ from pytikv.model.rows.participants import read_to_write
 from pytikv.model.schema.catalog.row import READY, CatalogRow
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.layout import Layout, Span
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, read_batch, repeatable
 from pytikv.model.upkeep.claims import Claims
@@ -90,7 +90,7 @@ class Position(NamedTuple):
 class Positions(NamedTuple):
     """The positions in one expiry index, while its position key has the value `stored`."""
 
-    place: Place
+    place: TableLocation
     index_name: str
     stored: bytes | None
 

@@ -20,7 +20,7 @@ from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.transitions import Transitions, require_own_schema
 from pytikv.model.storage.jobs import Walk
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.walk import Found, OnProgress, Pace
 
 _OF_CLIENT: Final = ("_db", "_backend", "_transitions", "_pace", "_on_progress")
@@ -87,7 +87,7 @@ class TableJob:
         vars(self).update(state)
         self._derive()
 
-    def _walker(self, on_progress: OnProgress | None = None, *, related: Collection[Place] = ()) -> Walk:
+    def _walker(self, on_progress: OnProgress | None = None, *, related: Collection[TableLocation] = ()) -> Walk:
         place, calls_program = self._schema.place, self._layout.sees_records
         return Walk(self._db, self._pace, on_progress, place=place, related=related, calls_program=calls_program)
 

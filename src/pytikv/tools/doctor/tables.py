@@ -19,7 +19,7 @@ from pytikv.model.migrations.runner.records import FolderRecord, Position, Table
 from pytikv.model.schema.catalog.linking import read_links
 from pytikv.model.schema.catalog.row import BUILDING, LEAVING, READY, CatalogRow
 from pytikv.model.schema.catalog.transitions import is_owned
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
 from pytikv.model.upkeep.footprint import TEXT_CATALOGS
 from pytikv.model.upkeep.sweep import backlog
@@ -124,7 +124,7 @@ async def _stored_state(db: AsyncTransactionClient, stored: StoredTable) -> ev.T
     return await _with_expired_rows(db, state, table)
 
 
-async def _unchecked_links(snapshot: AsyncSnapshot, place: Place) -> tuple[ev.Unready, ...]:
+async def _unchecked_links(snapshot: AsyncSnapshot, place: TableLocation) -> tuple[ev.Unready, ...]:
     links = await read_links(snapshot, place)
     reason = "its rows were not checked for missing parents"
     return tuple(ev.Unready(one.link.name, "unchecked", reason) for one in links if not one.is_ready)
@@ -144,7 +144,7 @@ async def _with_expired_rows(db: AsyncTransactionClient, state: ev.TableState, t
 # --- migrations -------------------------------------------------------------------------------------------------------
 
 
-async def unfinished_migrations(snapshot: AsyncSnapshot, place: Place) -> tuple[Unready, ...]:
+async def unfinished_migrations(snapshot: AsyncSnapshot, place: TableLocation) -> tuple[Unready, ...]:
     """Return a table's unfinished migrations, each with "apply" or "finish" as its `state`. Raises SchemaError."""
     value = await snapshot.get(place.migrations_key)
     record = None if value is None else decode(value, TableRecord.from_json, place.name)

@@ -14,7 +14,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.files.escape import escape
 from pytikv.model import Table
 from pytikv.model.storage.layout import FIRST_SHARD
-from pytikv.model.storage.place import GROUPS, Place
+from pytikv.model.storage.location import GROUPS, TableLocation
 
 _LISTED: Final = 3
 _MAX_TEXT: Final = 64
@@ -128,13 +128,13 @@ class NamedRange(NamedTuple):
     name: str
     detail: str = ""
     keyspace: str = ""
-    place: Place | None = None
+    place: TableLocation | None = None
     head: bytes = b""
     index_name: str = ""
     shards: int = 0
 
 
-def table_parts(place: Place, indexes: Iterable[str], shards: int, *, has_groups: bool) -> list[NamedRange]:
+def table_parts(place: TableLocation, indexes: Iterable[str], shards: int, *, has_groups: bool) -> list[NamedRange]:
     """Return the parts of a table, sorted."""
 
     def part(head: bytes, detail: str, index: str = "") -> NamedRange:

@@ -29,7 +29,7 @@ from pytikv.errors import ConfigError, ServerError, TikvError, UnsupportedByServ
 from pytikv.files.escape import escape
 from pytikv.model.schema.catalog.row import CatalogRow, marked_version
 from pytikv.model.upkeep.discovery import stored_tables
-from pytikv.model.upkeep.footprint import Place, footprint, places_of
+from pytikv.model.upkeep.footprint import TableLocation, footprint, places_of
 from pytikv.rt.aio import AioRuntime
 from pytikv.settings.client_config import ClientConfig
 from pytikv.tools.doctor.heartbeats import DEFAULT_HEARTBEAT_S, heartbeat_s
@@ -419,7 +419,7 @@ def _user_keys(codec: api.KeyCodec, spans: Sequence[Span]) -> list[bytes]:
     return keys
 
 
-async def _places(db: AsyncTransactionClient, hints: Sequence[bytes]) -> tuple[set[Place], bool]:
+async def _places(db: AsyncTransactionClient, hints: Sequence[bytes]) -> tuple[set[TableLocation], bool]:
     """Return the tables, and whether these are all. If the search ends early, `hints` are keys of further tables."""
     found, is_complete = await stored_tables(db)
     if not is_complete:
@@ -428,7 +428,7 @@ async def _places(db: AsyncTransactionClient, hints: Sequence[bytes]) -> tuple[s
     return {table.place for table in found}, is_complete
 
 
-async def _parts(snapshot: AsyncSnapshot, places: set[Place]) -> list[NamedRange]:
+async def _parts(snapshot: AsyncSnapshot, places: set[TableLocation]) -> list[NamedRange]:
     """Return the parts of the tables, and one for each range between them that has keys."""
     catalogs = await snapshot.batch_get([place.catalog_key for place in places])
     parts: list[NamedRange] = []

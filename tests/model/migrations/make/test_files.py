@@ -7,7 +7,7 @@ from pytikv.model.migrations import AddCheck, AlterField, c
 from pytikv.model.migrations.files import load
 from pytikv.model.schema.definition.stored_form import decode, encode
 from pytikv.model.schema.definition.text import type_text
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 FIRST = """
 fields = [Field("id", int), Field("n", int | None), Field("home", Record("Home", Field("city", str)))]
@@ -86,7 +86,7 @@ def test_a_stored_schema_of_format_1_opens(folder):
         "home": {"type": "object", "$id": "Home", "properties": {"city": {"type": "string"}}, "required": ["city"]}},
         "required": ["home", "id"]}, "indexes": {"n": {"fields": ["n"]}},
         "checks": {"n": {"format": 1, "condition": [">", "n", 0]}}}"""
-    place = Place("t", b"", False)
+    place = TableLocation("t", b"", False)
     assert decode(stored, place) == folder.finished["t"]
     assert encode(folder.finished["t"]) == b"".join(stored.split())
     with pytest.raises(SchemaError, match="upgrade pytikv"):

@@ -6,7 +6,7 @@ import textwrap
 
 from pytikv.model import Migrations, Table
 from pytikv.model.schema.definition import stored_form
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 USER = 'CreateTable("user", [Field("id", int), Field("email", str), Field("credit", int, missing=0)], key="id"%s)'
 ORDER = 'CreateTable("order", [Field("id", int), Field("user", int)], key="id", index=["user"]%s)'
@@ -51,7 +51,7 @@ def column(db, field="credit"):
 
 
 def stored_schema(db, name="user", prefix=b""):
-    place = Place(name, prefix, is_text=False)
+    place = TableLocation(name, prefix, is_text=False)
     return stored_form.decode(db.snapshot().get(place.schema_key), place)
 
 

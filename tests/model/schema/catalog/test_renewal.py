@@ -121,7 +121,7 @@ def test_no_call_uses_its_first_read_if_the_table_was_dropped_during_the_pause()
     seen = []
 
     async def work(db, rt):
-        bookings = (await open_hotel(db, rt, is_managed=True)).bookings
+        bookings = (await open_hotel(db, rt, with_migrations=True)).bookings
         row = await bookings.get(db, 1)
         stored = await db.snapshot().get(catalog_key_of(bookings))
         calls = [

@@ -133,8 +133,8 @@ def test_a_form_collects_the_names_and_types_of_all_declarations():
 
 
 def test_a_writer_says_why_it_cannot_maintain_an_undeclared_index():
-    def duty(writer, form):
-        return writer.duty(row_of(indexes={"x": "leaving"}, forms={"x": form}))
+    def write_plan(writer, form):
+        return writer.write_plan(row_of(indexes={"x": "leaving"}, forms={"x": form}))
 
     writer = declaration(("tags", list[str]), ("anything", list), NAME)
     of_name = {"fields": ["name"], "types": ["text"]}
@@ -150,23 +150,23 @@ def test_a_writer_says_why_it_cannot_maintain_an_undeclared_index():
         (of_tags, "which field has the elements"),
         (of_tags | {"elements": 1, "element_types": "date"}, "elements have the type date"),
     ]:
-        assert wanted in duty(writer, form).blocked["x"]
-    assert "no text form" in duty(declaration(("photo", bytes), keys="text"), {"fields": ["photo"]}).blocked["x"]
+        assert wanted in write_plan(writer, form).blocked["x"]
+    assert "no text form" in write_plan(declaration(("photo", bytes), keys="text"), {"fields": ["photo"]}).blocked["x"]
 
     untyped = {"fields": ["anything"], "types": [""], "each": True, "element_types": "date"}
     for form, each in [(of_name, None), (of_tags | {"elements": 1}, "tags"), (untyped, "anything")]:
-        assert duty(writer, form).layout.schema.indexes["x"].each == each
+        assert write_plan(writer, form).layout.schema.indexes["x"].each == each
 
 
 def test_only_a_lower_version_cannot_keep_a_mark():
     writer = declaration(version=2)
-    own, later = (writer.duty(row_of(versions={version: "ready"})) for version in "23")
+    own, later = (writer.write_plan(row_of(versions={version: "ready"})) for version in "23")
     assert (own.blocked, later.blocked) == ({}, {"@3": "its version is 2"})
 
 
-def test_writes_fulfil_a_later_duty_unless_it_demands_more():
+def test_writes_fulfil_a_later_write_plan_unless_it_demands_more():
     writer, ready = declaration(NAME, unique=["name"]), {"indexes": {"name": "ready"}}
-    first, rows = writer.duty(row_of(**ready)), writer.rows
+    first, rows = writer.write_plan(row_of(**ready)), writer.rows
     for members in [
         {"indexes": {"name": "building"}},
         {"indexes": {"x": "ready"}, "forms": {"x": rows}},
@@ -174,10 +174,10 @@ def test_writes_fulfil_a_later_duty_unless_it_demands_more():
         {"rows": rows | {"shards": 2}},
         {"rows": rows | {"groups": {"large": ["photo"]}}},
     ]:
-        later = writer.duty(row_of(**ready | members))
+        later = writer.write_plan(row_of(**ready | members))
         assert (first.covers(later), later.covers(first)) == (False, True), members
     assert first.covers(first)
-    assert first.covers(writer.duty(row_of()))
+    assert first.covers(writer.write_plan(row_of()))
 
 
 def test_a_writer_knows_the_names_that_other_releases_use_for_its_fields():
@@ -199,9 +199,9 @@ def test_the_marks_of_a_declaration_are_its_version_and_that_of_its_last_upgrade
 
 def test_a_copy_cannot_declare_an_index_whose_keys_belong_to_the_original():
     row = row_of(foreign={"age": "person", "name": "person"})
-    assert not declaration(NAME).duty(row).blocked
+    assert not declaration(NAME).write_plan(row).blocked
     with pytest.raises(SchemaError, match="copy of table 'person', which owns the text keys of index 'name'"):
-        declaration(NAME, index=["name"]).duty(row)
+        declaration(NAME, index=["name"]).write_plan(row)
 
 
 def test_a_lacking_group_is_named_with_a_field_that_the_class_has():

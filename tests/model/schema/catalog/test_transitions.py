@@ -324,4 +324,4 @@ def test_only_the_first_write_of_a_lease_reads_the_catalog(db):
         for seconds, is_known in [(1.5, True), (1, False)]:
             clock.now += seconds
             with db.begin() as txn:
-                assert (bound.known_duty(core_of(txn)) is not None) == is_known
+                assert (bound.known_write_plan(core_of(txn)) is not None) == is_known

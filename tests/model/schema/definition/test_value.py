@@ -11,7 +11,7 @@ from pytikv.model import SchemaError, Table
 from pytikv.model.schema.definition.description import IndexDescription
 from pytikv.model.schema.definition.field_types import type_text, union
 from pytikv.model.schema.definition.stored_description import decode, parts_of
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.proto import metapb_pb2
 from tests.model.schema.definition.classes import FIELDS, KINDS
 
@@ -66,7 +66,7 @@ def test_every_option_of_the_stored_form_is_decoded():
         "meanings": True,
         "digest": "fedcba9876543210",
     }
-    one = decode(json.dumps(held).encode(), Place("order", b"", is_text=False))
+    one = decode(json.dumps(held).encode(), TableLocation("order", b"", is_text=False))
     assert (one.key, one.groups, one.upgrades) == (parts_of(["-shop", "id"]), {"large": ("photo",)}, (1,))
     for option in ("shards", "codec", "compress", "version", "renamed", "expires", "revision", "ids"):
         assert getattr(one, option) == held[option]
@@ -113,7 +113,7 @@ def test_a_message_is_described_with_its_descriptor():
 )
 def test_an_unreadable_description_is_named(value, text):
     with pytest.raises(SchemaError, match=f"table 'user' .*{text}"):
-        decode(value, Place("user", b"", is_text=False))
+        decode(value, TableLocation("user", b"", is_text=False))
 
 
 def test_the_type_of_a_map_s_keys_does_not_constrain_their_json():

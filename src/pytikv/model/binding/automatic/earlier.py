@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from pytikv.model.binding.automatic import earlier_types
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.row import BUILDING, READY, CatalogRow, marked_version
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.description import Description, FieldDescription
 from pytikv.model.schema.definition.field_types import TOP
 from pytikv.model.schema.definition.fields import Field, Record, by_name, definitions_in
@@ -24,7 +24,7 @@ from pytikv.model.schema.definition.schema import FIELD_OPTIONS, StoredSchema
 from pytikv.model.schema.definition.stored_description import decode, fields_in
 from pytikv.model.schema.definition.types import Type, is_record, map_records
 from pytikv.model.schema.definition.values import fault_of
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.types import MAX_TIMESTAMP
 
 MIGRATE_POSITION: Final = "migrate "
@@ -91,7 +91,7 @@ def type_conflicts(schema: StoredSchema, past: Past, described: Description) -> 
         yield from earlier_types.conflicts(schema, _recorded_classes(past, schema.place))
 
 
-def _recorded_classes(past: Past, place: Place) -> list[Description]:
+def _recorded_classes(past: Past, place: TableLocation) -> list[Description]:
     """Return the described class, and then those that were used after it, in the order of their first use."""
     return list(filter(None, [past.description, *noted_classes(past.row, place, only_newer=True)]))
 
@@ -153,7 +153,7 @@ def _may_lack(row: CatalogRow, described: Description, name: FieldName) -> bool:
 # --- writes -----------------------------------------------------------------------------------------------------------
 
 
-def unfinished_conversions(past: Past, place: Place) -> Iterator[str]:
+def unfinished_conversions(past: Past, place: TableLocation) -> Iterator[str]:
     """Yield why some rows may await a conversion. A schema ignores the versions of rows, so it would hide them."""
     complete = past.row.oldest_version(MAX_TIMESTAMP)
     if (version := upgraded_version(past.row, past.description)) > complete:
@@ -267,7 +267,7 @@ def omitted_options(schema: StoredSchema, described: Description) -> Iterator[st
 
 
 def _of_indexes(declaration: Declaration, row: CatalogRow) -> Iterator[str]:
-    blocked = declaration.duty(row).blocked
+    blocked = declaration.write_plan(row).blocked
     for name in sorted(row.index_states.keys() & row.live()):
         form = row.forms.get(name, {})
         has_code = form.get("expressions", {}).get("code") if "expressions" in form else is_coded(form)
@@ -338,7 +338,7 @@ def _fields_in(field: Field) -> Iterator[tuple[str, Field]]:
         yield from ((record.name, nested) for nested in record.fields.values())
 
 
-def noted_classes(row: CatalogRow, place: Place, *, only_newer: bool = False) -> list[Description]:
+def noted_classes(row: CatalogRow, place: TableLocation, *, only_newer: bool = False) -> list[Description]:
     """Return the classes that have used a table and differ from its description, in the order of their first use."""
     # A class has a state once a later description has been stored.
     noted = [one for one in row.stored_facts.get("classes", ()) if not (only_newer and one.get("state"))]

@@ -21,13 +21,13 @@ from pytikv.model.references.relations import Relations
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog import groups, link_refusals
 from pytikv.model.schema.catalog.advice import ADOPT
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.linking import Linking, read_links_to
 from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.schema.catalog.stored_description import read_stored
 from pytikv.model.schema.catalog.stored_schema import read_schema, write_schema
 from pytikv.model.schema.catalog.transitions import SchemaChanged, Transitions, claim, is_empty
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.declared import declared_schema, inexpressible
 from pytikv.model.schema.definition.evolution import check_schema
 from pytikv.model.schema.definition.fit import MIGRATE, fit
@@ -181,7 +181,7 @@ class FirstUse:
         ):
             raise self._refusal(reason)
         # The schema keeps the indexes of other programs. Nobody has read the rows, so they may have unknown members.
-        indexes = dict(declaration.duty(row).indexes)
+        indexes = dict(declaration.write_plan(row).indexes)
         schema = own.replace(indexes=indexes, has_extras=own.has_extras or bool(first_rows))
         check_schema(schema)
         return schema, past

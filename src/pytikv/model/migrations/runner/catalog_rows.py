@@ -14,19 +14,19 @@ from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.schema.catalog import groups
 from pytikv.model.schema.catalog.closed_tables import CREATING
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.index_forms import widened
 from pytikv.model.schema.catalog.links import Link, Target
 from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.schema.catalog.stored_schema import write_schema
 from pytikv.model.schema.catalog.transitions import claim
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.schema import Reference, StoredSchema
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 
-def parent_of(schema: StoredSchema, ref: Reference) -> Place:
+def parent_of(schema: StoredSchema, ref: Reference) -> TableLocation:
     """Return the table that a reference leads to. It may belong to another folder, or to none."""
-    return Place(ref.parent, schema.prefix if ref.parent_prefix is None else ref.parent_prefix, is_text=False)
+    return TableLocation(ref.parent, schema.prefix if ref.parent_prefix is None else ref.parent_prefix, is_text=False)
 
 
 def link_of(schema: StoredSchema, ref: Reference, parent: CatalogRow | None = None) -> Link:
@@ -38,7 +38,7 @@ def link_of(schema: StoredSchema, ref: Reference, parent: CatalogRow | None = No
     return Link(schema.place, ref.fields, names, target, ref.on_delete)
 
 
-def is_complete(schema: StoredSchema, record: TableRecord, rows: Mapping[Place, CatalogRow]) -> bool:
+def is_complete(schema: StoredSchema, record: TableRecord, rows: Mapping[TableLocation, CatalogRow]) -> bool:
     """Tell whether the catalog has exactly the indexes and references of a schema, and all are ready."""
     row = rows[schema.place]
     if row.closed:
@@ -61,13 +61,13 @@ class CatalogEdit:
 
     def __init__(self, txn: AsyncTransaction) -> None:
         self._txn = txn
-        self._rows: dict[Place, CatalogRow] = {}
-        self._created: dict[Place, StoredSchema] = {}
+        self._rows: dict[TableLocation, CatalogRow] = {}
+        self._created: dict[TableLocation, StoredSchema] = {}
 
-    async def _row(self, place: Place) -> CatalogRow:
+    async def _row(self, place: TableLocation) -> CatalogRow:
         return self._rows.get(place) or CatalogRow.decode(await self._txn.get(place.catalog_key))
 
-    async def update(self, old: State, new: State, place: Place) -> None:
+    async def update(self, old: State, new: State, place: TableLocation) -> None:
         """Store the new schema of a table, and shut earlier versions out if that is due."""
         schema, record, before = new.schemas[place], new.records[place], old.records.get(place)
         has_same_state = before is not None and not before.adoption and before.is_closed == record.is_closed
@@ -107,12 +107,12 @@ class CatalogEdit:
             self._created[schema.place] = schema
         return row
 
-    async def _lock_out(self, row: CatalogRow, place: Place) -> None:
+    async def _lock_out(self, row: CatalogRow, place: TableLocation) -> None:
         if not row.lockout and not place.is_text:
             await self._txn.put(place.lockout_key, b"\x01")
         row.lockout = place.keys
 
-    async def _forget_inference(self, row: CatalogRow, place: Place) -> None:
+    async def _forget_inference(self, row: CatalogRow, place: TableLocation) -> None:
         if row.description:
             await self._txn.delete(place.description_key)
         for mark in row.indexes.keys() - row.index_states.keys():

@@ -16,7 +16,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, for_deleting, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import BATCH, batches, read_batch, repeatable
 
@@ -26,7 +26,7 @@ _SIZE: Final = 8
 class Checksums(NamedTuple):
     """The checksums of one data step, which began at the timestamp `since`."""
 
-    place: Place
+    place: TableLocation
     since: int
 
     @property
@@ -66,7 +66,7 @@ def checksum_of(row: StoredRow) -> bytes:
     return digest.digest()
 
 
-def all_checksums(place: Place) -> bytes:
+def all_checksums(place: TableLocation) -> bytes:
     """Return the prefix of the checksums of all steps on a table."""
     return place.jobs_head + b"checksums/"
 

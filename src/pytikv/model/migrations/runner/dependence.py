@@ -24,7 +24,7 @@ from pytikv.model.migrations.steps.rules import DropCheck
 from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schema.definition.evolution import check_schema
 from pytikv.model.schema.definition.schema import StoredSchema
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 
 def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collection[int]) -> Iterator[tuple[Task, int]]:
@@ -106,12 +106,12 @@ def _needs(state: State, later: Task, waiting: Task) -> bool:
     return later.is_data and not later.is_after and waiting.step.prepares(later.step)
 
 
-def ending_cascades(folder: Folder, state: State, function: Task) -> dict[Place, set[tuple[str, ...]]]:
+def ending_cascades(folder: Folder, state: State, function: Task) -> dict[TableLocation, set[tuple[str, ...]]]:
     """Return the `cascade` and `set_null` references that a `Run` must not follow, as their fields in each child table.
 
     An earlier migration ends them, but its `finish` has yet to run. So only this database would change the children.
     """
-    found: dict[Place, set[tuple[str, ...]]] = {}
+    found: dict[TableLocation, set[tuple[str, ...]]] = {}
     for task in folder.tasks:
         if task.file >= function.file or not isinstance(task.step, (AddReference, DropReference)):
             continue

@@ -30,7 +30,7 @@ from pytikv.model.schema.definition import rules
 from pytikv.model.schema.definition.rules import Path
 from pytikv.model.schema.definition.schema import FIELD_OPTIONS
 from pytikv.model.schema.definition.subtypes import includes
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 
 def early_keys(folder: Folder, state: State, pending: Sequence[Task]) -> set[str]:
@@ -63,7 +63,7 @@ def _is_skipped(state: State, task: Task, pending: Task | None) -> bool:
     return record is not None and task.key in record.skipped
 
 
-def new_tables(folder: Folder, state: State) -> set[Place]:
+def new_tables(folder: Folder, state: State) -> set[TableLocation]:
     """Return the tables that this deployment has created before the present plan."""
     created = [task for task in folder.tasks if isinstance(task.step, CreateTable) and not state.is_pending(task)]
     new = {task.place for task in created if _is_new(folder, state, task)}

@@ -24,7 +24,7 @@ from pytikv.model.migrations.steps.tables import CreateTable
 from pytikv.model.schema.definition import stored_form
 from pytikv.model.schema.definition.evolution import check_schema
 from pytikv.model.schema.definition.schema import StoredSchema
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -88,7 +88,7 @@ def begun(folder: Folder, state: State, task: Task, now: int) -> State:
     return state
 
 
-def schema_before(state: State, place: Place) -> StoredSchema:
+def schema_before(state: State, place: TableLocation) -> StoredSchema:
     """Return the schema of a table without its running step."""
     running = state.records[place].running
     return state.schemas[place] if running is None else stored_form.decode(running.schema_before.encode(), place)
@@ -219,7 +219,7 @@ def _created(folder: Folder, state: State, task: Task) -> State:
     return state.replace(records={**state.records, place: record})
 
 
-def _dropped(state: State, place: Place) -> State:
+def _dropped(state: State, place: TableLocation) -> State:
     record = state.records[place]
     last = TableRecord(record.folder, record.table, done=record.done, skipped=record.skipped)
     state = state.with_folder(dropped={**state.folder.dropped, place.name: last})
@@ -234,7 +234,7 @@ def announced(folder: Folder, state: State) -> State:
     """
     applied = max((record.position.applied for record in state.records.values()), default=0)
     waiting_keys = {key for record in state.records.values() for key in record.waiting}
-    pending = defaultdict[Place, list[Task]](list)
+    pending = defaultdict[TableLocation, list[Task]](list)
     for task in folder.tasks:
         if task.is_after and (task.file < applied or task.key in waiting_keys) and _is_announced(folder, state, task):
             for place in task.places:

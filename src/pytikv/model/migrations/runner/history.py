@@ -12,7 +12,7 @@ from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.tables import CreateTable
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 _ONE_OWNER = "Give the classes of all services to `make` in the folder that owns the table"
 _UNDO_EDIT = "Undo the edit, and put the change into a new migration"
@@ -69,7 +69,7 @@ def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> N
             _check_names(folder, state, own, skip)
 
 
-def _check_owner(folder: Folder, place: Place, record: TableRecord) -> None:
+def _check_owner(folder: Folder, place: TableLocation, record: TableRecord) -> None:
     if record.table != place.name:
         raise Principle.ONE_HISTORY.refusal(
             f"table {place.name!r} is a copy of the managed table {record.table!r}, so no migration can adopt it",
@@ -191,7 +191,7 @@ def _is_behind(state: State, task: Task) -> bool:
     return all(task.file < (one.finished if task.is_after else one.applied) for one in positions)
 
 
-def _position_of(state: State, place: Place) -> Position:
+def _position_of(state: State, place: TableLocation) -> Position:
     if place in state.records:
         return state.records[place].position
     return state.folder.position if place.name in state.folder.dropped else Position()

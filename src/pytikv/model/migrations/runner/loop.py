@@ -41,7 +41,7 @@ from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schema.catalog import leases
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.dropping import drop_table
 
@@ -77,7 +77,7 @@ class FunctionCall(NamedTuple):
     task: Task
     later: Sequence[Task]
     """The tasks that are planned behind it."""
-    ending_cascades: Mapping[Place, Collection[tuple[str, ...]]]
+    ending_cascades: Mapping[TableLocation, Collection[tuple[str, ...]]]
     """The references that its deletes must not follow; see `dependence.ending_cascades`."""
 
 
@@ -336,7 +336,7 @@ class Runner:
         await self._wait_for_leases([place for place, record in state.records.items() if record.needs_wait])
         await self._commit(state, effects.completed(self._folder, state, Task(Kind.WAIT, 0)))
 
-    async def _wait_for_leases(self, places: Sequence[Place]) -> None:
+    async def _wait_for_leases(self, places: Sequence[TableLocation]) -> None:
         backend = backend_of(self._db)
         # In a cluster, the leases of all tables end within one wait.
         for place in places if leases.is_alone(backend) else places[:1]:

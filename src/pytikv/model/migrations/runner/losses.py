@@ -20,12 +20,12 @@ from pytikv.model.migrations.steps.fields import DropField, FieldStep
 from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, DropTable
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 
 def with_losses_last(state: State, tasks: Sequence[Task]) -> list[Task]:
     """Move each step of `after` that deletes data behind the functions on its table, as far as other steps allow."""
-    ordered, with_function = list(tasks), set[Place]()
+    ordered, with_function = list(tasks), set[TableLocation]()
     for task in reversed(tasks):
         if task.is_data:
             with_function.update(state.existing.intersection(task.places))

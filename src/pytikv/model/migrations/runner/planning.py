@@ -131,7 +131,7 @@ def _creation(folder: Folder, state: State, task: Task) -> list[Task]:
         return [end] if task.place in adopted else []
     # If an old release uses one table of the file, it may also begin to use those that it has never written.
     created = [one for one in folder.tasks if one.file == task.file and isinstance(one.step, CreateTable)]
-    if adopted or any(state.is_unmanaged(one.place) and state.is_pending(one) for one in created):
+    if adopted or any(state.is_unowned(one.place) and state.is_pending(one) for one in created):
         return [task.with_kind(Kind.ADOPT), end]
     return [task]
 

@@ -19,7 +19,7 @@ from pytikv.model.migrations.steps.commuting import commute
 from pytikv.model.migrations.steps.fields import AddField
 from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 # --- merged branches --------------------------------------------------------------------------------------------------
 
@@ -206,7 +206,7 @@ def refuse_behind_squash(folder: Folder, state: State) -> None:
     for task in folder.tasks:
         # An adoption would pass over the functions of the replaced files.
         is_created = task.file == 0 and isinstance(task.step, CreateTable)
-        if is_created and state.is_unmanaged(task.place) and state.is_pending(task):
+        if is_created and state.is_unowned(task.place) and state.is_pending(task):
             raise _behind(folder, f"table {task.place.name!r}, which was written without migrations,")
 
 
@@ -237,8 +237,8 @@ def _count_among(folder: Folder, replaced: Collection[str]) -> int:
 
 
 def without_squash(
-    folder: Folder, own: FolderRecord | None, tables: Mapping[Place, TableRecord]
-) -> tuple[FolderRecord | None, dict[Place, TableRecord]]:
+    folder: Folder, own: FolderRecord | None, tables: Mapping[TableLocation, TableRecord]
+) -> tuple[FolderRecord | None, dict[TableLocation, TableRecord]]:
     """Return stored records with the folder's first migrations in place of a squashed one that the folder lacks."""
     recorded = {own.position.files[0]: own.replaces} if own and own.position.files else {}
     is_past = own is not None and is_past_folder(folder, own)

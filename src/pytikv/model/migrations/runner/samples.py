@@ -21,7 +21,7 @@ from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import read_batch
 from pytikv.observe.redaction import free_of_values, redacted_error
@@ -71,7 +71,7 @@ def _brings_steps(folder: Folder, state: State, tasks: Sequence[Task], pending: 
     return any(not state.is_applied(folder, task.file) for task in pending)
 
 
-def _repaired_tables(folder: Folder, state: State, pending: Sequence[Task]) -> set[Place]:
+def _repaired_tables(folder: Folder, state: State, pending: Sequence[Task]) -> set[TableLocation]:
     """Return the tables whose rows the deployment may change or drop.
 
     A completed backfill counts until its migration is applied, because the old release may have written since.
@@ -102,7 +102,9 @@ async def _first_change(snapshot: Reader, rows: Rows[Any]) -> RowError | None:
     return None
 
 
-async def warn_of_classes(db: AsyncTransactionClient, migrated: Collection[Place], narrowed: Collection[Place]) -> None:
+async def warn_of_classes(
+    db: AsyncTransactionClient, migrated: Collection[TableLocation], narrowed: Collection[TableLocation]
+) -> None:
     """Warn of each class that rejects one of the first rows of its table, or changes how that is found.
 
     That takes code of its own, or a narrower type that waits for `finish`, as in the `narrowed` tables.

@@ -23,8 +23,8 @@ from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.passes import Pass
-from pytikv.model.storage.place import Place
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans
 from pytikv.model.upkeep.table_job import TableJob
@@ -35,7 +35,7 @@ RowTest = Callable[[StoredRow], None]
 """Raises RowError for a row with all its values."""
 
 
-def scan_label(place: Place) -> Label:
+def scan_label(place: TableLocation) -> Label:
     """Return the label of the job that checks the rows of a table."""
     return label_of(place, "scan", "", f"the rows of table {place.name}")
 

@@ -20,12 +20,12 @@ from pytikv.model.migrations.runner.store import StateChanged, read_state
 from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.jobs import Walk
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, Pace, Spans, batches
 
 
-def checksums_for(state: State, task: Task, place: Place) -> Checksums | None:
+def checksums_for(state: State, task: Task, place: TableLocation) -> Checksums | None:
     """Return where a running step must store its checksums, or None unless it is a data step of a stopped run."""
     run = state.stopped_runs.get(place)
     since = run.steps.get(stopped_runs.name_of(task)) if run and task.is_data else None
@@ -86,7 +86,13 @@ class _Comparison:
     """Compares the rows of one table with the checksums of the last data steps that have passed them."""
 
     def __init__(
-        self, db: AsyncTransactionClient, folder: Folder, state: State, place: Place, run: StoppedRun, batch: int
+        self,
+        db: AsyncTransactionClient,
+        folder: Folder,
+        state: State,
+        place: TableLocation,
+        run: StoppedRun,
+        batch: int,
     ) -> None:
         self._db = db
         self._place = place

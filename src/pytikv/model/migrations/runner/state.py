@@ -9,7 +9,7 @@ from typing import Any
 from pytikv.model.migrations.runner.records import FolderRecord, StoppedRun, TableRecord, file_of
 from pytikv.model.migrations.runner.tasks import Folder, Task
 from pytikv.model.schema.definition.schema import StoredSchema
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 
 @dataclasses.dataclass(frozen=True)
@@ -30,14 +30,14 @@ class State:
     """
 
     folder: FolderRecord
-    records: Mapping[Place, TableRecord]
-    schemas: Mapping[Place, StoredSchema]
+    records: Mapping[TableLocation, TableRecord]
+    schemas: Mapping[TableLocation, StoredSchema]
     restored: int = 0
-    existing: frozenset[Place] = frozenset()
-    stopped_runs: Mapping[Place, StoppedRun] = dataclasses.field(default_factory=dict)
-    incomplete: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
-    empty: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
-    reordered: frozenset[Place] = dataclasses.field(default=frozenset(), compare=False)
+    existing: frozenset[TableLocation] = frozenset()
+    stopped_runs: Mapping[TableLocation, StoppedRun] = dataclasses.field(default_factory=dict)
+    incomplete: frozenset[TableLocation] = dataclasses.field(default=frozenset(), compare=False)
+    empty: frozenset[TableLocation] = dataclasses.field(default=frozenset(), compare=False)
+    reordered: frozenset[TableLocation] = dataclasses.field(default=frozenset(), compare=False)
     replaced: tuple[str, ...] = dataclasses.field(default=(), compare=False)
     is_past_folder: bool = dataclasses.field(default=False, compare=False)
 
@@ -49,11 +49,11 @@ class State:
         """Like `is_applied`, for `finish`."""
         return file < self.folder.position.finished or self.folder.merged.get(folder.names[file], False)
 
-    def history_of(self, place: Place) -> TableRecord | None:
+    def history_of(self, place: TableLocation) -> TableRecord | None:
         """Return the record of a table, also if a step has dropped the table."""
         return self.records.get(place) or self.folder.dropped.get(place.name)
 
-    def passed_by(self, task: Task) -> list[Place]:
+    def passed_by(self, task: Task) -> list[TableLocation]:
         """Return the tables of a step for which it is done or skipped."""
         return [place for place in task.places if (record := self.history_of(place)) and record.has_passed(task.key)]
 
@@ -66,12 +66,12 @@ class State:
                 return True
         return False
 
-    def finished_uses(self, task: Task, place: Place) -> set[str]:
+    def finished_uses(self, task: Task, place: TableLocation) -> set[str]:
         """Return the keys with which the function of a step has run on a table, also before it was corrected."""
         done = self.records[place].done if place in self.records else {}
         return {key for key, text in done.items() if task.is_recorded_as(key, text)}
 
-    def has_run(self, task: Task, place: Place) -> bool:
+    def has_run(self, task: Task, place: TableLocation) -> bool:
         """Tell whether a step is done on a table, or was skipped because an earlier form of its function is."""
         return bool(self.finished_uses(task, place)) and self.records[place].has_passed(task.key)
 
@@ -85,7 +85,7 @@ class State:
         record = self.records.get(task.place)
         return record.failed.get(task.key, "") if record else ""
 
-    def is_unmanaged(self, place: Place) -> bool:
+    def is_unowned(self, place: TableLocation) -> bool:
         """Tell whether the store has a table that no migration has created or adopted."""
         return place in self.existing and place not in self.records
 
@@ -102,7 +102,7 @@ class State:
         """Return a state in which the folder's record has other attributes."""
         return self.replace(folder=self.folder.replace(**changes))
 
-    def with_record(self, place: Place, **changes: Any) -> State:
+    def with_record(self, place: TableLocation, **changes: Any) -> State:
         """Return a state in which a table's record has other attributes."""
         return self.replace(records={**self.records, place: self.records[place].replace(**changes)})
 

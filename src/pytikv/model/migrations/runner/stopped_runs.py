@@ -18,7 +18,7 @@ from pytikv.model.migrations.runner.records import StoppedRun, file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Task, skip_name
 from pytikv.model.migrations.steps.data import DataStep
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 AGAIN: Final = "_again"
 """The suffix of a function that converts the rows of another function again."""
@@ -30,7 +30,7 @@ def name_of(task: Task) -> str:
     return task.job or f"{file_of(task.key)}/{'after' if task.is_after else 'before'}.{_function_name(task)}"
 
 
-def unfinished_run(folder: Folder, state: State, place: Place) -> StoppedRun | None:
+def unfinished_run(folder: Folder, state: State, place: TableLocation) -> StoppedRun | None:
     """Return the stopped run of a table, if it has begun and has yet to finish a migration of this folder."""
     run = state.stopped_runs.get(place) or _unrecorded_run(folder, state, place)
     migrations = _migrations_of(run)
@@ -48,24 +48,24 @@ def _migrations_of(run: StoppedRun) -> set[str]:
     return {*run.files, *map(file_of, run.steps)}
 
 
-def _unfinished_files(folder: Folder, state: State, place: Place, names: Collection[str]) -> list[str]:
+def _unfinished_files(folder: Folder, state: State, place: TableLocation, names: Collection[str]) -> list[str]:
     numbered = enumerate(folder.names)
     return [name for file, name in numbered if name in names and not _is_finished(folder, state, place, file)]
 
 
-def _is_applied(folder: Folder, state: State, place: Place, file: int) -> bool:
+def _is_applied(folder: Folder, state: State, place: TableLocation, file: int) -> bool:
     """Return True if a migration is applied, and no restore of the table has undone that."""
     own = state.records.get(place, state.folder).position
     return state.is_applied(folder, file) and not own.applied <= file < state.folder.position.applied
 
 
-def _is_finished(folder: Folder, state: State, place: Place, file: int) -> bool:
+def _is_finished(folder: Folder, state: State, place: TableLocation, file: int) -> bool:
     """Like `_is_applied`, for `finish`."""
     own = state.records[place].position
     return state.is_finished(folder, file) and not own.finished <= file < state.folder.position.finished
 
 
-def _unrecorded_run(folder: Folder, state: State, place: Place) -> StoppedRun:
+def _unrecorded_run(folder: Folder, state: State, place: TableLocation) -> StoppedRun:
     """Recognize a run of pytikv 0.6.0, which stored no `StoppedRun`, by a conversion that plain `apply` refuses."""
     first = max(state.folder.position.finished, state.folder.initial)
     if first >= len(folder.names):
@@ -87,11 +87,11 @@ def _unrecorded_run(folder: Folder, state: State, place: Place) -> StoppedRun:
     return _NO_RUN
 
 
-def _unfinished_tasks(folder: Folder, state: State, place: Place) -> list[Task]:
+def _unfinished_tasks(folder: Folder, state: State, place: TableLocation) -> list[Task]:
     return [task for task in folder.tasks if not state.is_finished(folder, task.file) and place in task.places]
 
 
-def has_converted(state: State, task: Task, place: Place) -> bool:
+def has_converted(state: State, task: Task, place: TableLocation) -> bool:
     """Return True if the table's record shows that a data step has passed rows that it will not visit again."""
     record = state.records[place]
     return task.key in record.done or task.job in record.backfills
@@ -115,7 +115,7 @@ def recorded(folder: Folder, old: State, new: State, command: str) -> State:
     return new.replace(stopped_runs=runs)
 
 
-def _new_step(folder: Folder, old: State, new: State, place: Place) -> dict[str, int]:
+def _new_step(folder: Folder, old: State, new: State, place: TableLocation) -> dict[str, int]:
     """Return the entry for a data step that begins at the first row with this change of the state."""
     running, before = new.records[place].running, old.records.get(place)
     if running is None or before is None or running == before.running:
@@ -124,12 +124,12 @@ def _new_step(folder: Folder, old: State, new: State, place: Place) -> dict[str,
     return {name_of(task): running.since for task in tasks if not has_converted(old, task, place)}
 
 
-def ended_runs(folder: Folder, state: State) -> list[Place]:
+def ended_runs(folder: Folder, state: State) -> list[TableLocation]:
     """Return the tables whose stored run is no longer needed."""
     return [place for place in state.stopped_runs if _has_ended(folder, state, place)]
 
 
-def _has_ended(folder: Folder, state: State, place: Place) -> bool:
+def _has_ended(folder: Folder, state: State, place: TableLocation) -> bool:
     # The folder of an earlier release lacks the migrations that would decide this.
     if migrations := _migrations_of(state.stopped_runs[place]):
         return migrations.issubset(folder.names) and not _unfinished_files(folder, state, place, migrations)
@@ -157,7 +157,7 @@ def _is_undone(folder: Folder, state: State, files: Collection[str]) -> bool:
     return not has_conversions and all(map(folder.canceller_of, pending))
 
 
-def conversions(folder: Folder, state: State, place: Place) -> list[Task]:
+def conversions(folder: Folder, state: State, place: TableLocation) -> list[Task]:
     """Return the data steps of a run that have passed rows, and that no later step repeats, cancels or makes final."""
     run = unfinished_run(folder, state, place) if place in state.records else None
     if run is None:
@@ -186,7 +186,7 @@ def conversions(folder: Folder, state: State, place: Place) -> list[Task]:
 def with_dependents(folder: Folder, state: State, stale: Sequence[Task]) -> list[Task]:
     """Add the later conversions whose input or results a repetition of the `stale` ones may change, in any table."""
     converted = {task.key for place in state.records for task in conversions(folder, state, place)}
-    found, changed = list[Task](), set[Place]()
+    found, changed = list[Task](), set[TableLocation]()
     for task in folder.tasks:
         if task in stale or (task.key in converted and not changed.isdisjoint(task.places)):
             found.append(task)

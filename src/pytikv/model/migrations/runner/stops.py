@@ -27,7 +27,7 @@ from pytikv.model.schema.catalog.transitions import is_empty
 from pytikv.model.schema.definition.declared import schema_of
 from pytikv.model.schema.definition.fit import fit
 from pytikv.model.schema.definition.schema import StoredSchema
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Pace
 
@@ -127,7 +127,7 @@ logger: Final = logging.getLogger("pytikv")
 PREFIX_ADVICE: Final = "let CreateTable take its prefix from the same setting as the table"
 
 
-def misfit(table: AnyTable, schemas: Mapping[Place, StoredSchema]) -> str:
+def misfit(table: AnyTable, schemas: Mapping[TableLocation, StoredSchema]) -> str:
     """Return why a table would not work with its schema, or an empty text."""
     if table.schema.place not in schemas:
         return f"table {table.schema.name!r}: it was dropped"
@@ -158,7 +158,7 @@ def stopped_by_finish(folder: Folder, state: State, tasks: Iterable[Task], table
     return sorted(texts)
 
 
-def other_prefixes(migrated: Iterable[Place], declared: Collection[Place]) -> Iterator[str]:
+def other_prefixes(migrated: Iterable[TableLocation], declared: Collection[TableLocation]) -> Iterator[str]:
     """Describe the tables of a folder that are declared only under other prefixes."""
     for name, prefix in {place.name: place.prefix for place in migrated}.items():
         prefixes = {place.prefix for place in declared if place.name == name}
@@ -166,7 +166,7 @@ def other_prefixes(migrated: Iterable[Place], declared: Collection[Place]) -> It
             yield f"table {name!r} has the prefix {min(prefixes)!r} here, but {prefix!r} in the migrations"
 
 
-def warn_of_prefixes(migrated: Iterable[Place]) -> None:
+def warn_of_prefixes(migrated: Iterable[TableLocation]) -> None:
     """A prefix may come from the environment. The files would then migrate tables that this program does not use."""
     for text in other_prefixes(migrated, [table.schema.place for table in program_tables()]):
         # A prefix is a setting. As an argument of the message, it would be redacted like a key.

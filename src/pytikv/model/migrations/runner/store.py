@@ -27,7 +27,7 @@ from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.transitions import is_empty
 from pytikv.model.schema.definition import stored_form
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.walk import repeatable
 
 # The state is read for each step, and most schemas stay as they are.
@@ -61,7 +61,7 @@ async def read_state(reader: Reader, folder: Folder) -> State:
     value = values.get(folder.record_key)
     stored = None if value is None else records.decode(value, FolderRecord.from_json, folder.name)
     state = _state_of_records(folder, stored, found, has_tables=bool(existing or found))
-    opened = found.keys() & existing if is_being_created(folder, state) else set[Place]()
+    opened = found.keys() & existing if is_being_created(folder, state) else set[TableLocation]()
     empty = [place for place in opened if await is_empty(reader, [prefix_range(place.rows_head)])]
     state = state.replace(
         schemas=schemas,
@@ -89,7 +89,7 @@ async def folder_and_state(db: AsyncTransactionClient, folder: Folder) -> tuple[
 
 
 def _state_of_records(
-    folder: Folder, stored: FolderRecord | None, found: Mapping[Place, TableRecord], *, has_tables: bool
+    folder: Folder, stored: FolderRecord | None, found: Mapping[TableLocation, TableRecord], *, has_tables: bool
 ) -> State:
     is_past_folder = stored is not None and positions.is_past_folder(folder, stored)
     stored, expanded = positions.without_squash(folder, stored, found)
@@ -105,7 +105,7 @@ def _state_of_records(
     return State(own, tables, {}, reordered=rewritten, replaced=replaced, is_past_folder=is_past_folder)
 
 
-async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:
+async def _exists(reader: Reader, place: TableLocation, row: CatalogRow | None) -> bool:
     """A catalog row alone does not count, because the first write of a related table may leave one."""
     if row is not None and (row.schema or row.description):
         return row.closed != CREATING
@@ -113,7 +113,7 @@ async def _exists(reader: Reader, place: Place, row: CatalogRow | None) -> bool:
     return not await is_empty(reader, place.data_ranges)
 
 
-def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) -> TableRecord | None:
+def _table_record(place: TableLocation, row: CatalogRow, values: Mapping[bytes, bytes]) -> TableRecord | None:
     value = values.get(place.migrations_key)
     record = None if value is None else records.decode(value, TableRecord.from_json, place.name)
     if row.is_automatic:
@@ -130,7 +130,7 @@ def _table_record(place: Place, row: CatalogRow, values: Mapping[bytes, bytes]) 
 
 
 def _folder_record(
-    folder: Folder, own: FolderRecord | None, found: Mapping[Place, TableRecord], *, has_tables: bool
+    folder: Folder, own: FolderRecord | None, found: Mapping[TableLocation, TableRecord], *, has_tables: bool
 ) -> FolderRecord:
     if own is not None:
         # A store is new again when all its tables were dropped by hand, and not by steps.
@@ -142,7 +142,7 @@ def _folder_record(
     return _record_of_tables(folder, found)
 
 
-def _is_outdated(folder: Folder, own: FolderRecord, found: Mapping[Place, TableRecord]) -> bool:
+def _is_outdated(folder: Folder, own: FolderRecord, found: Mapping[TableLocation, TableRecord]) -> bool:
     """Tell whether the folder's record names a file at a place where neither the folder nor any table has it."""
     others = [stored for stored, name in zip(own.position.files, folder.names, strict=False) if stored != name]
     if not others or not found:
@@ -151,7 +151,7 @@ def _is_outdated(folder: Folder, own: FolderRecord, found: Mapping[Place, TableR
     return all(record.position.files[at : at + 1] != (others[0],) for record in found.values())
 
 
-def _record_of_tables(folder: Folder, found: Mapping[Place, TableRecord]) -> FolderRecord:
+def _record_of_tables(folder: Folder, found: Mapping[TableLocation, TableRecord]) -> FolderRecord:
     """Return the record that goes with some restored tables, since a restore of tables does not bring one."""
     positions = [record.position for record in found.values()]
     position = max(positions, key=lambda one: (one.applied, one.finished), default=Position())
@@ -160,7 +160,9 @@ def _record_of_tables(folder: Folder, found: Mapping[Place, TableRecord]) -> Fol
     return FolderRecord(position, created=created, dropped=_dropped_tables(folder, position.finished, found))
 
 
-def _dropped_tables(folder: Folder, finished: int, found: Mapping[Place, TableRecord]) -> dict[str, TableRecord]:
+def _dropped_tables(
+    folder: Folder, finished: int, found: Mapping[TableLocation, TableRecord]
+) -> dict[str, TableRecord]:
     """Return the last records of the tables that the finished files have dropped, so that none is created again."""
     dropped: dict[str, TableRecord] = {}
     for at, task in enumerate(folder.tasks):

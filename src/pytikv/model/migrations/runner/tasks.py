@@ -15,7 +15,7 @@ from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
 from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schema.definition.stored_description import checksum
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 
 class Kind(enum.Enum):
@@ -43,7 +43,7 @@ class Task:
 
     kind: Kind
     file: int
-    places: tuple[Place, ...] = ()
+    places: tuple[TableLocation, ...] = ()
     is_after: bool = False
     step: MigrationStep | None = None
     key: str = ""
@@ -55,7 +55,7 @@ class Task:
     """Whether `apply` runs it although it stands in `after`; see `early_steps`."""
 
     @property
-    def place(self) -> Place:
+    def place(self) -> TableLocation:
         """The first table. Only `Run` may have several."""
         return self.places[0]
 
@@ -162,7 +162,7 @@ class Folder:
                 yield later, later.step, step
             step = later.step.renames_in(step)
 
-    def end_of_adoption(self, file: int, place: Place) -> Task:
+    def end_of_adoption(self, file: int, place: TableLocation) -> Task:
         """Return the task that the adoption of a table leaves to `finish`."""
         return Task(Kind.END_ADOPTION, file, (place,), is_after=True, key=self.names[file] + END_OF_ADOPTION)
 
@@ -194,7 +194,7 @@ def needs_rule_gone(later: Task, removal: Task) -> bool:
 
 
 def _tasks_of(migrations: Sequence[Migration]) -> Iterator[Task]:
-    places: dict[str, Place] = {}
+    places: dict[str, TableLocation] = {}
     seen = Counter[str]()
 
     def numbered(name: str) -> str:

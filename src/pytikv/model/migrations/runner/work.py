@@ -36,7 +36,7 @@ from pytikv.model.schema.catalog.row import READY, CatalogRow
 from pytikv.model.schema.catalog.transitions import is_empty
 from pytikv.model.schema.definition.schema import Reference, StoredSchema
 from pytikv.model.storage.job_ledgers import table_label
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.walk import OnProgress, Pace, Progress
 from pytikv.model.upkeep.builds import Build
 from pytikv.model.upkeep.checks import NamedCheck
@@ -169,7 +169,7 @@ class Work:
             raise SchemaError(f"{reason}. table.check(db) lists all such rows")
         return Progress(report.rows, report.repaired, None)
 
-    async def _catalog_row(self, place: Place) -> CatalogRow:
+    async def _catalog_row(self, place: TableLocation) -> CatalogRow:
         return CatalogRow.decode(await (await self._db.snapshot()).get(place.catalog_key))
 
     async def _build(self, names: Iterable[str]) -> Progress:

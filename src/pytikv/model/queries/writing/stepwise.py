@@ -44,14 +44,14 @@ from pytikv.model.queries.writing.atomic import Judge
 from pytikv.model.records.contents import Contents
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.plain_updates import PlainUpdates
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.leases import has_ending_cascades
 from pytikv.model.schema.catalog.links import CASCADE, RESTRICT, Link
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.job_ledgers import call_ledger, fence_of, named_ledger, table_label
 from pytikv.model.storage.jobs import Walk
 from pytikv.model.storage.layout import EncodedKey, Span
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.passes import Pass
-from pytikv.model.storage.place import Place
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.walk import ChangeResult, Found, OnProgress, Pace, Progress, Spans, StepSpans
 
@@ -211,7 +211,7 @@ class StepwiseChange(Generic[R]):
         self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
     ) -> int:
         """Store the changes that `compute` returns for some rows. Return how many rows were written."""
-        # Taking a duty may change the catalog, so a job does that only after the writer has found a row to change.
+        # Taking a write plan may change the catalog, so a job does that only once it has found a row to change.
         count = await self._change_plainly(txn, keys, compute) if self._has_changed else None
         if count is None:
             count = len(await self._rows.writer.update_rows(txn, keys, {}, compute=compute, skips_expired=True))
@@ -234,7 +234,7 @@ class StepwiseChange(Generic[R]):
         """Change some rows and return their number, or return None if the table or its rows allow no plain updates."""
         rows, updates = self._rows, PlainUpdates(self._rows, txn)
         await rows.catalog.require_table(txn)
-        if rows.awaits_schema or not updates.are_possible(await rows.catalog.duty(txn)):
+        if rows.awaits_schema or not updates.are_possible(await rows.catalog.write_plan(txn)):
             return None
         done = await updates.change(await txn.batch_get(rows.layout.row_keys(keys)), compute)
         if done is None:
@@ -326,7 +326,7 @@ def all_subqueries(query: Query) -> list[Use]:
     return found
 
 
-def changed_relative(table: Declaration, query: Query) -> Place | None:
+def changed_relative(table: Declaration, query: Query) -> TableLocation | None:
     """Return a table that a subquery reads, and that deleting the rows of the query may change."""
     links = [pair for pair in _acting_links(table) if not _excludes_children(query, pair[0])]
     for link, child in links:
@@ -337,7 +337,7 @@ def changed_relative(table: Declaration, query: Query) -> Place | None:
     return next((place for place in read if place in changed), None)
 
 
-def related_tables(table: Declaration, query: Query) -> set[Place]:
+def related_tables(table: Declaration, query: Query) -> set[TableLocation]:
     """Return the tables that deleting the rows of a query reads or changes."""
     found = {_schema_of(use.condition).place for use in all_subqueries(query)}
     shrinking = [table]

@@ -8,7 +8,7 @@ from typing import Any, Final
 from pytikv._support.dates import datetime
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.sql_rules import Rule, sql_names
-from pytikv.model.schema.catalog.duties import Declaration
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.settings.strictness import Hazard, report
 

@@ -13,13 +13,13 @@ from typing import NamedTuple
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, run_alone, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.followed import Followed, refuse_followed
 from pytikv.model.schema.catalog.leases import Leases, is_alone, lease
 from pytikv.model.schema.catalog.links import UNDATED, Link
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.transitions import Transitions, is_empty
-from pytikv.model.storage.place import Place
+from pytikv.model.schema.catalog.write_plans import Declaration
+from pytikv.model.storage.location import TableLocation
 
 
 class Linking:
@@ -72,14 +72,14 @@ class Linking:
         await self._revoke(parents)
         return await self._transitions.change(date)
 
-    async def _create(self, parents: set[Place]) -> None:
+    async def _create(self, parents: set[TableLocation]) -> None:
         """Give the declared parents their first catalog rows, if they have none."""
         for link, parent in self._declaration.parents.items():
             key = link.target.place.catalog_key
             if link.target.place in parents and await snapshot_at(self._backend, None).get(key) is None:
                 await Transitions(parent, self._backend).introduce()
 
-    async def _list(self, txn: AsyncTransaction, own: CatalogRow, parent: Place, *, is_child: bool) -> bool:
+    async def _list(self, txn: AsyncTransaction, own: CatalogRow, parent: TableLocation, *, is_child: bool) -> bool:
         """Add the table to the children of a parent, or remove it. Return whether that is a change."""
         row = own if parent == self._place else await _read(txn, parent)
         if (self._place in row.children) == is_child:
@@ -89,7 +89,7 @@ class Linking:
             await _write(txn, parent, row)
         return True
 
-    async def _revoke(self, others: Iterable[Place]) -> None:
+    async def _revoke(self, others: Iterable[TableLocation]) -> None:
         """Distrust this program's views of the table and some others. An embedded store has no further views."""
         for place in {self._place, *others}:
             leases = Leases.of(self._backend, place.catalog_key)
@@ -123,7 +123,7 @@ class Linking:
     async def keep_only(self, kept: Sequence[Link]) -> None:
         """Remove all other links of the table, and wait until no writer keeps them."""
 
-        async def remove(txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
+        async def remove(txn: AsyncTransaction, row: CatalogRow) -> set[TableLocation]:
             return await self._keep(txn, row, kept)
 
         await self._revoke(await self._transitions.change(remove))
@@ -134,7 +134,7 @@ class Linking:
         if others := await self._transitions.change(self.sever):
             await self._revoke(others)
 
-    async def sever(self, txn: AsyncTransaction, row: CatalogRow) -> set[Place]:
+    async def sever(self, txn: AsyncTransaction, row: CatalogRow) -> set[TableLocation]:
         """Like `remove_all`, in a transaction whose caller writes the table's own row. Return the other tables."""
         others = await self._keep(txn, row, []) | row.children
         for child in sorted(row.children - {self._place}):
@@ -146,7 +146,7 @@ class Linking:
         row.children = set()
         return others
 
-    async def _keep(self, txn: AsyncTransaction, row: CatalogRow, kept: Sequence[Link]) -> set[Place]:
+    async def _keep(self, txn: AsyncTransaction, row: CatalogRow, kept: Sequence[Link]) -> set[TableLocation]:
         """Remove all other links of the table. Return the parents to which it no longer refers."""
         own = row.links_of(self._place)
         row.links = [link for link in own if link.among(kept)]
@@ -156,12 +156,12 @@ class Linking:
         return left
 
 
-async def _read(txn: AsyncTransaction, place: Place) -> CatalogRow:
+async def _read(txn: AsyncTransaction, place: TableLocation) -> CatalogRow:
     key = place.catalog_key
     return CatalogRow.decode(await (txn.get_for_update(key) if txn.is_pessimistic else txn.get(key)))
 
 
-async def _write(txn: AsyncTransaction, place: Place, row: CatalogRow) -> None:
+async def _write(txn: AsyncTransaction, place: TableLocation, row: CatalogRow) -> None:
     await refuse_followed(txn, place.name, place.catalog_key)
     await txn.put(place.catalog_key, row.encode())
 
@@ -192,13 +192,13 @@ def stored_like(link: Link, stored: Iterable[StoredLink]) -> StoredLink | None:
     return next((one for one in stored if link.is_like(one.link)), None)
 
 
-async def _rows(reader: Reader, places: Iterable[Place]) -> dict[Place, CatalogRow]:
+async def _rows(reader: Reader, places: Iterable[TableLocation]) -> dict[TableLocation, CatalogRow]:
     keys = {place: place.catalog_key for place in sorted(set(places))}
     values = await reader.batch_get(keys.values()) if keys else {}
     return {place: CatalogRow.decode(values.get(key)) for place, key in keys.items()}
 
 
-async def read_links(reader: Reader, child: Place) -> list[StoredLink]:
+async def read_links(reader: Reader, child: TableLocation) -> list[StoredLink]:
     """Return the links from a table to its parents."""
     row = CatalogRow.decode(await reader.get(child.catalog_key))
     links = row.links_of(child)
@@ -206,14 +206,14 @@ async def read_links(reader: Reader, child: Place) -> list[StoredLink]:
     return [StoredLink(link, row, child in parents[link.target.place].children) for link in links]
 
 
-async def read_links_to(reader: Reader, parent: Place) -> list[StoredLink]:
+async def read_links_to(reader: Reader, parent: TableLocation) -> list[StoredLink]:
     """Return the links from the listed children of a table."""
     children = await _rows(reader, CatalogRow.decode(await reader.get(parent.catalog_key)).children)
     found = [StoredLink(link, row, True) for child, row in children.items() for link in row.links_of(child)]
     return [one for one in found if one.link.target.place == parent]
 
 
-async def managed_rank(backend: TxnBackend, place: Place) -> int:
+async def reference_rank(backend: TxnBackend, place: TableLocation) -> int:
     """Count a table and those that it refers to, directly or not. Return 0 if it has no references at all.
 
     The result for a table without a schema is 0 too, and takes a request only if it was never used.
@@ -231,7 +231,7 @@ async def managed_rank(backend: TxnBackend, place: Place) -> int:
     return len(found)
 
 
-async def _recent_row(backend: TxnBackend, place: Place) -> CatalogRow:
+async def _recent_row(backend: TxnBackend, place: TableLocation) -> CatalogRow:
     leases = Leases.of(backend, place.catalog_key)
     if recent := leases.recent(backend):
         return recent.row

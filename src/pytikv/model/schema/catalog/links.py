@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.codec.tuples import Desc, encode
 from pytikv.model.schema.catalog.index_forms import IndexForm, has_rows_with_values
 from pytikv.model.storage.layout import shard_part
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.types import MAX_TIMESTAMP
 
 RESTRICT: Final = "restrict"
@@ -38,7 +38,7 @@ def encode_parts(values: Sequence[Any], descending: Sequence[bool]) -> bytes:
 class Target(NamedTuple):
     """A parent table, and what the keys of its rows depend on."""
 
-    place: Place
+    place: TableLocation
     descending: tuple[bool, ...]
     shards: int
 
@@ -54,7 +54,7 @@ class Target(NamedTuple):
 class Link(NamedTuple):
     """One reference of a child table."""
 
-    child: Place
+    child: TableLocation
     fields: tuple[str, ...]
     names: tuple[tuple[str, ...], ...]
     """All names of each field, by which other releases recognize it."""
@@ -142,12 +142,12 @@ class Link(NamedTuple):
         )
 
 
-def place_text(place: Place) -> str:
+def place_text(place: TableLocation) -> str:
     """Return a table's name, followed by `@` and its prefix in hex if it has one."""
     return f"{place.name}@{place.prefix.hex()}".removesuffix("@")
 
 
-def place_in(text: str) -> Place:
+def place_in(text: str) -> TableLocation:
     """The reverse of `place_text`."""
     name, _, prefix = text.partition("@")
-    return Place(name, bytes.fromhex(prefix), is_text=False)
+    return TableLocation(name, bytes.fromhex(prefix), is_text=False)

@@ -16,16 +16,16 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
 from pytikv.errors import TransactionAborted
 from pytikv.model.schema.catalog import link_refusals
-from pytikv.model.schema.catalog.duties import Declaration
 from pytikv.model.schema.catalog.index_forms import IndexForm
 from pytikv.model.schema.catalog.leases import LeasedCondition, Leases, View, due_among, is_alone, lease, renew
 from pytikv.model.schema.catalog.links import UNDATED, Link, encode_parts
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.key_encoding import Range
 from pytikv.model.storage.layout import shard_parts
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.registry import is_registered
 
 
@@ -40,7 +40,7 @@ class Referrer:
     """None is the key."""
     descending: tuple[bool, ...]
     shards: int
-    is_managed: bool = False
+    has_stored_schema: bool = False
     """Whether the child has a stored schema. A delete then needs no class for it."""
 
     @staticmethod
@@ -61,25 +61,25 @@ async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
 
     Raises SchemaError if the children cannot be found, and TransactionAborted if the transaction is too old for that.
     """
-    conditions, duty, found = conditions_of(txn), await catalog.duty(txn), list[Referrer]()
-    unknown = [child for child in duty.children if (catalog, child) not in conditions]
+    conditions, write_plan, found = conditions_of(txn), await catalog.write_plan(txn), list[Referrer]()
+    unknown = [child for child in write_plan.children if (catalog, child) not in conditions]
     await renew(txn, due_children(txn, unknown))
-    for child in sorted(duty.children):
+    for child in sorted(write_plan.children):
         known = conditions.get((catalog, child))
         if not isinstance(known, _NoOtherLinks):
-            known = _NoOtherLinks(backend_of(txn), catalog.declaration, duty.is_copy, child, txn.start_ts)
+            known = _NoOtherLinks(backend_of(txn), catalog.declaration, write_plan.is_copy, child, txn.start_ts)
             await known.look()
             conditions[catalog, child] = known
         found += known.referrers
     return found
 
 
-def due_children(txn: AsyncTransaction, children: Iterable[Place]) -> list[Leases]:
+def due_children(txn: AsyncTransaction, children: Iterable[TableLocation]) -> list[Leases]:
     """Return the leases that a delete should renew before it searches these tables."""
     return due_among([Leases.of(backend_of(txn), child.catalog_key) for child in sorted(children)], txn.start_ts)
 
 
-def links_between(child: Place, row: CatalogRow, parent: Declaration, is_copy: bool) -> dict[Link, bool]:
+def links_between(child: TableLocation, row: CatalogRow, parent: Declaration, is_copy: bool) -> dict[Link, bool]:
     """Return the links from a child with this catalog row to a parent, and for each whether it is declared.
 
     `is_copy`: the parent was restored under another name.
@@ -106,7 +106,9 @@ def _has_lost_path(referrer: Referrer, old: View, new: View) -> bool:
 class _NoOtherLinks(LeasedCondition):
     """The condition of a delete's commit, for one child table."""
 
-    def __init__(self, backend: TxnBackend, parent: Declaration, is_copy: bool, child: Place, start_ts: int) -> None:
+    def __init__(
+        self, backend: TxnBackend, parent: Declaration, is_copy: bool, child: TableLocation, start_ts: int
+    ) -> None:
         self._backend = backend
         self._leases = Leases.of(backend, child.catalog_key)
         self._parent = parent
@@ -145,7 +147,7 @@ class _NoOtherLinks(LeasedCondition):
             row = self._leases.wiped_row() or row
         paths = row.paths(link)
         if not paths:
-            return await self._without_index(link, is_declared, is_managed=bool(row.schema))
+            return await self._without_index(link, is_declared, has_stored_schema=bool(row.schema))
         usable = [name for name, since in paths.items() if since <= self._start_ts]
         if not usable and await self._has_rows(self._start_ts):
             raise self._too_old()
@@ -156,14 +158,14 @@ class _NoOtherLinks(LeasedCondition):
         own = {None, *(declared.forms if declared else ())}
         index = min(usable or paths, key=lambda name: name not in own)
         found = Referrer.of(link, index, row.form_of(index), row.rows, is_declared=is_declared)
-        return dataclasses.replace(found, is_managed=True) if row.schema else found
+        return dataclasses.replace(found, has_stored_schema=True) if row.schema else found
 
-    async def _without_index(self, link: Link, is_declared: bool, *, is_managed: bool) -> Referrer | None:
+    async def _without_index(self, link: Link, is_declared: bool, *, has_stored_schema: bool) -> Referrer | None:
         if not is_declared and is_registered(self._child):
             return None  # this release has taken the index out of use, and with it the link, as after a rollback
         if await self._has_rows(self._start_ts):
             raise link_refusals.no_index(link)
-        if is_managed or not is_declared or (declared := self._declared) is None:
+        if has_stored_schema or not is_declared or (declared := self._declared) is None:
             return None
         forms = [(None, declared.rows), *declared.forms.items()]
         index, form = next(pair for pair in forms if link.is_served_by(pair[1]))

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import CatalogRow, is_catalog
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 Values = Mapping[bytes, bytes | None]
 """Catalog rows by their keys."""
@@ -20,11 +20,13 @@ Values = Mapping[bytes, bytes | None]
 class Pair(NamedTuple):
     """Two tables with links between them."""
 
-    child: Place
-    parent: Place
+    child: TableLocation
+    parent: TableLocation
 
 
-def torn_pairs(tables: Iterable[tuple[Place, bytes | None]], is_whole: Callable[[Place], bool]) -> set[Pair]:
+def torn_pairs(
+    tables: Iterable[tuple[TableLocation, bytes | None]], is_whole: Callable[[TableLocation], bool]
+) -> set[Pair]:
     """Return the torn pairs that some restored tables belong to, according to their catalog rows."""
     pairs: set[Pair] = set()
     for place, value in tables:
@@ -34,7 +36,7 @@ def torn_pairs(tables: Iterable[tuple[Place, bytes | None]], is_whole: Callable[
     return {pair for pair in pairs if not all(map(is_whole, pair))}
 
 
-def removed_links(place: Place, before: bytes | None, after: bytes | None) -> list[Link]:
+def removed_links(place: TableLocation, before: bytes | None, after: bytes | None) -> list[Link]:
     """Return the links that a table loses if one catalog row replaces another."""
     kept = CatalogRow.decode(after).links_of(place)
     return [link for link in CatalogRow.decode(before).links_of(place) if not link.among(kept)]
@@ -67,15 +69,15 @@ def after_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[byt
     return _changed(rows, values)
 
 
-def _distrust(row: CatalogRow, parent: Place, now: int, *, is_new: bool) -> None:
+def _distrust(row: CatalogRow, parent: TableLocation, now: int, *, is_new: bool) -> None:
     row.distrust(now, lambda link: link.target.place == parent, is_new=is_new)
 
 
-def _decoded(pairs: Collection[Pair], values: Values) -> dict[Place, CatalogRow]:
+def _decoded(pairs: Collection[Pair], values: Values) -> dict[TableLocation, CatalogRow]:
     stored = {place: values.get(place.catalog_key) for pair in pairs for place in pair}
     return {place: CatalogRow.decode(value) for place, value in stored.items() if is_catalog(value)}
 
 
-def _changed(rows: Mapping[Place, CatalogRow], values: Values) -> dict[bytes, bytes]:
+def _changed(rows: Mapping[TableLocation, CatalogRow], values: Values) -> dict[bytes, bytes]:
     by_key = {place.catalog_key: row for place, row in rows.items()}
     return {key: row.encode() for key, row in by_key.items() if row != CatalogRow.decode(values[key])}

@@ -25,7 +25,7 @@ from typing import Any, Final
 from pytikv.model.schema.catalog.index_forms import IndexForm
 from pytikv.model.schema.catalog.links import Link, place_in, place_text
 from pytikv.model.schema.definition.stored_description import without_empty
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 READY: Final = "ready"
 BUILDING: Final = "building"
@@ -107,7 +107,7 @@ class CatalogRow:
     description: str = ""
     stored_memory: dict[str, Any] = dataclasses.field(default_factory=dict)
     links: list[Link] = dataclasses.field(default_factory=list)
-    children: set[Place] = dataclasses.field(default_factory=set)
+    children: set[TableLocation] = dataclasses.field(default_factory=set)
     original: str = ""
     unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
     stored_facts: dict[str, Any] = dataclasses.field(default_factory=dict)
@@ -215,7 +215,7 @@ class CatalogRow:
         for held in (self.indexes, self.forms, self.outdated, self.upgraded):
             held.pop(name, None)
 
-    def links_of(self, place: Place) -> list[Link]:
+    def links_of(self, place: TableLocation) -> list[Link]:
         """Return the links, if this is the row of the table for which they were stored."""
         return [link for link in self.links if link.child == place]
 
@@ -275,7 +275,7 @@ def is_catalog(value: bytes | None) -> bool:
 # These versions know no schemas, and ignore unknown members. But they refuse a table whose shards are not the declared
 # ones, and their error shows the stored value. So a text takes the place of the number.
 #
-# They would take over an empty table whatever its shards. `Place.lockout_key` keeps a table from looking empty to them.
+# They would take over an empty table whatever its shards. `TableLocation.lockout_key` keeps it from looking empty.
 # Text keys have no room for such a key, so there a value in `renamed` makes the takeover fail before it writes.
 
 _NOTICE: Final = "this table has migrations and needs a pytikv later than 0.4"

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.model.schema.catalog.duties import Duty
 from pytikv.model.schema.catalog.leases import View
+from pytikv.model.schema.catalog.write_plans import WritePlan
 
 
 class Rules(Protocol):
@@ -25,13 +25,13 @@ class Rules(Protocol):
         """Raise SchemaError if the declaration would misread rows that the table has now."""
         return
 
-    def known_duty(self, view: View, duty: Duty) -> Duty | None:
-        """Return the duty of a writer, or None if it needs `prepare_writes`. Every transaction asks this."""
-        return duty
+    def known_write_plan(self, view: View, write_plan: WritePlan) -> WritePlan | None:
+        """Return the write plan of a writer, or None if it needs `prepare_writes`. Every transaction asks this."""
+        return write_plan
 
-    async def prepare_writes(self, backend: TxnBackend, view: View, duty: Duty) -> tuple[View, Duty]:
-        """Make the changes to the catalog that must precede a write. Return the view and the duty that hold then."""
-        return view, duty
+    async def prepare_writes(self, backend: TxnBackend, view: View, write_plan: WritePlan) -> tuple[View, WritePlan]:
+        """Make the changes to the catalog that must precede a write. Return the resulting view and write plan."""
+        return view, write_plan
 
     def digest(self) -> str:
         """Return a text that changes with the schema. A job starts again if it has."""

@@ -16,10 +16,10 @@ from pytikv.model.schema.catalog.leases import Leases, View
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.stored_form import decode, digest_of, encode
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 
-async def read_schema(reader: Reader, place: Place) -> StoredSchema | None:
+async def read_schema(reader: Reader, place: TableLocation) -> StoredSchema | None:
     """Return the stored schema of a table, or None. Raises SchemaError if it cannot be decoded."""
     value = await reader.get(place.schema_key)
     return None if value is None else decode(value, place)
@@ -32,7 +32,7 @@ async def write_schema(txn: AsyncTransaction, row: CatalogRow, schema: StoredSch
     row.is_protobuf = schema.codec == "protobuf"
 
 
-async def schema_in(backend: TxnBackend, place: Place, view: View) -> StoredSchema:
+async def schema_in(backend: TxnBackend, place: TableLocation, view: View) -> StoredSchema:
     """Return the schema that a view of a managed table's row names. Concurrent callers share one read."""
     leases, digest = Leases.of(backend, place.catalog_key), view.row.schema
     last_digest, last = leases.last_schema

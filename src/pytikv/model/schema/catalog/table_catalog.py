@@ -5,7 +5,7 @@ An index is right, or a query that needs it raises SchemaError. Three parts ensu
 * A reader uses an index only if a view of the catalog row (`leases`) shows it as ready at the reader's timestamp.
   A reader that upgrades rows uses no index while a row may await an upgrade.
   A serializable commit reads the index again, so the index must still be ready then.
-* A writer takes its `Duty` from a view at its first write. Its commit checks the catalog again if the view has run
+* A writer takes its `WritePlan` from a view at its first write. Its commit checks the catalog again if the view has run
   out (`_Guard`).
 * Whoever changes the row waits for the views of others to run out (`transitions`). Nobody changes it in a copy that
   follows, whose writers would not see that (`followed`).
@@ -39,13 +39,13 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import TransactionAborted
 from pytikv.model.errors import SchemaError
 from pytikv.model.schema.catalog.advice import CONVERT_ROWS
-from pytikv.model.schema.catalog.duties import Declaration, Duty, IndexStatus
 from pytikv.model.schema.catalog.ignored_rules import IgnoredRules
 from pytikv.model.schema.catalog.leases import LeasedCondition, Leases, RowCondition, View
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.schema.catalog.rules import RecordChecks, Rules
 from pytikv.model.schema.catalog.transitions import is_empty
+from pytikv.model.schema.catalog.write_plans import Declaration, IndexStatus, WritePlan
 from pytikv.observe.redaction import free_of_values
 from pytikv.settings.strictness import Hazard, report
 from pytikv.types import MAX_TIMESTAMP
@@ -74,7 +74,7 @@ class Catalog:
         """The backend, its leases and the view that `_view` has last found to fit."""
         names = (sorted(declaration.stored_names), declaration.renamed)
         self.identity = repr((declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names))
-        self.forget_duty()
+        self.forget_write_plan()
 
     @cached_property
     def rules(self) -> Rules:
@@ -88,18 +88,20 @@ class Catalog:
         others = {one: its for one, its in self.declaration.parents.items() if one.fields != link.fields}
         self.declaration.parents = others | {link: parent.declaration}
         parent.declaration.children[self._schema.place] = self.declaration
-        self.forget_duty()
-        parent.forget_duty()
+        self.forget_write_plan()
+        parent.forget_write_plan()
 
-    def forget_duty(self) -> None:
-        """Compute the duty again at the next write."""
+    def forget_write_plan(self) -> None:
+        """Compute the write plan again at the next write."""
         declaration = self.declaration
         # One table may serve several stores in turn, as in a copy.
-        self._duties = functools.lru_cache(maxsize=4)(lambda value: declaration.duty(CatalogRow.decode(value)))
+        self._write_plans = functools.lru_cache(maxsize=4)(
+            lambda value: declaration.write_plan(CatalogRow.decode(value))
+        )
 
-    def duty_of(self, view: View) -> Duty:
+    def write_plan_of(self, view: View) -> WritePlan:
         """Return what writers must maintain according to a view."""
-        return self._duties(view.value)
+        return self._write_plans(view.value)
 
     def _report_ignored(self, backend: TxnBackend) -> None:
         if self.ignored is not None:
@@ -145,11 +147,11 @@ class Catalog:
 
     # --- writers ------------------------------------------------------------------------------------------------------
 
-    def known_duty(self, txn: AsyncTransaction) -> Duty | None:
-        """Like `duty`, if that needs no request. Otherwise return None."""
+    def known_write_plan(self, txn: AsyncTransaction) -> WritePlan | None:
+        """Like `write_plan`, if that needs no request. Otherwise return None."""
         conditions = conditions_of(txn)
         if isinstance(guard := conditions.get(self), _Guard):
-            return guard.duty
+            return guard.write_plan
         backend = backend_of(txn)
         if self.ignored is not None:
             # A view of this connection with `strict=False` may have prepared the writes.
@@ -158,23 +160,23 @@ class Catalog:
         view = leases.cached(txn.start_ts)
         if view is None or self.identity not in leases.introduced:
             return None
-        duty = self.rules.known_duty(view, self.duty_of(view))
-        if duty is None or duty.schema != self.declaration.digest:
+        write_plan = self.rules.known_write_plan(view, self.write_plan_of(view))
+        if write_plan is None or write_plan.schema != self.declaration.digest:
             return None
-        conditions[self] = _Guard(self, backend, leases, view, duty)
-        return duty
+        conditions[self] = _Guard(self, backend, leases, view, write_plan)
+        return write_plan
 
-    async def duty(self, txn: AsyncTransaction) -> Duty:
+    async def write_plan(self, txn: AsyncTransaction) -> WritePlan:
         """Return what the writes of a transaction must maintain. It commits only if that is still enough."""
-        if (duty := self.known_duty(txn)) is not None:
-            return duty
+        if (write_plan := self.known_write_plan(txn)) is not None:
+            return write_plan
         backend = backend_of(txn)
         view = await self._view(backend, txn.start_ts)
-        view, duty = await self.rules.prepare_writes(backend, view, self.duty_of(view))
-        if duty.schema != self.declaration.digest:
+        view, write_plan = await self.rules.prepare_writes(backend, view, self.write_plan_of(view))
+        if write_plan.schema != self.declaration.digest:
             raise _changed("schema", self._schema.name)
-        conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, duty)
-        return duty
+        conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, write_plan)
+        return write_plan
 
     async def read(self, txn: AsyncTransaction) -> CatalogRow:
         """Read the row in a transaction. A pessimistic transaction locks it."""
@@ -186,7 +188,7 @@ class Catalog:
         # Any other change of the row now conflicts with the transaction, so its guard needs no lease.
         guard = conditions_of(txn).pop(self, None)
         if isinstance(guard, _Guard):
-            guard.check(self.declaration.duty(row))
+            guard.check(self.declaration.write_plan(row))
 
     # --- readers ------------------------------------------------------------------------------------------------------
 
@@ -209,21 +211,21 @@ class Catalog:
         moment = fixed_ts(txn, backend())
         if moment is None or view is None or leases.cached(moment) is not view or self.declaration.upgrades_to:
             return False
-        since = self._duties(view.value).usable.get(index)
+        since = self._write_plans(view.value).usable.get(index)
         if since is None or since > moment:
             return False
         return not (isinstance(txn, AsyncTransaction) and is_serializable(txn)) or (self, index) in conditions_of(txn)
 
     def _stays_ready(self, backend: TxnBackend, view: View, index: str) -> RowCondition:
         """Return the condition that writers have maintained an index ever since a view."""
-        since = self.duty_of(view).usable.get(index)
+        since = self.write_plan_of(view).usable.get(index)
 
         def is_ready(later: View) -> bool:
             # The catalog row is gone if somebody has deleted the whole table, as test suites do.
             if later.value in (None, view.value):
                 return True
             # The first write of a new table makes its indexes ready from the beginning.
-            return self.duty_of(later).usable.get(index) == (since or 0)
+            return self.write_plan_of(later).usable.get(index) == (since or 0)
 
         failure = (
             f"index {index!r} of table {self._schema.name!r} was taken out of use while the transaction ran, so the "
@@ -255,7 +257,7 @@ class Catalog:
             await self.rules.refuse_misfit(backend, await leases.read(backend))
 
     async def _refusal(self, backend: TxnBackend, view: View, index: str, moment: int) -> SchemaError | None:
-        since = self.duty_of(view).usable.get(index)
+        since = self.write_plan_of(view).usable.get(index)
         if since is None and await self._is_new(backend, view, moment):
             # Reads never write, so the index becomes ready only with the first write.
             since = 0
@@ -349,34 +351,36 @@ class Catalog:
 
 
 class _Guard(LeasedCondition):
-    """The condition of a writer's commit: its duty has not grown."""
+    """The condition of a writer's commit: its write plan has not grown."""
 
-    __slots__ = ("_backend", "_catalog", "duty")
+    __slots__ = ("_backend", "_catalog", "write_plan")
 
-    def __init__(self, catalog: Catalog, backend: TxnBackend, leases: Leases, view: View, duty: Duty) -> None:
+    def __init__(
+        self, catalog: Catalog, backend: TxnBackend, leases: Leases, view: View, write_plan: WritePlan
+    ) -> None:
         self._catalog = catalog
         self._backend = backend
         self._leases = leases
         self._view = view
-        self.duty = duty
+        self.write_plan = write_plan
 
     async def renew(self) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
         is_wiped = self._view.row.is_automatic and not view.row.schema and not view.row.description
-        if is_wiped and self.duty.live.issuperset(view.row.index_states):
+        if is_wiped and self.write_plan.live.issuperset(view.row.index_states):
             # A test suite has deleted all keys. The next write stores the schema again.
             self._view = view._replace(row=self._view.row)
             return
-        self.check(self._catalog.duty_of(view))
+        self.check(self._catalog.write_plan_of(view))
         self._view = view
 
-    def check(self, duty: Duty) -> None:
-        """Raise TransactionAborted if the writes do not fulfil a later duty."""
+    def check(self, write_plan: WritePlan) -> None:
+        """Raise TransactionAborted if the writes do not fulfil a later write plan."""
         table = self._catalog.declaration.schema.name
-        if duty.schema != self.duty.schema:
+        if write_plan.schema != self.write_plan.schema:
             raise _changed("schema", table)
-        if not self.duty.covers(duty):
-            raise _changed("indexes or references" if duty.links or duty.children else "indexes", table)
+        if not self.write_plan.covers(write_plan):
+            raise _changed("indexes or references" if write_plan.links or write_plan.children else "indexes", table)
 
 
 def _changed(what: str, table: str) -> TransactionAborted:

@@ -15,12 +15,12 @@ from pytikv.codec.tuples import prefix_range
 from pytikv.errors import CommitUndetermined, TransactionAborted, WriteConflict
 from pytikv.model.errors import SchemaError
 from pytikv.model.schema.catalog import groups, link_refusals
-from pytikv.model.schema.catalog.duties import Declaration, first_rows
 from pytikv.model.schema.catalog.followed import Followed, is_followed, refuse_followed
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, is_catalog
-from pytikv.model.storage.place import Place
+from pytikv.model.schema.catalog.write_plans import Declaration, first_rows
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
 
@@ -38,18 +38,18 @@ async def is_empty(txn: Reader, ranges: Sequence[tuple[bytes, bytes]]) -> bool:
     return True
 
 
-async def is_managed(reader: Reader, place: Place) -> bool:
+async def has_stored_schema(reader: Reader, place: TableLocation) -> bool:
     """Return True if a table has a stored schema."""
     return bool(CatalogRow.decode(await reader.get(place.catalog_key)).schema)
 
 
-async def is_owned(reader: Reader, place: Place) -> bool:
+async def is_owned(reader: Reader, place: TableLocation) -> bool:
     """Return True if a migration has created or adopted a table."""
     row = CatalogRow.decode(await reader.get(place.catalog_key))
     return bool(row.schema) and not row.is_automatic
 
 
-async def refuse_owned(reader: Reader, place: Place, operation: str) -> None:
+async def refuse_owned(reader: Reader, place: TableLocation, operation: str) -> None:
     """Raise SchemaError if a call that goes by a declaration meets a table that a migration owns."""
     if await is_owned(reader, place):
         raise SchemaError(
@@ -130,7 +130,7 @@ class Transitions:
             row.indexes = dict.fromkeys(declaration.forms, READY)
         return row
 
-    async def _new_family(self, txn: AsyncTransaction) -> dict[Place, Declaration]:
+    async def _new_family(self, txn: AsyncTransaction) -> dict[TableLocation, Declaration]:
         """Return this table, and the tables without keys that references connect with it."""
         family = {self._declaration.schema.place: self._declaration}
         seen, waiting = set(family), self._declaration.relatives
@@ -143,7 +143,7 @@ class Transitions:
             seen.add(place)
         return family
 
-    async def _is_new(self, txn: AsyncTransaction, place: Place) -> bool:
+    async def _is_new(self, txn: AsyncTransaction, place: TableLocation) -> bool:
         key = place.catalog_key
         if await (txn.get_for_update(key) if txn.is_pessimistic else txn.get(key)) is not None:
             return False
@@ -299,7 +299,7 @@ async def sharers(reader: Reader, schema: DeclaredTable, indexes: Collection[str
     found: dict[str, str] = {}
     if not schema.is_text or not indexes:
         return found
-    head = Place("", schema.prefix, is_text=True).catalog_key
+    head = TableLocation("", schema.prefix, is_text=True).catalog_key
     async for key, value in reader.scan(*prefix_range(head)):
         table = key.removeprefix(head).decode(errors="replace")
         if table != schema.name and is_catalog(value):
@@ -313,7 +313,7 @@ async def claim(txn: AsyncTransaction, schema: DeclaredTable, indexes: Collectio
     if not schema.is_text or not indexes:
         return
     # Two tables that claim at once write different rows, so only this lock makes them conflict.
-    await txn.lock_keys([Place("", schema.prefix, is_text=True).catalog_key])
+    await txn.lock_keys([TableLocation("", schema.prefix, is_text=True).catalog_key])
     for index, table in (await sharers(txn, schema, indexes)).items():
         raise SchemaError(
             f"the text keys of index {index!r} of table {schema.name!r} overlap with those of an index of table "

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from pytikv.model.records.renames import stored_renames
 from pytikv.model.schema.definition.field_types import Schema, alternatives, type_text
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import Part
 
 
@@ -93,9 +93,9 @@ class Description:
     """False if an early version of pytikv stored it, without the names of members and constraints."""
 
     @property
-    def place(self) -> Place:
+    def place(self) -> TableLocation:
         """Where the table is stored."""
-        return Place(self.name, self.prefix, self.keys == "text")
+        return TableLocation(self.name, self.prefix, self.keys == "text")
 
     @property
     def renames(self) -> dict[str, str]:

@@ -17,7 +17,7 @@ from pytikv.model.schema.definition import rules
 from pytikv.model.schema.definition.fields import Dropped, Field, Record, by_name
 from pytikv.model.schema.definition.rules import Path
 from pytikv.model.schema.definition.types import map_records
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import IndexSchema, Part
 from pytikv.observe.redaction import free_of_values
 
@@ -82,9 +82,9 @@ class StoredSchema:
     announced: Announced = Announced()
 
     @property
-    def place(self) -> Place:
+    def place(self) -> TableLocation:
         """Where the table is stored."""
-        return Place(self.name, self.prefix, self.keys == "text")
+        return TableLocation(self.name, self.prefix, self.keys == "text")
 
     @property
     def key_fields(self) -> tuple[str, ...]:

@@ -19,7 +19,7 @@ from pytikv.model.records.fields import view_of
 from pytikv.model.records.hints import arms, class_of, wire_names_of
 from pytikv.model.schema.definition.description import Description, FieldDescription, IndexDescription, RefDescription
 from pytikv.model.schema.definition.field_types import Schema
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import Part
 
 FORMAT: Final = 1
@@ -67,7 +67,7 @@ def fields_in(record: Schema) -> list[FieldDescription]:
     ]
 
 
-def decode(value: bytes, place: Place) -> Description:
+def decode(value: bytes, place: TableLocation) -> Description:
     """Decode the stored value of a table. Raises SchemaError if it is damaged, or has a later format."""
     name = place.name
     try:
@@ -79,7 +79,7 @@ def decode(value: bytes, place: Place) -> Description:
     raise SchemaError(f"table {name!r} has a description of format {held['format']!r}: upgrade pytikv")
 
 
-def _description(held: Any, place: Place) -> Description:
+def _description(held: Any, place: TableLocation) -> Description:
     return Description(
         name=place.name,
         prefix=place.prefix,

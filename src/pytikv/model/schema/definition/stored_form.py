@@ -15,7 +15,7 @@ from pytikv.model.schema.definition import rules
 from pytikv.model.schema.definition.fields import Record
 from pytikv.model.schema.definition.schema import OPTIONS, Announced, Reference, StoredSchema
 from pytikv.model.schema.definition.stored_description import checksum, part_texts, parts_of, without_empty
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 
 FORMAT: Final = 1
 
@@ -32,7 +32,7 @@ def digest_of(schema: StoredSchema) -> str:
     return checksum(json.dumps(members_of(schema), sort_keys=True).encode())
 
 
-def decode(value: bytes, place: Place) -> StoredSchema:
+def decode(value: bytes, place: TableLocation) -> StoredSchema:
     """Decode the stored schema of a table. Raises SchemaError if it is damaged, or has a later format."""
     try:
         held = json.loads(value)
@@ -66,7 +66,7 @@ def members_of(schema: StoredSchema) -> dict[str, Any]:
     return without_empty(members)
 
 
-def _schema(held: Any, place: Place) -> StoredSchema:
+def _schema(held: Any, place: TableLocation) -> StoredSchema:
     record, announced = Record.of(held["fields"]), held.get("announced", {})
     return StoredSchema(
         name=place.name,

@@ -32,7 +32,7 @@ from pytikv.model.formats.sources.file_sets import (
 )
 from pytikv.model.formats.sources.row_source import FileOptions
 from pytikv.model.storage.job_ledgers import label_of
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.transfer.load.key_log import EarlierRows, KeyLogFile, StepKeys
 from pytikv.model.transfer.load.load_options import LoadContext
 
@@ -47,7 +47,7 @@ def digest(value: object) -> str:
     return hashlib.sha256(ascii(value).encode()).hexdigest()
 
 
-def load_label(place: Place, source: object) -> Label:
+def load_label(place: TableLocation, source: object) -> Label:
     """Return the job name and description for a load of `source` into the table at `place`."""
     return label_of(place, "load", f".{digest(str(source))[:8]}", f"{source} into table {place.name}")
 

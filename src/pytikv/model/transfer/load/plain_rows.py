@@ -23,7 +23,7 @@ from pytikv.model.records.kinds import records_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import has_late
 from pytikv.model.rows.new_rows import MAX_KEY, NewRow
-from pytikv.model.schema.catalog.duties import Duty
+from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.storage.key_columns import is_regular, key_columns, key_fields
 from pytikv.model.storage.layout import BARE_ENTRY
 from pytikv.model.transfer.load.load_options import LoadContext
@@ -70,14 +70,14 @@ class PlainRows:
         """Whether the table allows plain rows, judging by the schema and the indexes at its most recent write."""
         latest = self._rows.bindings.latest
         rows = self._rows if latest is None else latest[0]
-        return self._is_regular and self._suffice_for(rows, rows.writer.way.steps.duty)
+        return self._is_regular and self._suffice_for(rows, rows.writer.way.steps.write_plan)
 
-    def _suffice_for(self, rows: Rows[Any], duty: Duty) -> bool:
+    def _suffice_for(self, rows: Rows[Any], write_plan: WritePlan) -> bool:
         if rows is not self._rows and rows.writer.recoder is None:
             return False
-        if duty.layout is not rows.writer.encoder.layout or duty.links:
+        if write_plan.layout is not rows.writer.encoder.layout or write_plan.links:
             return False
-        return all(one.allows_plain_rows for one in rows.writer.way.participants_for(duty))
+        return all(one.allows_plain_rows for one in rows.writer.way.participants_for(write_plan))
 
     def collect(self, line: int, record: Any, given: ProvidedFields) -> Collected:
         """Validate a record and encode its value now, because the source may modify it afterwards. Raises RowError."""
@@ -165,7 +165,7 @@ class PlainRows:
         It falls back to the table's writer if any row needs a write hook, or if two rows share a key or a unique value.
         """
         bound = await self._rows.bindings.for_writing(txn)
-        duty = await bound.catalog.duty(txn)
+        write_plan = await bound.catalog.write_plan(txn)
         columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
         keys, values = columns[_FIRST_KEY::2], columns[_VALUE::2]
         if (recoder := bound.writer.recoder) is not None:
@@ -173,7 +173,11 @@ class PlainRows:
             values[0] = recoder.values(values[0])
         pairs = dict(zip(itertools.chain(*keys), itertools.chain(*values), strict=True))
         has_shared_value = len(pairs) < len(rows) * len(keys)
-        if has_shared_value or not self._suffice_for(bound, duty) or self._has_late(columns[_PICKED], txn.start_ts):
+        if (
+            has_shared_value
+            or not self._suffice_for(bound, write_plan)
+            or self._has_late(columns[_PICKED], txn.start_ts)
+        ):
             return await self._rows.writer.insertions(txn, self._new_rows(rows))
         return pairs, [key for key, value in pairs.items() if value is not BARE_ENTRY]
 

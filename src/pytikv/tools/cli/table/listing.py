@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from pytikv.model.schema.catalog.linking import StoredLink
     from pytikv.model.schema.catalog.links import Link
     from pytikv.model.schema.definition.description import IndexDescription
-    from pytikv.model.upkeep.footprint import Place
+    from pytikv.model.upkeep.footprint import TableLocation
     from pytikv.model.upkeep.sizes import Size, TableSizes
 
 
@@ -53,10 +53,10 @@ def ls(
 
 def _list_declared(flags: TableFlags, tables: Sequence[Table[Any]], *, sizes: bool) -> None:
     if sizes:
-        from pytikv.model.upkeep.footprint import Place
+        from pytikv.model.upkeep.footprint import TableLocation
 
         with flags.connect() as db:
-            places = [Place(table.name, table.schema.prefix, table.schema.is_text) for table in tables]
+            places = [TableLocation(table.name, table.schema.prefix, table.schema.is_text) for table in tables]
             found = [_measure(db, place, table.schema.indexes) for place, table in zip(places, tables, strict=True)]
         _show_sizes(places, found, list(map(_declaration, tables)), as_json=flags.as_json)
     else:
@@ -116,7 +116,7 @@ def _states(indexes: dict[str, str]) -> str:
     return ", ".join(index if state == "ready" else f"{index} ({state})" for index, state in indexes.items())
 
 
-def _measure(db: TransactionClient, place: Place, declared: Iterable[str]) -> TableSizes:
+def _measure(db: TransactionClient, place: TableLocation, declared: Iterable[str]) -> TableSizes:
     from pytikv.model.storage.dispatch import in_client
     from pytikv.model.upkeep.sizes import measure
 
@@ -131,7 +131,7 @@ def _measure(db: TransactionClient, place: Place, declared: Iterable[str]) -> Ta
 
 
 def _show_sizes(
-    places: Sequence[Place], sizes: Sequence[TableSizes], objects: Sequence[dict[str, Any]], *, as_json: bool
+    places: Sequence[TableLocation], sizes: Sequence[TableSizes], objects: Sequence[dict[str, Any]], *, as_json: bool
 ) -> None:
     """Print a line for the rows of each table and one for each index, or the tables' JSON `objects` with the sizes."""
     if as_json:

@@ -44,12 +44,12 @@ def states(db, table, name=None):
     return {one.link.name: one.is_ready for one in in_client(db, read)}
 
 
-def duty(txn, table):
-    return runtime_of(txn).run(duty_async(core_of(txn), table))
+def write_plan(txn, table):
+    return runtime_of(txn).run(write_plan_async(core_of(txn), table))
 
 
-async def duty_async(txn, table):
-    return await (await writing_catalog_of(table, txn)).duty(txn)
+async def write_plan_async(txn, table):
+    return await (await writing_catalog_of(table, txn)).write_plan(txn)
 
 
 def referrers_of(txn, table):

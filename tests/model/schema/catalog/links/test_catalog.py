@@ -6,7 +6,7 @@ import datetime
 import pytest
 
 from pytikv.model import Desc, Index, Ref, ReferenceViolation, SchemaError, Table
-from tests.model.schema.catalog.links.support import Post, User, catalog, duty, referrers_of, release, states
+from tests.model.schema.catalog.links.support import Post, User, catalog, referrers_of, release, states, write_plan
 from tests.support.cases import each_pair, only
 from tests.support.deployments import deploy
 from tests.support.earlier_tables import remove_schema
@@ -50,7 +50,7 @@ def test_a_release_without_the_reference_gets_it_from_the_catalog(db):
     release("cascade")[1].put(db, Post(1))
     users, posts = release()
     with db.begin() as txn:
-        assert [(link.fields, link.on_delete) for link in duty(txn, posts).links] == [(("author",), "cascade")]
+        assert [(link.fields, link.on_delete) for link in write_plan(txn, posts).links] == [(("author",), "cascade")]
         assert [one.link.child.name for one in referrers_of(txn, users)] == ["post"]
 
 
@@ -59,7 +59,7 @@ def test_a_table_without_references_has_none_in_its_catalog_row(db):
     posts.put(db, Post(1))
     assert b"links" not in db.snapshot().get(catalog_key_of(posts))
     with db.begin() as txn:
-        assert (duty(txn, posts).links, duty(txn, users).children) == ((), frozenset())
+        assert (write_plan(txn, posts).links, write_plan(txn, users).children) == ((), frozenset())
 
 
 @pytest.mark.long(after=1, on_tikv=True)
@@ -78,7 +78,7 @@ def test_a_link_follows_the_rename_of_its_field(db, migrations):
     deploy(db, migrations, [users, renamed], renames={"post.author": "writer"})
     for table in (renamed, Table("post", Renamed, **options)):
         with db.begin() as txn:
-            assert [link.fields for link in duty(txn, table).links] == [("writer",)]
+            assert [link.fields for link in write_plan(txn, table).links] == [("writer",)]
     assert list(states(db, posts).values()) == [True]
 
 

@@ -9,7 +9,7 @@ from pytikv.errors import TransactionAborted, WriteConflict
 from pytikv.model import ReferenceViolation, SchemaError
 from pytikv.model.schema.catalog.leases import LEASE_S
 from pytikv.model.schema.catalog.linking import read_links
-from tests.model.schema.catalog.links.support import Post, User, duty_async, referrers_async, release
+from tests.model.schema.catalog.links.support import Post, User, referrers_async, release, write_plan_async
 from tests.support.deployments import deploy_async
 from tests.support.two_clients import PROTOCOLS, simulated
 
@@ -81,7 +81,7 @@ def test_the_transaction_of_the_first_child_is_told_that_it_may_have_missed_a_de
         posts = release("restrict")[1]
         for is_young in (True, False):
             async with new.begin() as txn:
-                [link] = (await duty_async(txn, posts)).links
+                [link] = (await write_plan_async(txn, posts)).links
                 assert link.is_young(txn.start_ts) == is_young
 
     simulated(test)

@@ -11,7 +11,16 @@ from pytikv.backup.store.writer import Writer
 from pytikv.model import Ref, SchemaError, Table
 from tests.backup.conftest import make_parts_small
 from tests.backup.following import at_once
-from tests.model.schema.catalog.links.support import Post, User, catalog, duty, filled, referrers_of, release, states
+from tests.model.schema.catalog.links.support import (
+    Post,
+    User,
+    catalog,
+    filled,
+    referrers_of,
+    release,
+    states,
+    write_plan,
+)
 from tests.support.damaged_backups import damage
 from tests.support.deployments import deploy
 from tests.support.table_parts import row_key_of
@@ -173,7 +182,7 @@ def test_a_copy_takes_no_part_in_the_references_of_the_original(db, tables, tmp_
     parent = Table(names[0], User, key="id", prefix=prefix)
     child = Table(names[1], Post, key="id", prefix=prefix, index=["author"])
     with db.begin() as txn:
-        assert (duty(txn, child).links, referrers_of(txn, parent)) == ((), [])
+        assert (write_plan(txn, child).links, referrers_of(txn, parent)) == ((), [])
         assert [one.link.child for one in referrers_of(txn, users)] == [posts.schema.place]
     assert Table.reflect(db, child.name, prefix=prefix).description.refs == ()
     assert (states(db, posts), child.select().count(db)) == ({"author": True}, 3)

@@ -1,7 +1,7 @@
 """Compare a declaration with a catalog row: what a writer must maintain, and what a reader may use. No I/O.
 
 A writer maintains every live index of the catalog; `binding.rows` computes that from the stored schema. For a table
-without a schema, `Declaration.duty` reconstructs the indexes that the class does not declare from the catalog's forms.
+without a schema, `Declaration.write_plan` reconstructs the indexes that the class lacks from the catalog's forms.
 An index is *blocked* if it does not consist of plain fields that the class has. The class then cannot store its schema.
 Under an automatic schema, a live index that the schema lacks is blocked, and stops all writes.
 """
@@ -30,7 +30,7 @@ from pytikv.model.schema.catalog.index_forms import (
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import BUILDING, MISSING, READY, CatalogRow, marked_version, version_mark
 from pytikv.model.storage.layout import Layout
-from pytikv.model.storage.place import Place
+from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import IndexSchema
 
 
@@ -46,7 +46,7 @@ class IndexStatus(NamedTuple):
     reason: str = ""
 
 
-class Duty(NamedTuple):
+class WritePlan(NamedTuple):
     """What a writer does for the indexes of one catalog row."""
 
     layout: Layout
@@ -67,7 +67,7 @@ class Duty(NamedTuple):
     """The declared unique indexes that are not built, so that a write may repeat the value of another row."""
     links: tuple[Link, ...]
     """The references to keep: the declared ones, and those that only the catalog has. Their fields are this class's."""
-    children: frozenset[Place]
+    children: frozenset[TableLocation]
     """The tables that may refer to this one. `referrers` has their links."""
     is_copy: bool
     """Whether the table was restored under another name."""
@@ -79,8 +79,8 @@ class Duty(NamedTuple):
         """All indexes to maintain."""
         return self.layout.schema.indexes
 
-    def covers(self, later: Duty) -> bool:
-        """Tell whether writes that were made for this duty also fulfil a later one."""
+    def covers(self, later: WritePlan) -> bool:
+        """Tell whether writes that were made for this write plan also fulfil a later one."""
         mine, wanted = self.indexes, later.indexes
         return (
             later.schema == self.schema
@@ -120,9 +120,9 @@ class Declaration:
         self.renamed = stored_renames(codec.renamed, records.wire_names)
         self.parents: dict[Link, Declaration] = {}
         """The declared references, each with its parent."""
-        self.children: weakref.WeakValueDictionary[Place, Declaration] = weakref.WeakValueDictionary()
+        self.children: weakref.WeakValueDictionary[TableLocation, Declaration] = weakref.WeakValueDictionary()
         """The tables that declare a reference to this one."""
-        self.children_by_name: Callable[[], Mapping[Place, Declaration]] = dict
+        self.children_by_name: Callable[[], Mapping[TableLocation, Declaration]] = dict
         """Returns the tables that declare a reference to the stored table, through whichever object."""
         self.cls = records.cls
         self.records = records
@@ -211,11 +211,11 @@ class Declaration:
         # `valuerefs` copies, so another thread may declare a child meanwhile.
         return list(filter(None, [reference() for reference in self.children.valuerefs()]))
 
-    def child_at(self, place: Place) -> Declaration | None:
+    def child_at(self, place: TableLocation) -> Declaration | None:
         """Return this program's declaration of a child table."""
         return self.children.get(place) or self.children_by_name().get(place)
 
-    def children_in(self, row: CatalogRow) -> frozenset[Place]:
+    def children_in(self, row: CatalogRow) -> frozenset[TableLocation]:
         """Return the children that a row lists, and the declared ones."""
         return frozenset(row.children).union(child.schema.place for child in self._declared_children())
 
@@ -233,7 +233,7 @@ class Declaration:
                 links.append(link._replace(fields=tuple(fields)))
         return links
 
-    def duty(self, row: CatalogRow) -> Duty:
+    def write_plan(self, row: CatalogRow) -> WritePlan:
         """Return what a writer with this declaration must do. Raises SchemaError if it would harm another table."""
         self.refuse_foreign(row)
         indexes, blocked = dict(self.schema.indexes), {}
@@ -252,7 +252,7 @@ class Declaration:
             layout = type(layout)(dataclasses.replace(self.schema, indexes=indexes), self.records, self.codec)
         ready = frozenset(name for name in indexes if row.indexes.get(name) == READY)
         usable = {name: row.since.get(name, 0) for name in self.forms if self.state(row, name) == READY}
-        return Duty(
+        return WritePlan(
             layout=layout,
             live=frozenset(indexes.keys() & row.live()),
             ready=ready,
@@ -269,7 +269,7 @@ class Declaration:
         )
 
 
-def first_rows(family: Mapping[Place, Declaration], now: int) -> dict[Place, CatalogRow]:
+def first_rows(family: Mapping[TableLocation, Declaration], now: int) -> dict[TableLocation, CatalogRow]:
     """Return the catalog rows of tables that have no keys yet. Their indexes and the links between them are ready.
 
     Every writer creates the catalog row of its table first. So if related tables get their rows in one transaction, no

@@ -23,12 +23,16 @@ _TEXT_TAG: Final = encode(("",))[:1]
 """The name of every index begins with this byte."""
 
 
-class Place(NamedTuple):
+class TableLocation(NamedTuple):
     """What fixes the keys of a table."""
 
     name: str
     prefix: bytes
     is_text: bool
+
+    def __repr__(self) -> str:
+        # The stored identity of a check contains this string. With another one, an interrupted check would start again.
+        return f"Place(name={self.name!r}, prefix={self.prefix!r}, is_text={self.is_text!r})"
 
     @property
     def keys(self) -> str:
@@ -121,7 +125,7 @@ class Place(NamedTuple):
 
 
 @functools.lru_cache(1024)
-def _heads(place: Place) -> tuple[bytes, bytes]:
+def _heads(place: TableLocation) -> tuple[bytes, bytes]:
     """Return `head` and `rows_head`. A reference needs them for each parent row."""
     if place.is_text:
         head = place.prefix + f"{place.name}_".encode()
