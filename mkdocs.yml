@@ -33,6 +33,7 @@ plugins:
             members_order: source
             separate_signature: true
             show_signature_annotations: true
+            signature_crossrefs: true
             filters: ["!^_"]
 markdown_extensions:
   - admonition
@@ -108,11 +109,22 @@ nav:
           - Benchmark a cluster: howto/bench.md
   - Reference:
       - reference/index.md
-      - Python API:
-          - Clients: reference/api.md
-          - Tables: reference/tables.md
-          - Migrations: reference/migrations.md
+      - API of the clients:
+          - Connections: reference/api.md
+          - Transaction client: reference/api-transactions.md
+          - Raw client: reference/api-raw.md
+          - Structured keys: reference/api-keys.md
+          - Watches: reference/api-watches.md
+          - Administration: reference/api-admin.md
+          - Option classes: reference/api-options.md
           - Errors: reference/errors.md
+      - API of tables:
+          - Tables: reference/tables.md
+          - Query classes: reference/api-queries.md
+          - Migrations: reference/migrations.md
+          - Loads, exports and Arrow: reference/api-files.md
+          - Patterns: reference/api-patterns.md
+      - API for operations and tests:
           - Backups: reference/backup.md
           - Metrics, traces, logs: reference/observe.md
           - Kubernetes: reference/kubernetes.md
@@ -125,7 +137,7 @@ nav:
           - Transactions: reference/transactions.md
           - Queries: reference/queries.md
           - File formats: reference/files.md
-          - Forks and signals: reference/processes.md
+          - Forks, signals, imports: reference/processes.md
           - Performance: reference/performance.md
           - Glossary: reference/glossary.md
       - Versions:

@@ -70,7 +70,7 @@ def section(title: str, name: str, use: str) -> str:
     rows = rows_of(name)
     head = f"## {title}\n\n{use}. In Python: `pytikv.{name}`."
     if name in SUMMARIZED:
-        head += f" [Its reference](api.md#pytikv.{name}) has the details of each option."
+        head += f" [Its reference](api-options.md#pytikv.{name}) has the details of each option."
     if name == "ReadOptions":
         shared = [option for option, text in rows_of("TxnOptions").items() if rows.get(option) == text]
         head += f"\n\nAs in [transactions](#transactions): {', '.join(f'`{option}`' for option in shared)}."
