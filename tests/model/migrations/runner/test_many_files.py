@@ -63,12 +63,13 @@ class Production:
             assert commits[-1].declared(table).check(self.db).problems == []
 
 
-def test_a_long_plan_is_checked_once(shop, db, monkeypatch):
+def test_a_long_plan_is_made_once(shop, db):
     for number in range(2, 8):
         shop.write(number, f'AddIndex("user", "email", name="i{number}", where=c.credit > {number})', "")
-    judge = mock.Mock(wraps=loop.judge)
-    monkeypatch.setattr(loop, "judge", judge)
-    assert (len(shop.apply(db)), judge.call_count) == (6, 1)
+    with mock.patch.object(loop, "judge", wraps=loop.judge) as judge:
+        with mock.patch.object(loop, "tasks_for", wraps=loop.tasks_for) as tasks_for:
+            assert (len(shop.apply(db)), judge.call_count) == (6, 1)
+        assert tasks_for.call_count < 6
 
 
 def refusal_of(folder, db):

@@ -27,7 +27,7 @@ from pytikv.model.migrations.runner.checksums import all_checksums, delete_check
 from pytikv.model.migrations.runner.dependence import ending_cascades
 from pytikv.model.migrations.runner.lock import FolderLock
 from pytikv.model.migrations.runner.losses import refuse_repeated_drops
-from pytikv.model.migrations.runner.planning import Command, Verdict, is_cancelled, judge, tasks_for
+from pytikv.model.migrations.runner.planning import Command, Verdict, is_cancelled, judge, rest_of, tasks_for
 from pytikv.model.migrations.runner.samples import refuse_changing_validators, warn_of_classes
 from pytikv.model.migrations.runner.stale_rows import checksums_for, record_rows, refuse_stale_conversions
 from pytikv.model.migrations.runner.state import State
@@ -104,12 +104,17 @@ class Runner:
         self._verdict: Verdict | None = None
         self._judged: object = None
         """The `_basis_of` the state for which the verdict holds."""
+        self._tasks: list[Task] = []
+        """The last plan."""
         self.close = self._lock.release
         self.steps: list[StepStatus] = []
         """What this call has done, or would do."""
 
     async def _plan(self) -> tuple[State, list[Task]]:
         self._folder, state = await folder_and_state(self._db, self._folder)
+        # The order of drops depends on which tables exist.
+        if self._tasks and state.existing != self._state.existing:
+            self._tasks = []
         self._state = state
         if self._restored is None:
             self._restored = state.restored
@@ -119,8 +124,9 @@ class Runner:
         command, skip = self._options.command, self._options.skip
         if self._judged != _basis_of(self._folder, state):
             self._verdict = judge(self._folder, state, command, skip)
-            self._judged = _basis_of(self._folder, state)
-        return state, tasks_for(self._folder, state, command, skip, self._verdict)
+            self._judged, self._tasks = _basis_of(self._folder, state), []
+        self._tasks = rest_of(self._tasks, state) or tasks_for(self._folder, state, command, skip, self._verdict)
+        return state, self._tasks
 
     def _keep_verdict(self, old: State, new: State) -> None:
         """Carry the verdict over a commit of this call, so that a long plan is not checked again after each step."""

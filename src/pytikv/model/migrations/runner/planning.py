@@ -1,7 +1,7 @@
 """Decide what a command has yet to do, from the folder and the state of the store. No I/O.
 
-The runner plans again after each commit, so a call that continues an interrupted one takes no other path. It repeats
-the checks only if something other than its own progress has changed the state.
+A plan depends on nothing else, so a call that continues an interrupted one takes no other path. The runner keeps its
+plan for as long as only its own progress changes the state.
 """
 
 from __future__ import annotations
@@ -88,6 +88,24 @@ def tasks_for(
     if is_being_created(folder, state) and finishes >= state.folder.initial:
         return [*(task for task in tasks if task.kind is not Kind.WAIT), Task(Kind.END_CREATION, applies - 1)]
     return tasks
+
+
+def rest_of(tasks: Sequence[Task], state: State) -> list[Task]:
+    """Return a plan without the tasks that its own call has completed since, or nothing if it must be made again.
+
+    That is so when only upkeep is left, because the steps may have changed what upkeep is needed.
+    """
+    applied, finished = _reached_by_all(state)
+    for at, task in enumerate(tasks):
+        if task.kind in (Kind.MARK_APPLIED, Kind.MARK_FINISHED):
+            is_due = task.file >= (applied if task.kind is Kind.MARK_APPLIED else finished)
+        elif task.step is not None:
+            is_due = state.is_pending(task)
+        else:
+            break
+        if is_due:
+            return list(tasks[at:])
+    return []
 
 
 def _keys_to_skip(folder: Folder, state: State, command: Command, skip: Collection[str]) -> set[str]:
