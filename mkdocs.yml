@@ -185,3 +185,4 @@ nav:
           - decisions/0020-serializable-by-reading-again.md
           - decisions/0021-references.md
           - decisions/0022-stored-schemas.md
+          - decisions/0023-retries.md

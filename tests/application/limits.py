@@ -34,9 +34,9 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     "client.txn.reads": {"_OWN_CHUNK": _COUNT, "CACHE_BYTES": _BYTES, "KEYS_PER_REQUEST": _COUNT, "_MAX_IDS": (8,)},
     "client.txn.retries": {
         "_FETCHED_AHEAD_BYTES": _BYTES,
-        "_LOST_WRITES": (0, 1),
-        **dict.fromkeys(["MAX_TURNS", "MAX_QUEUED", "MAX_MOVES", "LOCKING_TURNS"], _COUNT),
-        **dict.fromkeys(["BURST", "LONG_QUEUE", "CROWD_BATCH", "MAX_BACKLOG", "_KEY_PARTS"], _COUNT),
+        "_WRITE_CONFLICTS": (0, 1),
+        **dict.fromkeys(["MAX_KEYS", "MAX_QUEUED", "MAX_SWITCHES"], _COUNT),
+        **dict.fromkeys(["BURST", "LONG_QUEUE", "SUSPECT_BATCH", "MAX_BACKLOG", "_KEY_PARTS"], _COUNT),
     },
     "client.txn.serializable": {
         "KEPT_BYTES": (0, 100, 200, 1000),
@@ -147,7 +147,7 @@ FIXED: dict[str, dict[str, str]] = {
     },
     "it measures time or patience, which the faults vary": {
         "client.txn": "*_S *_MS *_ATTEMPTS _LOST_COMMITS _MOST_DOUBLINGS _RENEWALS_PER_TTL _PATIENCE_PREWRITES",
-        "client.txn.retries": "_SPREAD _PAUSE_FACTOR _POLLS",
+        "client.txn.retries": "_SPREAD _PAUSE_FACTOR _POLLS _URGENT_DIVISOR",
         "jobs": "*_S LOST_COMMITS _SLICES_PER_SECOND",
         "model": "*_S *_ATTEMPTS _LOST_COMMITS _LOOP_TURNS _SHORT_SHARE _STORE_CALLS",
         "model.migrations.runner": "_REPAIRS",

@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.long(on_tikv=True), pytest.mark.process, pytest.mark.t
 
 CLIENTS = 5
 COMMITS_BETWEEN_FAULTS = 30
-OPTIONS = TxnRunOptions(operations=1, pause_seconds=0.01)
+OPTIONS = TxnRunOptions(operations=1, pause_seconds=0.01, crowd_share=0.3)
 
 
 async def play(cluster, faults):
@@ -68,7 +68,7 @@ async def settle(db, history):
     commits = {version.start_ts: version.commit_ts for version in versions if version.kind in ("Put", "Del")}
     for txn in history:
         if txn.outcome is Outcome.UNDETERMINED:
-            txn.settle(commits.get(txn.start_ts))
+            txn.settle(commits.get(txn.own_id or txn.start_ts))
     return last
 
 

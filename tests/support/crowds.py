@@ -12,7 +12,7 @@ from collections import Counter
 import pytest
 
 from pytikv import AsyncTransactionClient
-from pytikv.client.txn.retries.turns import Turns
+from pytikv.client.txn.retries.scheduler import Scheduler
 from pytikv.server.config import ServeConfig
 from pytikv.server.engine.interface import CF_LOCK
 from pytikv.server.serve import Server
@@ -89,29 +89,29 @@ class Simulation:
         return len(list(self.disk.scan(CF_LOCK)))
 
     async def assert_nothing_is_left(self):
-        """Check that no client has a place in a queue, and that the store has no lock."""
+        """Check that no client has a call in a wait queue, and that the store has no lock."""
         # Locks are released in the background.
         await self.rt.sleep(20 * TRIP_S)
-        assert [len(tickets_of(db)) for db in self._clients] == [0] * len(self._clients)
-        assert not any(map(lines_of, self._clients))
+        assert [len(queued_calls_of(db)) for db in self._clients] == [0] * len(self._clients)
+        assert not any(map(held_keys_of, self._clients))
         assert self.locks() == 0
 
 
-def _turns_of(db):
+def _scheduler_of(db):
     backend = getattr(db, "_core", db)._connection.backend
-    return None if backend is None else backend.shared.get(Turns)
+    return None if backend is None else backend.shared.get(Scheduler)
 
 
-def tickets_of(db):
+def queued_calls_of(db):
     """Return a live view of the calls of a client that wait for a turn or have got one."""
-    turns = _turns_of(db)
-    return [] if turns is None else turns.queued
+    scheduler = _scheduler_of(db)
+    return [] if scheduler is None else scheduler.queued
 
 
-def lines_of(db):
+def held_keys_of(db):
     """Return the keys at which a call of a client has the turn."""
-    turns = _turns_of(db)
-    return [] if turns is None else list(turns.lines.by_key)
+    scheduler = _scheduler_of(db)
+    return [] if scheduler is None else list(scheduler.queues.by_key)
 
 
 @pytest.fixture

@@ -91,7 +91,7 @@ REGION_NOT_INITIALIZED: Final = BackoffKind(
     "regionNotInitialized", 2, 1000, "none", RegionUnavailable, "the region is not initialised"
 )
 TXN_LOCK: Final = BackoffKind("txnLock", 100, 3000, "equal", KeyLocked, "a lock could not be resolved")
-TXN_LOCK_BRIEF: Final = BackoffKind("txnLockBrief", 1, 500, "none", KeyLocked, "a lock could not be resolved")
+TXN_LOCK_BRIEF: Final = BackoffKind("txnLockBrief", 1, 100, "none", KeyLocked, "a lock could not be resolved")
 """For a write at a pessimistic lock, which is usually a retry's. These waits do not lengthen those of TXN_LOCK."""
 TXN_LOCK_FAST: Final = BackoffKind("txnLockFast", 10, 3000, "equal", KeyLocked, "a lock could not be resolved")
 TXN_NOT_FOUND: Final = BackoffKind("txnNotFound", 2, 500, "none", KeyLocked, "a lock's transaction was not found")

@@ -28,7 +28,7 @@ from pytikv.client.txn.options import TxnOptions, read_options, txn_options
 from pytikv.client.txn.retries.arguments import NOT_GIVEN, check_keywords, shows_none
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
-from pytikv.client.txn.retries.turns import Turns
+from pytikv.client.txn.retries.scheduler import Scheduler
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import ClientClosed, WrongType
@@ -90,8 +90,8 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
             await backend.rt.gather(*(feed.close(ClientClosed("the client was closed")) for feed in feeds))
         if (stop := backend.shared.get(STOP_SAFE_TIMESTAMP)) is not None:
             stop()
-        if (turns := backend.shared.get(Turns)) is not None:
-            turns.close()
+        if (scheduler := backend.shared.get(Scheduler)) is not None:
+            scheduler.close()
         engine.Heartbeats.of(backend).close()
         await engine.Background.of(backend).drain(backend.rt.now() + backend.config.timeout)
 

@@ -3,7 +3,7 @@
 Recorded calls: `txn_begin`, `txn_get`, `txn_batch_get`, `txn_scan` (each page), `txn_lock` (pessimistic, by a write or
 a lock), `txn_flush` (pipelined, before the commit), `txn_commit`, `txn_rollback`; `snapshot_begin`, `snapshot_get`,
 `snapshot_batch_get`, `snapshot_scan`. Writes to memory are not recorded. Between two attempts, the wait for a turn is
-the call `txn_turn`, with a step of kind ``turn`` that names the key or range (`retries.turns`).
+the call `txn_turn`, with a step of kind ``turn`` that names the key or range (`retries`).
 
 Every other record has `start_ts`. Those of transactions have `mode` (optimistic, pessimistic, pipelined), and
 `isolation` unless it is SI. Calls on several keys have `keys`, their number. A commit has `outcome` (not_applied,

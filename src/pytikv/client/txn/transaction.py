@@ -175,7 +175,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         return self
 
     async def _lock_first(self, retry: Retry, now_ts: Timestamp) -> None:
-        """Let a retry lock the keys at which it has lost, and read after that."""
+        """Let a retry lock the keys of its conflicts, and read after that."""
         writes = self._writes
         self._start_ts = await retry.lock_first(writes, now_ts)
         self._begun_s = self._backend.rt.now()
@@ -204,13 +204,21 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     @property
     def start_ts(self) -> Timestamp:
-        """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
-
-        It is also the id in its locks, unless it was given as an option, or a retry has locked keys before its reads.
-        """
+        """The transaction's read timestamp. Raises InvalidArgument before the transaction begins."""
         if self._start_ts is None:
             raise InvalidArgument(f"the transaction {NEW.value}")
         return self._start_ts
+
+    @property
+    def id(self) -> Timestamp:
+        """The `start_ts` that watches and locks report. Raises InvalidArgument before the transaction begins.
+
+        It is final only after the commit, because a commit that waits for a pessimistic lock may take a new id. It can
+        differ from `start_ts`, for example in a retry that has locked its rows.
+        """
+        if self._id is None:
+            raise InvalidArgument(f"the transaction {NEW.value}")
+        return self._id
 
     @property
     def commit_ts(self) -> Timestamp | None:

@@ -27,7 +27,7 @@ class Change(NamedTuple):
     resume_ts: Timestamp
     """The position to store after this change was handled. A watch from there misses nothing."""
     start_ts: Timestamp
-    """Identifies the transaction, and may differ from its `txn.start_ts`. Several can have the same `commit_ts`."""
+    """The `txn.id` of the committed transaction. Several transactions can have the same `commit_ts`."""
     source: int
     """The transaction's option `txn_source`."""
 

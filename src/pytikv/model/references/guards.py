@@ -54,7 +54,7 @@ SPREAD: Final = b"\x01"
 _SLOTS: Final = [encode((slot,)) for slot in range(MANY)]
 _REMEMBERED: Final = 1024
 _SLOW_S: Final = 1.0
-"""A quicker attempt gets its guard by the locks of its turn (`retries.turns`)."""
+"""A quicker attempt gets its guard by the locks of its turn (`retries.plan`)."""
 
 
 def mark_key(table: TableLocation, row_key: bytes) -> bytes:

@@ -4,8 +4,8 @@ The faults, the garbage collection and the checks of the store are those of `txn
 The workload is `serial_workload`, and its history must pass the replay of `serial_history`.
 
 There are further faults for a retry that has locked its keys: its client dies, a store loses the locks, or the response
-to its prewrite is lost. In the end, the keys of these locks are locked and read like all others, so an anchor must
-neither stay locked nor have data.
+to its prewrite is lost. In the end, the keys of these locks are locked and read like all others, so a range lock key
+must neither stay locked nor have data.
 """
 
 from __future__ import annotations
@@ -192,7 +192,7 @@ class TurnLocks:
             return await proceed(rpc)
 
         request = kvrpcpb.PessimisticLockRequest.FromString(rpc.request)
-        # The probe of a commit that has withdrawn may leave an expired lock on an anchor too.
+        # The probe of a commit that has withdrawn may leave an expired lock on a range lock key too.
         self.keys.update(mutation.key for mutation in request.mutations)
         # The locks of pessimistic transactions have other TTLs.
         if not request.check_existence or not TTL_MS <= request.lock_ttl < MANAGED_TTL_MS:

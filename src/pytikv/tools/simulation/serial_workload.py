@@ -17,7 +17,6 @@ from typing import Any, Final
 
 from pytikv.calls.current import deadline
 from pytikv.client.txn.client import AsyncTransactionClient
-from pytikv.client.txn.for_tables.access import id_of
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.errors import KeyExists, Outcome, TikvError
 from pytikv.rt.interface import Runtime
@@ -30,6 +29,7 @@ END: Final = b"s."
 _LEVELS: Final = ("serializable", "serializable", "serializable", "SI", "RC")
 _LONG_VALUE: Final = b"|" + b"." * 300
 _MAX_AGE_S: Final = 6.0
+_FEW_ATTEMPTS: Final = 6
 _CROWDED_KEYS: Final = KEYS[:6]
 _CROWDED_RANGE: Final = KEYS[0], KEYS[6]
 _CROWDED_ROW: Final = KEYS[-1]
@@ -119,7 +119,7 @@ class SerialProcess:
 
         async def work(txn: AsyncTransaction) -> None:
             _note_outcomes(attempts)
-            began, played = self.rt.now(), Played(options, int(txn.start_ts), own_id=id_of(txn))
+            began, played = self.rt.now(), Played(options, int(txn.start_ts), own_id=txn.id)
             self.history.append(played)
             attempts.append((txn, played))
             # Each attempt takes the same steps, as that of a real program does.
@@ -133,11 +133,12 @@ class SerialProcess:
 
         try:
             with contextlib.suppress(TikvError, _TooOld):
-                await self.client.run(work, **options)
+                # A call with few attempts is soon urgent, so that its retries take locks.
+                await self.client.run(work, attempts=_FEW_ATTEMPTS if seed < 0.5 else None, **options)
         finally:
             # A commit that withdraws gets another id, and its client may die after that.
             for txn, played in attempts:
-                played.own_id = id_of(txn)
+                played.own_id = txn.id
         _note_outcomes(attempts)
 
     async def _change_range(self, txn: AsyncTransaction, steps: list[HistoryStep]) -> None:

@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from pytikv.calls.current import deadline
 from pytikv.client.pages import Paging, drain
-from pytikv.client.txn.for_tables.access import id_of, use_start_ts_as_id
+from pytikv.client.txn.for_tables.access import use_start_ts_as_id
 from pytikv.errors import Outcome, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.testing.isolation import Op, OpKind, Txn, TxnHistory
@@ -369,7 +369,7 @@ class TxnProcess:
 
     def _record_outcome(self, run: Running) -> None:
         txn, record = run.source, run.record
-        record.id_ts = id_of(txn)
+        record.id_ts = txn.id
         if txn.outcome is Outcome.APPLIED:
             self._check_against_pd(txn.commit_ts)
             record.ops[:0] = run.facts

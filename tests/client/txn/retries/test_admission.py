@@ -10,13 +10,13 @@ import pytest
 from pytikv import AsyncTransactionClient, Outcome, TikvError
 from pytikv.client.txn.retries import admission
 from pytikv.model import Table
-from tests.client.txn.retries.turns.holders import Call
+from tests.client.txn.retries.retrying_call.holders import Call
 from tests.support.crowds import Counted, add_one, in_simulation
 
 
 @pytest.fixture(autouse=True)
 def _small_limits(monkeypatch):
-    for name, value in {"BURST": 16, "LONG_QUEUE": 8, "CROWD_BATCH": 8, "_ARRIVING_S": 0.05}.items():
+    for name, value in {"BURST": 16, "LONG_QUEUE": 8, "SUSPECT_BATCH": 8, "_ARRIVING_S": 0.05}.items():
         monkeypatch.setattr(admission, name, value)
 
 

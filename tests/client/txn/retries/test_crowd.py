@@ -9,7 +9,7 @@ import pytest
 
 from pytikv import DeadlineExceeded, Outcome, ReadConflict
 from pytikv.model import Sequence, Table
-from tests.client.txn.retries.turns.holders import ROW_AND_RANGE, Call, hold_turn
+from tests.client.txn.retries.retrying_call.holders import ROW_AND_RANGE, Call, hold_turn
 from tests.support.crowds import TRIP_S, Counted, add_one, in_simulation, take_seat
 
 
@@ -96,7 +96,8 @@ async def test_a_crowd_commits_almost_as_fast_as_one_worker(sim, kind, clients, 
     alone_s = await sim.seconds_of(one_after_another(dbs[0], rule.book, 1, guests))
     crowd_s = await sim.seconds_of(*all_at_once(dbs, counted, 2, guests))
     assert alone_s / crowd_s >= 0.85
-    assert counted.attempts <= 2.2 * guests
+    # A call learns of other clients only from a conflict in its turn.
+    assert counted.attempts <= (2.2 if clients == 1 else 3.2) * guests
     assert not await dbs[0].run(rule.book, 2, guests), "not every guest got a place"
     await sim.assert_nothing_is_left()
 
@@ -137,7 +138,7 @@ async def test_a_crowd_that_writes_one_row(sim, clients, isolation):
     began = sim.rt.now()
     counts = await sim.rt.gather(*(dbs[guest % clients].run(counted) for guest in range(guests)))
     assert sorted(counts) == list(range(guests))
-    assert counted.attempts <= 2.4 * guests
+    assert counted.attempts <= (2.4 if clients == 1 else 3.2) * guests
     assert sim.rt.now() - began <= 1.5 * alone_s * guests
     await sim.assert_nothing_is_left()
 

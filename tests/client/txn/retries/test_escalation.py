@@ -7,7 +7,7 @@ import pytest
 
 from pytikv import KeyLocked, ReadConflict, WriteConflict
 from pytikv.client.txn.for_tables.access import core_of, runtime_of
-from pytikv.client.txn.retries import loop, turns
+from pytikv.client.txn.retries import loop, plan
 from pytikv.client.txn.retries.loop import ask_for_locks, run_escalating
 from pytikv.model import Table
 from tests.support.crowds import Counted, in_simulation
@@ -32,7 +32,7 @@ def test_the_kind_of_each_attempt(db, asks):
 
 
 def test_a_write_of_many_rows_gives_up_its_locks_if_its_reads_change(db, monkeypatch):
-    monkeypatch.setattr(loop, "_LOST_WRITES", 3)
+    monkeypatch.setattr(loop, "_WRITE_CONFLICTS", 3)
     kinds, errors = [], [WriteConflict, WriteConflict, WriteConflict, ReadConflict, WriteConflict]
 
     async def work(txn):
@@ -78,9 +78,9 @@ WRITES = {
 @pytest.mark.parametrize("write", WRITES)
 @in_simulation
 async def test_a_write_of_many_rows_commits_while_others_keep_changing_them(sim, write, monkeypatch):
-    monkeypatch.setattr(loop, "_LOST_WRITES", 3)
+    monkeypatch.setattr(loop, "_WRITE_CONFLICTS", 3)
     # This stands for a write that is too slow or too large for the locks of a turn.
-    monkeypatch.setattr(turns, "LONGEST_LOCKING_S", 0)
+    monkeypatch.setattr(plan, "LONGEST_LOCKING_S", 0)
 
     async def view_a_page(rpc, proceed):
         if rpc.name == "KvPrewrite" and next_ids:
@@ -107,7 +107,7 @@ async def test_a_write_of_many_rows_commits_while_others_keep_changing_them(sim,
 @pytest.mark.parametrize(("first", "second"), [(7, 0), (3, 0), (0, 7), (2, 5)])
 @in_simulation
 async def test_a_write_of_many_rows_gives_no_deadlock_to_others(sim, write, first, second, monkeypatch):
-    monkeypatch.setattr(loop, "_LOST_WRITES", 0)
+    monkeypatch.setattr(loop, "_WRITE_CONFLICTS", 0)
 
     async def lock_two_pages():
         async with rival.begin(pessimistic=True) as txn:
@@ -126,7 +126,7 @@ async def test_a_write_of_many_rows_gives_no_deadlock_to_others(sim, write, firs
 
 @in_simulation
 async def test_a_write_of_many_rows_grows_more_patient(sim, monkeypatch):
-    monkeypatch.setattr(loop, "_LOST_WRITES", 0)
+    monkeypatch.setattr(loop, "_WRITE_CONFLICTS", 0)
     db, rival = await sim.connect(timeout=5), await sim.connect()
 
     async def work(txn):
@@ -144,7 +144,7 @@ async def test_a_write_of_many_rows_grows_more_patient(sim, monkeypatch):
 
 @in_simulation
 async def test_a_write_of_many_rows_holds_its_locks_briefly_if_patience_has_not_helped(sim, monkeypatch):
-    monkeypatch.setattr(loop, "_LOST_WRITES", 0)
+    monkeypatch.setattr(loop, "_WRITE_CONFLICTS", 0)
     db, rival, held_s = await sim.connect(timeout=10), await sim.connect(), []
     holder = await rival.begin(pessimistic=True)
     await holder.lock_keys([b"b"])

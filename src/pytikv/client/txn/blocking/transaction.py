@@ -57,11 +57,17 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
 
     @property
     def start_ts(self) -> Timestamp:
-        """The transaction's read timestamp. Raises InvalidArgument before the transaction begins.
-
-        It is also the id in its locks, unless it was given as an option, or a retry has locked keys before its reads.
-        """
+        """The transaction's read timestamp. Raises InvalidArgument before the transaction begins."""
         return self._core.start_ts
+
+    @property
+    def id(self) -> Timestamp:
+        """The `start_ts` that watches and locks report. Raises InvalidArgument before the transaction begins.
+
+        It is final only after the commit, because a commit that waits for a pessimistic lock may take a new id. It can
+        differ from `start_ts`, for example in a retry that has locked its rows.
+        """
+        return self._core.id
 
     @property
     def commit_ts(self) -> Timestamp | None:

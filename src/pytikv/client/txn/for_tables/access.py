@@ -193,11 +193,6 @@ def has_given_start(txn: AsyncTransaction) -> bool:
     return txn._options.start_ts is not None
 
 
-def id_of(txn: AsyncTransaction) -> int | None:
-    """Return the start_ts in a transaction's locks and records. A commit that withdraws changes it. For simulations."""
-    return txn._id
-
-
 def use_start_ts_as_id(txn: AsyncTransaction) -> None:
     """Let a new optimistic transaction use its given start_ts as its id, as other clients do. For simulations."""
     txn._id = txn._start_ts

@@ -148,6 +148,11 @@ class SharedTransaction(AsyncTransaction):
         return self._lender.outcome if self._is_kept else Outcome.NOT_APPLIED
 
     @property
+    def id(self) -> Timestamp:
+        """The id of the group's transaction."""
+        return self._lender.id
+
+    @property
     def commit_ts(self) -> Timestamp | None:
         """The timestamp of the group's writes, or None if the function's part is not committed."""
         return self._lender.commit_ts if self._is_kept else None

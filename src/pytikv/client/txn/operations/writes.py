@@ -17,7 +17,7 @@ from pytikv.calls.current import end_of_call
 from pytikv.calls.iterators import UsedIterators
 from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.serializable.anchors import Anchors
+from pytikv.client.txn.serializable.range_lock_keys import RangesByLockKey
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state.buffer import LOCKED, MUST_NOT_EXIST, WriteBuffer
@@ -28,7 +28,7 @@ from pytikv.errors import InvalidArgument, KeyExists, LockTimeout, format_key
 from pytikv.rt import forks
 from pytikv.types import Timestamp
 
-_NO_ANCHORS: Final[Anchors] = {}
+_NO_RANGE_LOCKS: Final[RangesByLockKey] = {}
 
 
 class Retry(Protocol):
@@ -61,7 +61,6 @@ class TransactionWrites:
     """Every write and lock of one transaction goes through this object."""
 
     __slots__ = (
-        "anchors",
         "backend",
         "buffer",
         "held",
@@ -70,6 +69,7 @@ class TransactionWrites:
         "needs_one_request",
         "nest",
         "pipeline",
+        "range_locks",
         "retry",
         "savepoints",
         "tracker",
@@ -82,8 +82,8 @@ class TransactionWrites:
         self.locks: engine.PessimisticLocks | None = None
         self.held: engine.HeldKeys | None = None
         """The locks that an optimistic retry has taken before its reads."""
-        self.anchors: Anchors = _NO_ANCHORS
-        """The anchors that the commit checks, with their ranges."""
+        self.range_locks: RangesByLockKey = _NO_RANGE_LOCKS
+        """The range lock keys that the commit checks, with their ranges."""
         self.pipeline: engine.Pipeline | None = None
         self.savepoints: Savepoints | None = None
         self.log: ReadLog | None = None

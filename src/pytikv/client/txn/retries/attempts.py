@@ -1,11 +1,11 @@
 """The attempts of one call of `run`, or of one transaction that the library retries itself.
 
-    begin -> the program's code -> admit -> commit -> end
-                      `-> failed -> wait -> begin ...
+    begin -> the application's code -> admit -> commit -> end
+                          `-> failed -> wait -> begin ...
 
-`policy` decides whether there is another attempt. After a conflict the call waits for its turn (`turns`), and after any
-other failure it pauses. Waiting uses up no attempts. A call inside the block of another transaction never waits for a
-turn, because that transaction may hold one.
+`policy` decides whether there is another attempt. After a conflict the call waits for its turn (`retrying_call`), and
+after any other failure it pauses. Waiting uses up no attempts. A call inside the block of another transaction never
+waits for a turn, because the outer transaction may hold one.
 
 A retry must not repeat or drop a write in silence. So this object also remembers what the earlier attempts did outside
 their transactions: the inner transactions that they committed (`state.nesting`), and the iterators that they used up
@@ -25,25 +25,32 @@ from pytikv.calls.iterator_positions import may_be_source, watcher_of
 from pytikv.calls.iterators import UsedIterators, all_arguments
 from pytikv.calls.outcome import may_retry, settle
 from pytikv.client.arguments import check_count
+from pytikv.client.regions.features import Feature
 from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.operations.writes import TransactionWrites
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.retries.admission import Admission, Arrival
+from pytikv.client.txn.retries.history import MAX_KEYS
+from pytikv.client.txn.retries.plan import LONGEST_LOCKING_S, Plan
 from pytikv.client.txn.retries.policy import (
     LOCK_ADVICE,
     Policy,
     add_text,
     early_start,
+    has_time_to_prewrite,
     has_time_to_queue,
     is_nearly_over,
     last_start,
     never_started,
     say_conflicts,
     say_gave_up,
+    slow_attempt_advice,
     snapshot_advice,
     turn_advice,
 )
-from pytikv.client.txn.retries.turns import Place
+from pytikv.client.txn.retries.retrying_call import RetryingCall
+from pytikv.client.txn.retries.scheduler import Scheduler
+from pytikv.client.txn.retries.wait_queues import Waiter
 from pytikv.client.txn.serializable.conflicts import must_wait
 from pytikv.client.txn.serializable.stretches import Stretch
 from pytikv.client.txn.state import nesting
@@ -66,10 +73,10 @@ class Attempts:
     """
 
     made = 0
-    lost_writes = 0
-    """How many attempts have had a conflict that a lock would prevent, since the last one whose reads had changed."""
+    write_conflicts = 0
+    """The number of conflicts on written keys, which a lock would prevent, since the last conflict on a read."""
     likely_keys: Sequence[bytes] = ()
-    """The keys that the attempt before has read. One that holds up a queue fetches them in one round trip."""
+    """The keys that the previous attempt has read. An attempt that delays others fetches them in one round trip."""
     replaceable_keys: Container[bytes] = ()
     """The keys of the running attempt for which a retry would lock others."""
     has_free_moves = False
@@ -85,7 +92,9 @@ class Attempts:
     _attempt_s = 0.0
     _pause_s = 0.0
     _arrival: Arrival | None = None
-    _place: Place | None = None
+    _waiter: Waiter | None = None
+    _call: RetryingCall | None = None
+    """Created at the first conflict."""
     _iterators: UsedIterators | None = None
     _conflicts: tuple[int, float, Quoting] | None = None
     """How many attempts ended with a conflict, and when and how the last of them did."""
@@ -97,7 +106,7 @@ class Attempts:
     def __init__(self, backend: TxnBackend, limit: int | None, is_own: bool = False) -> None:
         """`limit`: the number of attempts. None: retry for as long as a call may take.
 
-        `is_own`: the library runs the transaction for itself, so it is never an inner transaction of the program.
+        `is_own`: the library runs the transaction for itself, so it is never an inner transaction of the application.
         """
         if limit is not None:
             check_count("attempts", limit, high=_MAX_ATTEMPTS)
@@ -125,7 +134,7 @@ class Attempts:
         return (backend.shared.get(Admission) or shared_service(backend, Admission, Admission)).try_start(arrival)
 
     async def wait_for_start(self) -> None:
-        """Wait in the client's backlog (`admission`). Raises DeadlineExceeded if a crowd has taken all of the time."""
+        """Wait in the client's backlog (`admission`). Raises DeadlineExceeded if contention has used up the time."""
         assert self._arrival is not None
         backend = self._backend
         self.start_clock()
@@ -146,16 +155,17 @@ class Attempts:
                 self._arrival.life = txn._life
         self.made += 1
         txn._writes.retry = self
-        if self._place is not None:
-            self.locks_first = bool(self._place.to_lock)
+        if self._call is not None:
+            self.locks_first = self._call.locks_first
         self.recall_inner(txn)
 
     async def lock_first(self, writes: TransactionWrites, now_ts: Timestamp) -> Timestamp:
         """Lock the keys of the attempt's turn, and return its read timestamp. Call this only if `locks_first`."""
-        assert self._place is not None
-        read_ts = await self._place.lock(writes, now_ts)
+        assert self._call is not None
+        began = self._backend.rt.now()
+        read_ts = await self._call.lock(writes, now_ts)
         # The wait for others does not make the attempt a slow one.
-        self._attempt_began = self._backend.rt.now()
+        self._attempt_began += self._backend.rt.now() - began
         return read_ts
 
     def recall_inner(self, txn: AsyncTransaction) -> None:
@@ -168,12 +178,22 @@ class Attempts:
     def end(self) -> None:
         """Note that no attempt follows. May be called again."""
         if self._arrival is not None:
-            # The first commit of a crowd finds no queue, but one forms behind it.
-            if self._place is not None and self._place.has_met_others:
+            # The first of many concurrent commits finds no queue, but one forms behind it.
+            if self._waiter is not None and self._waiter.has_met_others:
                 self._arrival.has_met_queue = True
             self._backend.shared[Admission].leave(self._arrival)
-        if self._place is not None:
-            self._place.end()
+        if self._call is not None:
+            self._call.end()
+        elif self._waiter is not None:
+            self._leave_queues(self._waiter)
+
+    def _leave_queues(self, waiter: Waiter) -> None:
+        self._scheduler().queues.leave(waiter, self._backend.rt.now())
+        waiter.is_committing = False
+
+    def _scheduler(self) -> Scheduler:
+        scheduler: Scheduler | None = self._backend.shared.get(Scheduler)
+        return scheduler or shared_service(self._backend, Scheduler, Scheduler)
 
     def used_iterators(self) -> UsedIterators:
         """Return the iterators that the attempts have used."""
@@ -189,7 +209,7 @@ class Attempts:
                 self.used_iterators().watch(given, is_intact)
 
     def is_past_half_time(self) -> bool:
-        """Tell whether the call has used half of its time."""
+        """Return True if the call has used half of its time."""
         return self._backend.rt.now() >= (self._began + self._policy().until) / 2
 
     def _policy(self) -> Policy:
@@ -199,27 +219,44 @@ class Attempts:
     # --- before the commit --------------------------------------------------------------------------------------------
 
     def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
-        """Raise WriteConflict if the attempt should wait for its turn. Otherwise hold the turn during its commit."""
-        place = self._place = self._place or Place(self._backend)
-        anchors = place.turns.anchors_of(writes, stretches) if stretches else writes.anchors
-        busy = place.hold(writes, anchors, insists=place.has_turn)
-        if busy is not None and not place.has_turn:
-            # A call without the time to queue takes its chance, unless a commit that is under way leaves it none.
-            if self._may_queue(writes) and (self._has_time_to_queue() or place.is_hopeless_at(busy)):
-                start, end = anchors.get(busy, (busy, None))
+        """Hold the wait queues of the commit's keys. Raises WriteConflict if the call should wait for its turn.
+
+        Raises DeadlineExceeded if a retry has too little time left for its prewrite.
+        """
+        scheduler, call, now = self._scheduler(), self._call, self._backend.rt.now()
+        if self.made > 1 and not has_time_to_prewrite(current_deadline(), now, now - self._attempt_began):
+            raise DeadlineExceeded("too little time was left for the commit, so it was not sent")
+        ranges = scheduler.changed_ranges(writes.buffer, stretches) if stretches else writes.range_locks
+        # A pessimistic transaction has locked its rows already.
+        keys = writes.buffer.sorted_keys()[:MAX_KEYS] if writes.locks is None else []
+        if ranges:
+            keys = [*ranges, *keys]
+        has_turn = False
+        if call is not None and call.has_turn:
+            has_turn, call.used_keys = True, {*ranges, *writes.buffer.sorted_keys()}
+
+        waiter = self._waiter = self._waiter or Waiter()
+        waiter.is_committing = True
+        busy = scheduler.queues.acquire(waiter, keys, now, partially=has_turn)
+        if busy is not None and not has_turn:
+            # A call without the time to queue tries to commit, unless it would certainly conflict.
+            if self._may_queue(writes) and (self._has_time_to_queue() or scheduler.queues.is_being_committed(busy)):
+                start, end = ranges.get(busy, (busy, None))
                 raise must_wait(start, end, start_ts)
-            place.hold(writes, anchors, insists=True)
-        # An anchor stops a commit for the turn of another client. A pessimistic prewrite cannot check one.
-        if not anchors or writes.locks is not None:
+            scheduler.queues.acquire(waiter, keys, now, partially=True)
+
+        # Checking a range lock key stops the commit during another client's turn. A pessimistic prewrite cannot check.
+        if not ranges or writes.locks is not None:
             return
         if writes.held is not None or (self._may_queue(writes) and self._has_time_to_queue()):
-            writes.anchors = anchors
+            writes.range_locks = ranges
 
     def _may_queue(self, writes: TransactionWrites) -> bool:
-        return self.made != self._limit and self._takes_turns(writes) and self._may_stop(writes)
+        takes_turns = writes.pipeline is None and not _is_inner(writes)
+        return takes_turns and self.made != self._limit and self._may_stop(writes)
 
     def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
-        """Tell whether a retry without a locked key is better than a wait for that key."""
+        """Return True if a retry without a locked key is better than a wait for that key."""
         if key not in self.replaceable_keys or not self._may_stop(writes):
             return False
         # `failed` gives this attempt back, so even the last one may stop. A call tries each key only once.
@@ -238,11 +275,6 @@ class Attempts:
         if not self._policy().allows_another(self.made, now):
             return False
         return deadline is None or has_time_to_queue(deadline, now, now - self._attempt_began)
-
-    def _takes_turns(self, writes: TransactionWrites) -> bool:
-        if writes.pipeline is not None:
-            return False
-        return all(txn._writes is writes for txn in surrounding_transactions())
 
     # --- after a failure ----------------------------------------------------------------------------------------------
 
@@ -267,13 +299,13 @@ class Attempts:
             return False
 
         if isinstance(error, WriteConflict):
-            self.lost_writes = 0 if isinstance(error, ReadConflict) else self.lost_writes + 1
+            self.write_conflicts = 0 if isinstance(error, ReadConflict) else self.write_conflicts + 1
         self._options = txn._options
-        must_pause = self._choose_turns(error, txn._writes)
+        plan = self._plan_retry(error, txn._writes)
         if self._arrival is not None:
-            self._backend.shared[Admission].leave(self._arrival, must_queue=not must_pause)
+            self._backend.shared[Admission].leave(self._arrival, must_queue=not plan.longest_pause_s)
             self._arrival = None
-        self._advice = self._advice_for(error, txn._writes)
+        self._advice = self._advice_for(error, txn)
         policy = self._policy()
         if not policy.allows_another(self.made, now) or (not has_moved and self._has_run_out_at_lock(error, txn)):
             self._give_up(error, self._advice or _lock_advice(error, txn))
@@ -282,11 +314,14 @@ class Attempts:
         self.likely_keys = () if txn._made_reads is None else txn._made_reads.cached_keys(_FETCHED_AHEAD_BYTES)
         if isinstance(error, TransactionError):
             self._conflicts = (1 if self._conflicts is None else self._conflicts[0] + 1), now, quote_error(error)
-        self._pause_s = policy.pause_s(self.made, now, self._backend.rt.rng.random()) if must_pause else 0.0
+        self._pause_s = 0.0
+        if plan.longest_pause_s:
+            pause_s = policy.pause_s(self.made, now, self._backend.rt.rng.random())
+            self._pause_s = min(pause_s, plan.longest_pause_s)
         return True
 
     def _has_run_out_at_lock(self, error: BaseException, txn: AsyncTransaction) -> bool:
-        """Tell whether a commit has waited until just before the deadline, which would cut off another prewrite."""
+        """Return True if a commit has waited until just before the deadline, which would cut off another prewrite."""
         deadline = current_deadline()
         if deadline is None or txn._life.state is not FAILED or not isinstance(error, (KeyLocked, DeadlineExceeded)):
             return False
@@ -306,22 +341,41 @@ class Attempts:
             add_text(error, f". {nesting.applied_text(self._inner_applied)}")
             settle(error, self._inner_applied)
 
-    def _choose_turns(self, error: BaseException, writes: TransactionWrites) -> bool:
-        """Decide which turns the next attempt waits for. Return whether it must pause."""
-        if isinstance(error, WriteConflict) and self._takes_turns(writes):
-            self._place = self._place or Place(self._backend)
-            # A given timestamp is older than any lock, and an inner transaction would wait for the locks in vain.
-            may_lock = self._options.start_ts is None and not self._inner_conflicts.keys
-            return self._place.note_conflict(error, writes, self._attempt_s, may_lock)
-        if self._place is not None:
-            self._place.give_up_turn()
-        return True
+    def _plan_retry(self, error: BaseException, writes: TransactionWrites) -> Plan:
+        if isinstance(error, WriteConflict) and writes.pipeline is None:
+            return self._plan_after_conflict(error, writes)
+        if self._call is not None:
+            return self._call.note_other_failure()
+        if self._waiter is not None:
+            self._leave_queues(self._waiter)
+        return Plan()
 
-    def _advice_for(self, error: BaseException, writes: TransactionWrites) -> str:
-        if not isinstance(error, ReadConflict) or writes.log is None:
-            return ""
-        keys, stretches = writes.log.used()
-        return snapshot_advice(len(keys) + sum(stretch.length for stretch in stretches))
+    def _plan_after_conflict(self, error: WriteConflict, writes: TransactionWrites) -> Plan:
+        backend = self._backend
+        self._waiter = self._waiter or Waiter()
+        self._call = self._call or RetryingCall(backend, self._scheduler(), self._waiter)
+        # A given timestamp is older than any lock, and an inner transaction would wait for the locks in vain.
+        may_lock = self._options.start_ts is None and not self._inner_conflicts.keys
+        is_inner = _is_inner(writes)
+        if writes.locks is None:
+            # An older store cannot check the keys of a commit that have no lock.
+            may_lock = may_lock and backend.supports(Feature.CONSTRAINT_CHECK)
+        elif is_inner:
+            # No lock window would end its wait for a lock of the outer transaction.
+            may_lock = False
+        # A pessimistic call locks its rows anyway, so it has no reason to delay its locks.
+        is_urgent = writes.locks is not None or self._policy().is_urgent(self.made, self._began, backend.rt.now())
+        conflict = self._call.conflict_of(error, writes, self._attempt_s, self._pause_s)
+        return self._call.note_conflict(conflict, may_lock=may_lock, is_urgent=is_urgent, is_inner=is_inner)
+
+    def _advice_for(self, error: BaseException, txn: AsyncTransaction) -> str:
+        log = txn._writes.log
+        if isinstance(error, ReadConflict) and log is not None:
+            keys, read_ranges = log.used()
+            return snapshot_advice(len(keys) + sum(one.length for one in read_ranges))
+        if self._attempt_s >= LONGEST_LOCKING_S and _would_locks_help(error, txn._options):
+            return slow_attempt_advice(self._attempt_s, is_serializable=txn._options.isolation == "serializable")
+        return ""
 
     def _give_up(self, error: BaseException, advice: str) -> None:
         say_gave_up(error, self.made, self._backend.rt.now() - self._began, advice)
@@ -334,14 +388,14 @@ class Attempts:
         rt = self._backend.rt
         if self._pause_s:
             await rt.sleep(self._pause_s)
-        if self._place is not None and not await self._wait_for_turn(self._place, error):
+        if self._call is not None and not await self._wait_for_turn(self._call, error):
             return False
-        if self._place is None or not self._place.has_queued or len(self.likely_keys) < 2:
+        if self._call is None or not self._call.delays_others or len(self.likely_keys) < 2:
             self.likely_keys = ()
         self._attempt_began = rt.now()
         return True
 
-    async def _wait_for_turn(self, place: Place, error: BaseException) -> bool:
+    async def _wait_for_turn(self, call: RetryingCall, error: BaseException) -> bool:
         now, policy, deadline = self._backend.rt.now, self._policy(), current_deadline()
         began = now()
         until = min(policy.until, end_of_call(began, self._backend.config))
@@ -351,18 +405,25 @@ class Attempts:
             early = early_start(until, began, self._attempt_s)
             is_cut_short = early == math.inf
             until = last_start(until, began, self._attempt_s) if is_cut_short else early
-        if await place.wait(until, self._options, is_last=self.made + 1 == self._limit):
+        if await call.wait(self._options, until, policy.urgent_at(self._began), is_last=self.made + 1 == self._limit):
             return True
-        name = str(place)
-        place.give_up_turn()
         if not is_cut_short and policy.allows_another(self.made, now()):
             return True
-        self._give_up(error, turn_advice(name, now() - began))
+        self._give_up(error, turn_advice(call.describe_queue(), now() - began))
         return False
 
 
+def _is_inner(writes: TransactionWrites) -> bool:
+    return any(txn._writes is not writes for txn in surrounding_transactions())
+
+
+def _would_locks_help(error: BaseException, options: TxnOptions) -> bool:
+    """Return True if a pessimistic transaction is allowed with these options, and would avoid this error."""
+    return (
+        isinstance(error, WriteConflict) and options.start_ts is None and not (options.pipelined or options.pessimistic)
+    )
+
+
 def _lock_advice(error: BaseException, txn: AsyncTransaction) -> str:
-    """Return the advice to lock, unless a pessimistic transaction would conflict too or be refused."""
     options = txn._options
-    would_help = options.start_ts is None and not options.pipelined and options.isolation != "serializable"
-    return LOCK_ADVICE if isinstance(error, WriteConflict) and would_help and not options.pessimistic else ""
+    return LOCK_ADVICE if _would_locks_help(error, options) and options.isolation != "serializable" else ""

@@ -51,13 +51,13 @@ async def run_retried(
 # The first attempt is optimistic, which needs fewer round trips. Some work cannot win that way against steady writers,
 # such as the delete of a row that keeps getting children, or a write of more busy rows than turns can cover.
 
-_LOST_WRITES: Final = 40
-"""A write of many rows takes locks after so many attempts in a row have lost at a row that they write.
+_WRITE_CONFLICTS: Final = 40
+"""A write of many rows takes locks after this many consecutive conflicts on rows that it writes.
 
 Locks are its last resort, because they hold up the other writers of all its rows.
 """
 _LATE_ATTEMPTS: Final = 3
-"""Once the call has used half of its time, it takes locks after this many lost attempts."""
+"""Once the call has used half of its time, it takes locks after this many conflicts."""
 _WAITS_S: Final = (0.25, 0.5, 1.0, 1.0)
 """How long each of the first pessimistic attempts waits for a locked row before it releases its own locks.
 
@@ -84,8 +84,9 @@ def ask_for_locks(txn: AsyncTransaction) -> None:
     _asking.add(txn)
 
 
-def _keeps_losing(tries: Attempts) -> bool:
-    return tries.lost_writes >= _LOST_WRITES or (tries.lost_writes >= _LATE_ATTEMPTS and tries.is_past_half_time())
+def _keeps_conflicting(tries: Attempts) -> bool:
+    count = tries.write_conflicts
+    return count >= _WRITE_CONFLICTS or (count >= _LATE_ATTEMPTS and tries.is_past_half_time())
 
 
 async def run_escalating(
@@ -96,7 +97,7 @@ async def run_escalating(
 
     async def attempt(txn: AsyncTransaction, *args: object) -> T:
         nonlocal has_asked
-        # The program did not choose the order of these locks, so they must not give its transactions a deadlock.
+        # The application did not choose the order of these locks, so they must not give its transactions a deadlock.
         if txn._writes.locks is not None and not has_asked:
             txn._writes.locks.gives_way_after_s = next(waits_s, _WAITS_S[0])
         try:
@@ -105,6 +106,6 @@ async def run_escalating(
             has_asked |= txn in _asking
 
     def options() -> TxnOptions:
-        return db._txn_options(has_asked or (has_many_rows and _keeps_losing(tries)), given)
+        return db._txn_options(has_asked or (has_many_rows and _keeps_conflicting(tries)), given)
 
     return await db._run(attempt, args, tries, options)

@@ -1,8 +1,8 @@
 """Decides whether a transaction is retried, how long it pauses first, and what its last error says. Pure.
 
 An attempt is retried if that is safe (`calls.outcome.may_retry`), and neither the attempts nor the time have run out.
-A pause is random, up to a limit that doubles from `BASE_S`
-to `CAP_S`, so that failed transactions do not meet again. One that waits for a turn (`turns`) needs no pause.
+A pause is random, up to a limit that doubles from `BASE_S` to `CAP_S`, so that competing transactions do not collide
+again. The `plan` of a retry may shorten the pause or leave it out.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ _MOST_DOUBLINGS: Final = 20
 _RESERVED_ATTEMPTS: Final = 3
 _SPREAD: Final = 1.1
 _COMMIT_S: Final = 0.05
+_PREWRITE_S: Final = 0.01
+_URGENT_DIVISOR: Final = 3
 
 
 class Policy(NamedTuple):
@@ -30,6 +32,14 @@ class Policy(NamedTuple):
         """Return whether an attempt may follow those that were made."""
         return made != self.attempts and self.until - now >= BASE_S
 
+    def urgent_at(self, began: float) -> float:
+        """Return when a call has used a third of its time."""
+        return began + (self.until - began) / _URGENT_DIVISOR
+
+    def is_urgent(self, made: int, began: float, now: float) -> bool:
+        """Return True if a call has used a third of its time or of its attempts."""
+        return now >= self.urgent_at(began) or (self.attempts is not None and _URGENT_DIVISOR * made >= self.attempts)
+
     def pause_s(self, made: int, now: float, chance: float) -> float:
         """Return the pause before the next attempt. `chance` is a random number from 0 to 1."""
         longest = min(CAP_S, BASE_S * 2 ** min(made - 1, _MOST_DOUBLINGS))
@@ -38,12 +48,20 @@ class Policy(NamedTuple):
 
 
 def has_time_to_queue(deadline: float, now: float, attempt_s: float) -> bool:
-    """Tell whether a deadline leaves enough time to wait for another call's attempt, and then to make one."""
+    """Return True if a deadline leaves enough time to wait for another call's attempt, and then to make one."""
     return deadline - now >= _RESERVED_ATTEMPTS * attempt_s
 
 
+def has_time_to_prewrite(deadline: float | None, now: float, attempt_s: float) -> bool:
+    """Return False if the deadline would probably cut off a prewrite, whose outcome would then be unknown.
+
+    `attempt_s` is the duration of the attempt so far, which includes at least one round trip.
+    """
+    return deadline is None or deadline - now >= min(attempt_s, _PREWRITE_S)
+
+
 def is_nearly_over(deadline: float, now: float, attempt_s: float) -> bool:
-    """Tell whether little time is left, both in itself and compared with the last attempt."""
+    """Return True if little time is left, both in itself and compared with the last attempt."""
     return deadline - now < min(CAP_S, _RESERVED_ATTEMPTS * attempt_s)
 
 
@@ -73,6 +91,14 @@ LOCK_ADVICE: Final = (
     "; to wait for the others instead, read all that the writes depend on with get_for_update, and only then pass "
     "pessimistic=True: with that option, a write after a plain get can lose an update"
 )
+
+
+def slow_attempt_advice(attempt_s: float, *, is_serializable: bool) -> str:
+    """Return the advice for a transaction whose attempts are too slow to get retry locks."""
+    reason = f"; the last attempt took {attempt_s:.3g} s, which is too long for a retry to lock its rows"
+    if is_serializable:
+        return f"{reason}. Read the busy rows with get_for_update and pass pessimistic=True"
+    return reason + LOCK_ADVICE
 
 
 def snapshot_advice(keys: int) -> str:

@@ -16,11 +16,11 @@ from pytikv.client.txn.backend.key_batches import for_each_batch
 from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
-from pytikv.client.txn.serializable.anchors import Anchors
 from pytikv.client.txn.serializable.check import ReadCheck, check_now
 from pytikv.client.txn.serializable.conflicts import must_wait
 from pytikv.client.txn.serializable.decisions import Guard, unguarded, waves
 from pytikv.client.txn.serializable.expiring import NotExpired
+from pytikv.client.txn.serializable.range_lock_keys import RangesByLockKey
 from pytikv.client.txn.serializable.read_log import ReadLog
 from pytikv.client.txn.serializable.stretches import Seen, Stretch, is_as_seen
 from pytikv.client.txn.state.buffer import ASSERT_EXIST, MUST_NOT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
@@ -63,7 +63,7 @@ class Writes(Protocol):
     buffer: WriteBuffer
     locks: PessimisticLocks | None
     held: HeldKeys | None
-    anchors: Anchors
+    range_locks: RangesByLockKey
     pipeline: Pipeline | None
     savepoints: Savepoints | None
     log: ReadLog | None
@@ -160,10 +160,10 @@ class Ending:
                         writes.held.note_commit(committer.plan.keys)
                 committer = await self._begin_again(committer.plan, call)
         except WriteConflict as error:
-            if error.key is None or error.key not in writes.anchors or error.key in writes.buffer:
+            if error.key is None or error.key not in writes.range_locks or error.key in writes.buffer:
                 raise
-            # The program knows its range, and not the anchor.
-            raise must_wait(*writes.anchors[error.key], self.read_ts) from None
+            # The program knows its range, and not the range lock key.
+            raise must_wait(*writes.range_locks[error.key], self.read_ts) from None
 
     async def _begin_again(self, plan: CommitPlan, call: Call) -> Committer:
         """After a commit has withdrawn, wait for its keys, and return a committer with a new id."""
@@ -187,7 +187,7 @@ class Ending:
         self.outcome = _UNDETERMINED
         try:
             commit_ts = await directly(
-                writes.backend, self.own_id, self.begun_s, writes.buffer, self.options, check, writes.anchors
+                writes.backend, self.own_id, self.begun_s, writes.buffer, self.options, check, writes.range_locks
             )
         except TikvError as error:
             self.outcome = error.outcome
@@ -233,16 +233,18 @@ class Ending:
     def _plan(self, mutations: list[Mutation]) -> CommitPlan:
         """Return the plan for the mutations of the buffer, with those that a turn adds."""
         writes, held = self.writes, self.writes.held
-        if not writes.anchors and held is None:
+        if not writes.range_locks and held is None:
             return CommitPlan(mutations)
-        anchors = add_missing(mutations, map(writes.backend.codec.encode_key, writes.anchors), kvrpcpb.CheckNotExists)
+        range_locks = add_missing(
+            mutations, map(writes.backend.codec.encode_key, writes.range_locks), kvrpcpb.CheckNotExists
+        )
         if held is not None:
             # The locks name their primary, so it must decide the commit even if the attempt does not write it.
             assert held.primary is not None
             add_missing(mutations, [held.primary], kvrpcpb.Lock)
             return CommitPlan(taking_over(mutations, held.wire_locks()))
         plan = CommitPlan(mutations)
-        plan.anchors = anchors
+        plan.range_locks = range_locks
         return plan
 
     async def _refuse_existing(self, held: HeldKeys) -> None:

@@ -14,7 +14,7 @@ UNCHANGED counts as UNWRITTEN. CheckNotExists is prewritten but leaves no lock a
 transaction a locked key is prewritten with DO_PESSIMISTIC_CHECK: its lock must still exist. A key without a lock gets
 DO_CONSTRAINT_CHECK, so that it conflicts as in an optimistic transaction instead of replacing a newer version.
 
-An optimistic commit also checks its anchors (`serializable.anchors`) with CheckNotExists. A retry that has locked keys
+An optimistic commit also checks its `serializable.range_lock_keys` with CheckNotExists. A retry that has locked keys
 in advance (`retry_locks`) sends its optimistic mutations in a pessimistic prewrite; see `taking_over`.
 
 *The primary* is the key that was locked first. Without locks, the primary is the first key that will get an exclusive
@@ -226,16 +226,16 @@ class CommitPlan:
 
     `keys`: those that get a lock, which must be committed. `size`: bytes of all keys and values. `can_avoid` tells
     by a user key whether the commit should fail at a pessimistic lock there, because its retry will not need the key.
-    `anchors`: the wire keys that are checked only for locks and newer records, and may exist.
+    `range_locks`: the wire keys that are checked only for locks and newer records, and may exist.
     `needs_one_request`: the commit is aborted instead of being divided, so that a refusal leaves no rollback record.
     """
 
-    __slots__ = ("anchors", "can_avoid", "has_shared_locks", "keys", "mutations", "needs_one_request", "size")
+    __slots__ = ("can_avoid", "has_shared_locks", "keys", "mutations", "needs_one_request", "range_locks", "size")
 
     def __init__(self, mutations: Sequence[Mutation]) -> None:
         self.mutations = mutations
         self.can_avoid: Callable[[bytes], bool] | None = None
-        self.anchors: Collection[bytes] = ()
+        self.range_locks: Collection[bytes] = ()
         self.needs_one_request = False
         self.has_shared_locks = False
         keys, total = [], 0

@@ -41,7 +41,7 @@ from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_e
 from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.locks.decisions import BASE_TTL_MS, group_locks, has_time_to_look_again, longest_pause_s
 from pytikv.client.txn.locks.resolver import LockResolver
-from pytikv.client.txn.serializable.anchors import STAND_IN_SUFFIX
+from pytikv.client.txn.serializable.range_lock_keys import STAND_IN_SUFFIX
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
     UNKNOWN_TXN_SIZE,
@@ -218,8 +218,8 @@ class Prewrite:
     ) -> Sequence[Mutation]:
         """Return what to send after a store has refused a batch. Raises the errors that end the commit."""
         terms, first = self.terms, errors[0]
-        # The program has a key of its own there, so the commit does without this anchor.
-        if first.HasField("already_exist") and first.already_exist.key in self.plan.anchors:
+        # The program has a key of its own there, so the commit does without this range lock key.
+        if first.HasField("already_exist") and first.already_exist.key in self.plan.range_locks:
             return [mutation for mutation in batch if mutation_key(mutation) != first.already_exist.key]
         if terms.takes_over_locks and _needs_late_lock(first, terms):
             request = late_lock_request(terms, batch)

@@ -2,9 +2,9 @@
 
     queue for the first key -> read timestamp from PD -> lock the others without waiting -> attempt -> prewrite
 
-The locks have the attempt's own id, so no rival gets in between them and the commit. The read timestamp is newer than
-all of them, so the attempt reads what it has locked. A lock that is lost only costs a conflict, because the prewrite
-notices every write since the id (`plan.taking_over`).
+The locks have the attempt's own id, so no competing transaction gets in between them and the commit. The read timestamp
+is newer than all of them, so the attempt reads what it has locked. A lock that is lost only costs a conflict, because
+the prewrite notices every write since the id (`plan.taking_over`).
 
 A retry waits at a store only while it holds nothing, so it causes no deadlock. If a further key is busy, it *moves*: it
 releases its locks, and queues for that key. It needs a new id for that, because an id must never have two primaries.
@@ -13,6 +13,9 @@ TiKV before 6.5.3 can otherwise roll back a part of a committed transaction.
 A reader must not fail a writer. But a commit leaves a record on its primary, with which older writers of that key
 conflict. So if the call only reads some of its keys, the primary is a *stand-in* beside the first key. That also tells
 older writers to wait for these locks, instead of giving up (`prewrite.settle_locks`).
+
+The locks of many clients would follow each other without a gap, and starve the writers that take none. So most retries
+ask and wait for locks only in the *lock window*, which is the first half of each second of PD's clock.
 
 The locks have no heartbeat, so those of a dead or stuck client expire after `TTL_MS`.
 """
@@ -23,19 +26,19 @@ import contextlib
 import dataclasses
 import itertools
 import logging
+import math
 from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
 from pytikv._support.interrupts import ignore_timeout
 from pytikv.calls.current import end_of_call
-from pytikv.client.regions.features import Feature
 from pytikv.client.requests.call import RegionStale
 from pytikv.client.txn.backend.background import Background
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.locks.decisions import BASE_TTL_MS
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.serializable.anchors import stand_in_for
+from pytikv.client.txn.serializable.range_lock_keys import stand_in_for
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.lock_requests import LockWish
@@ -48,21 +51,42 @@ TTL_MS: Final = BASE_TTL_MS
 MAX_STORE_MOVES: Final = 8
 """Two calls could chase each other for long. After so many moves, a call holds its smallest key and polls."""
 _POLLING_S: Final = 0.1
+PERIOD_MS: Final = 1000
+WINDOW_MS: Final = 500
+"""The lock window is this first part of each period. All releases that share a cluster must use the same values."""
+_CLOCK_STEP_MS: Final = 60
+"""PD advances its clock about every 50 ms, so its timestamps can lag by that much."""
 
 logger: Final = logging.getLogger("pytikv")
+
+
+def window_left_s(now_ts: Timestamp) -> float:
+    """Return how long the lock window stays open, or 0 if it is closed."""
+    return max(0, WINDOW_MS - now_ts.physical_ms % PERIOD_MS) / 1000
 
 
 class RetryLocks:
     """The locks for one attempt. One task uses the object, and any thread may `release` it."""
 
     def __init__(
-        self, backend: TxnBackend, options: TxnOptions, keys: Sequence[bytes], until: float, *, is_reader: bool
+        self,
+        backend: TxnBackend,
+        options: TxnOptions,
+        keys: Sequence[bytes],
+        until: float,
+        *,
+        is_reader: bool,
+        obeys_window: bool,
+        attempt_s: float,
     ) -> None:
         """`keys`: the busiest comes first. `until`: when all waits end. `is_reader`: it only reads some of the keys."""
         self._backend = backend
         self._options = dataclasses.replace(options, pessimistic=True, fair_locking=True, lock_ttl_ms=TTL_MS)
         self._keys = keys
         self._is_reader = is_reader
+        self._obeys_window = obeys_window
+        # An attempt that is longer than the window could begin in one gap after another.
+        self._waits_for_window = obeys_window and attempt_s >= WINDOW_MS / 1000
         self._until = until
         self._locks: HeldKeys | None = None
         self._is_released = False
@@ -70,38 +94,39 @@ class RetryLocks:
     async def queue(self, first: bytes) -> bool:
         """Take a new id, and wait for the lock on one key. Return whether it was granted. Raises no TikvError."""
         backend = self._backend
-        # An older store cannot check the keys of the commit that have no lock.
-        if not backend.supports(Feature.CONSTRAINT_CHECK):
-            return False
         try:
+            if self._waits_for_window:
+                await self._wait_for_window()
             begun_s = backend.rt.now()
             own_id = await backend.timestamp(self._until)
             self._locks = locks = HeldKeys(backend, self._options, own_id, begun_s)
             if self._is_reader:
                 locks.primary = backend.codec.encode_key(stand_in_for(first))
-            if not self._is_released:
-                await self._wait_for(locks, first)
+            left_s = window_left_s(own_id) if self._obeys_window else math.inf
+            if left_s and not self._is_released:
+                await self._wait_for(locks, first, left_s)
                 return True
         except TikvError as error:
             logger.debug("a retry goes on without its locks: %s", error.code)
         self.release()
         return False
 
-    @property
-    def has_met_commit(self) -> bool:
-        """Whether another transaction wrote the first key while `queue` waited for its lock."""
-        return self._locks is not None and self._locks.for_update_ts > self._locks.id
+    async def _wait_for_window(self) -> None:
+        rt, now_ts = self._backend.rt, await self._backend.timestamp(self._until)
+        closed_s = (PERIOD_MS - now_ts.physical_ms % PERIOD_MS + _CLOCK_STEP_MS) / 1000
+        if not window_left_s(now_ts) and rt.now() + closed_s < self._until:
+            await rt.sleep(closed_s)
 
-    async def _wait_for(self, locks: HeldKeys, key: bytes) -> None:
-        """Wait for a key while its queue moves."""
+    async def _wait_for(self, locks: HeldKeys, key: bytes, window_s: float) -> None:
+        """Wait for a key while its queue at the store moves, and the lock window is open."""
         owner = 0
         while True:
             try:
-                await locks.take([key], TTL_MS / 2000, self._until)
+                await locks.take([key], min(window_s, TTL_MS / 2000), self._until)
                 return
             except LockTimeout as error:
                 # No retry keeps a lock for two such waits. The commit knows best whether to wait for that owner.
-                if error.lock_ts == owner:
+                if error.lock_ts == owner or self._obeys_window:
                     raise
                 owner = error.lock_ts
 

@@ -4,7 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.client.txn.retries.turns.mixes import Request, failures, generated, mean_s, play, slowest_bystander_s, steady
+from tests.client.txn.retries.retrying_call.mixes import (
+    Request,
+    failures,
+    generated,
+    mean_s,
+    play,
+    slowest_bystander_s,
+    steady,
+)
 from tests.support.crowds import TRIP_S
 
 ALONE_S = 10 * TRIP_S

@@ -10,7 +10,7 @@ import threading
 import pytest
 
 import pytikv
-from pytikv.client.txn.retries import turns
+from pytikv.client.txn.retries import plan
 from pytikv.client.txn.writes import retry_locks
 from pytikv.rt import caller
 from tests.support.forking import forked
@@ -22,7 +22,7 @@ from tests.support.waiting import until
 def place(new_place, monkeypatch):
     # Expiry must not hide a lock that was left, and a slow machine must not make an attempt too slow for locks.
     monkeypatch.setattr(retry_locks, "TTL_MS", 120_000)
-    monkeypatch.setattr(turns, "LONGEST_LOCKING_S", 120)
+    monkeypatch.setattr(plan, "LONGEST_LOCKING_S", 120)
     return new_place("served")
 
 
@@ -36,7 +36,7 @@ def run_with_locks(db, keys, work):
             raise pytikv.WriteConflict("planted", key=keys[0])
         return work()
 
-    return db.run(attempt)
+    return db.run(attempt, attempts=3)
 
 
 @pytest.mark.long
@@ -47,7 +47,14 @@ def run_with_locks(db, keys, work):
 @pytest.mark.own_server("repeats a call hundreds of times, and the store plays no part")
 @pytest.mark.parametrize(
     ("within", "step"),
-    [("writes/retry_locks", 1), ("retries/turns", 1), ("retries/attempts", 1), ("txn/transaction", 2), ("writes/", 3)],
+    [
+        ("writes/retry_locks", 1),
+        ("retries/retrying_call", 1),
+        ("retries/queue_wait", 1),
+        ("retries/attempts", 1),
+        ("txn/transaction", 2),
+        ("writes/", 3),
+    ],
 )
 def test_ctrl_c_leaves_no_lock_wherever_it_comes(place, monkeypatch, within, step):
     monkeypatch.setattr(caller, "_GRACE_S", 0.01)

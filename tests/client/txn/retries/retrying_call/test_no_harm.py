@@ -154,7 +154,7 @@ async def test_a_crowd_lets_in_a_writer_that_takes_no_turns(sim):
 
 
 @in_simulation
-async def test_a_long_line_wastes_few_attempts_on_a_light_rival(sim):
+async def test_a_long_queue_wastes_few_attempts_on_an_occasional_writer(sim):
     shop, other, rt = await sim.connect(), await sim.connect(), sim.rt
     counted, done = Counted(add_slowly), []
 
@@ -166,8 +166,8 @@ async def test_a_long_line_wastes_few_attempts_on_a_light_rival(sim):
             await sim.after(0.4 * rt.rng.random(), other.run(add_one))
 
     await rt.gather(rival(), *(call() for _ in range(60)))
-    # Each call of the burst needs two attempts in any case.
-    assert counted.attempts < 2.25 * 60
+    # Each call of the burst needs two attempts in any case, and no call locks before a conflict in its own turn.
+    assert counted.attempts < 3 * 60
 
 
 @in_simulation

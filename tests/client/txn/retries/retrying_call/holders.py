@@ -42,10 +42,10 @@ async def hold_turn(sim, db, work, seconds):
     return call
 
 
-async def hold_locks(sim, db, work, seconds, rt=None):
-    """Return a call that has lost twice, so that it now locks its keys and then takes `seconds`.
+async def hold_locks(sim, db, work, seconds, rt=None, limit=6):
+    """Return a call that has had two conflicts, so that it now locks its keys and then takes `seconds`.
 
-    `rt`: the process of `db`.
+    `rt`: the process of `db`. `limit`: its number of attempts. With six, two conflicts make the call urgent.
     """
     rt, attempts, guest = rt or sim.rt, [], 900 + int(sim.world.now * 100)
 
@@ -56,6 +56,6 @@ async def hold_locks(sim, db, work, seconds, rt=None):
         await rt.sleep(seconds if len(attempts) == 3 else 0.0)
         return attempts[-1]
 
-    call = Call(rt, db.run(slow))
+    call = Call(rt, db.run(slow, attempts=limit))
     await sim.rt.sleep(0.02)
     return call

@@ -1,9 +1,9 @@
-"""Anchors: keys that stand for ranges, because a store can lock only keys. No I/O.
+"""Range lock keys: keys that stand for ranges, because a store can lock only keys. No I/O.
 
 A transaction that changes a range which it has read, as with a count and an insert, conflicts with all others that do
-so. They derive the same anchor from the range. A retry locks it, and the other commits check it (`retries.turns`).
+so. They derive the same key from the range. A retry locks that key, and the other commits check it (`retries`).
 
-An anchor lies at the start of its range, so it is usually in a region that the commit uses anyway. It never gets a
+The key lies at the start of its range, so it is usually in a region that the commit uses anyway. It never gets a
 value. Clients agree on it only by this code, so a change here ends the turns between two releases.
 """
 
@@ -20,13 +20,13 @@ from pytikv.client.txn.state.buffer import WriteBuffer
 SUFFIX: Final = b"\0pytikv/turn"
 STAND_IN_SUFFIX: Final = b"\0read" + SUFFIX
 _KEPT_BYTES: Final = 256
-"""The rest of a longer key is replaced by its checksum, so that an anchor stays far below a store's limit for keys."""
+"""The rest of a longer key is replaced by its checksum, so that the result stays far below a store's limit for keys."""
 
-Anchors = Mapping[bytes, Range]
+RangesByLockKey = Mapping[bytes, Range]
 
 
-def anchor_of(start: bytes, end: bytes) -> bytes:
-    """Return the anchor of a range. Ranges share it if they have the same start, or end with the same prefix."""
+def range_lock_key(start: bytes, end: bytes) -> bytes:
+    """Return the lock key of a range. Ranges share it if they have the same start, or end with the same prefix."""
     name = start
     # The last keys of a prefix, such as those of the past hour, have another start in each transaction.
     if end[-1:] > b"\0":
@@ -78,16 +78,16 @@ def _is_changed(stretch: Stretch, buffer: WriteBuffer) -> bool:
     return False
 
 
-def anchor_for(key: bytes, anchors: Anchors) -> bytes:
-    """Return the anchor of the range that contains a key, or else the key itself."""
-    for anchor, (start, end) in anchors.items():
+def lock_key_for(key: bytes, ranges: RangesByLockKey) -> bytes:
+    """Return the lock key of the range that contains a key, or else the key itself."""
+    for lock_key, (start, end) in ranges.items():
         if start <= key and (not end or key < end):
-            return anchor
+            return lock_key
     return key
 
 
 def are_alike(one: Range, other: Range) -> bool:
-    """Tell whether two ranges overlap, and neither reaches beyond the other at both ends.
+    """Return True if two ranges overlap, and neither reaches beyond the other at both ends.
 
     A wide range is not like those inside it, because these need not conflict with each other.
     """
@@ -97,6 +97,6 @@ def are_alike(one: Range, other: Range) -> bool:
 
 
 def has_any(bounds: Range, keys: Sequence[bytes]) -> bool:
-    """Tell whether a range contains one of some sorted keys."""
+    """Return True if a range contains one of some sorted keys."""
     at = bisect_left(keys, bounds[0])
     return at < len(keys) and (not bounds[1] or keys[at] < bounds[1])

@@ -6,11 +6,11 @@ import pytest
 
 import pytikv
 from pytikv import ClientClosed, Outcome, WriteConflict
-from pytikv.client.txn.retries import turns
-from pytikv.client.txn.retries.turns import PATIENCE_S
+from pytikv.client.txn.retries import policy, scheduler
+from pytikv.client.txn.retries.queue_wait import PATIENCE_S
 from pytikv.client.txn.writes.retry_locks import TTL_MS
-from tests.client.txn.retries.turns.holders import ROW_AND_RANGE, Call, hold_turn
-from tests.support.crowds import TRIP_S, Counted, add_one, in_simulation, tickets_of
+from tests.client.txn.retries.retrying_call.holders import ROW_AND_RANGE, Call, hold_turn
+from tests.support.crowds import TRIP_S, Counted, add_one, in_simulation, queued_calls_of
 from tests.support.waiting import until_async
 
 each_work = pytest.mark.parametrize(**ROW_AND_RANGE)
@@ -131,7 +131,9 @@ async def assert_all_are_served(sim, db, work, calls):
 @each_work
 @pytest.mark.parametrize("by_option", [False, True], ids=["deadline", "timeout"])
 @in_simulation
-async def test_a_wait_ends_at_the_deadline_with_an_error_that_names_the_turn(sim, work, by_option):
+async def test_a_wait_ends_at_the_deadline_with_an_error_that_names_the_turn(sim, monkeypatch, work, by_option):
+    # An urgent call would overtake the queue.
+    monkeypatch.setattr(policy, "_URGENT_DIVISOR", 1)
     db = await sim.connect()
     calls = await slow_queue(sim, db, work, 8)
     began = sim.rt.now()
@@ -161,16 +163,16 @@ async def test_a_waiter_with_a_short_deadline_keeps_time_for_its_own_attempt(sim
 async def test_a_cancelled_waiter_leaves_its_queue(sim, work):
     db = await sim.connect()
     calls = await slow_queue(sim, db, work, 4)
-    before = len(tickets_of(db))
+    before = len(queued_calls_of(db))
     cancelled = Call(sim.rt, db.run(work, 50))
     await sim.rt.sleep(AT_ONCE_S)
     calls.append(Call(sim.rt, db.run(work, 51)))
     await sim.rt.sleep(AT_ONCE_S)
-    assert len(tickets_of(db)) == before + 2
+    assert len(queued_calls_of(db)) == before + 2
 
     cancelled.task.cancel()
     await sim.rt.sleep(TRIP_S)
-    assert len(tickets_of(db)) == before + 1
+    assert len(queued_calls_of(db)) == before + 1
     await assert_all_are_served(sim, db, work, calls)
 
 
@@ -214,15 +216,15 @@ async def test_closing_the_client_ends_its_waiters(sim, work):
     holder = await hold_turn(sim, db, work, 0.3)
     waiters = [Call(sim.rt, db.run(work, guest)) for guest in range(5)]
     await sim.rt.sleep(AT_ONCE_S)
-    tickets = tickets_of(db)
-    assert len(tickets) == 6
+    queued = queued_calls_of(db)
+    assert len(queued) == 6
 
     closed = sim.world.now
     await db.close()
     await until_async(lambda: all(call.ended for call in (holder, *waiters)), rt=sim.rt)
     assert {type(call.outcome) for call in (holder, *waiters)} == {ClientClosed}
     assert max(call.ended for call in waiters) - closed < 0.5
-    assert not tickets
+    assert not queued
     assert sim.locks() == 0
     other = await sim.connect()
     assert await sim.seconds_of(*(other.run(work, guest) for guest in range(3))) < 3 * AT_ONCE_S
@@ -259,12 +261,12 @@ async def test_a_stuck_holder_costs_the_others_about_a_second(sim, work):
 
 
 @in_simulation
-async def test_calls_beyond_the_limit_of_the_lines_commit_without_a_turn(sim, monkeypatch):
-    monkeypatch.setattr(turns, "MAX_QUEUED", 2)
+async def test_calls_beyond_the_limit_of_the_queues_commit_without_a_turn(sim, monkeypatch):
+    monkeypatch.setattr(scheduler, "MAX_QUEUED", 2)
     db, sizes = await sim.connect(), []
 
     async def measured(txn, key):
-        sizes.append(len(tickets_of(db)))
+        sizes.append(len(queued_calls_of(db)))
         return await add_one(txn, key)
 
     keys = [b"a", b"b", b"c", b"d"]

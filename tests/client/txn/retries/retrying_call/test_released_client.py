@@ -11,7 +11,7 @@ import pytest
 
 from pytikv import Outcome
 from pytikv.tools.simulation.serial_history import Played, Scan, Write, replay
-from tests.client.txn.retries.turns import one_rule
+from tests.client.txn.retries.retrying_call import one_rule
 from tests.support.releases import RELEASES, environment_of
 from tests.support.waiting import until
 

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import pytikv
-from tests.support.crowds import add_one, take_seat, tickets_of
+from tests.support.crowds import add_one, queued_calls_of, take_seat
 from tests.support.places import EMBEDDED
 from tests.support.waiting import until_async
 
@@ -58,7 +58,7 @@ def test_threads(new_place, recorder, kind, clients, is_range):
     try:
         with ThreadPoolExecutor(GUESTS) as pool:
             assert sorted(pool.map(visit, range(GUESTS))) == list(range(GUESTS))
-        assert not any(map(tickets_of, dbs))
+        assert not any(map(queued_calls_of, dbs))
     finally:
         for db in dbs:
             db.close()
@@ -84,7 +84,7 @@ def test_tasks(new_place, recorder, kind, clients, is_range):
         dbs = [await pytikv.AsyncTransactionClient.connect(url, **OPTIONS) for _ in range(clients)]
         try:
             counts = await asyncio.gather(*(visit(dbs[guest % clients], guest) for guest in range(GUESTS)))
-            assert not any(map(tickets_of, dbs))
+            assert not any(map(queued_calls_of, dbs))
             return counts
         finally:
             for db in dbs:
@@ -96,7 +96,7 @@ def test_tasks(new_place, recorder, kind, clients, is_range):
 
 def test_a_cancelled_asyncio_task_leaves_its_queue(new_place, monkeypatch):
     # On a busy machine, the holder must not lose its turn.
-    monkeypatch.setattr("pytikv.client.txn.retries.turns.PATIENCE_S", 60.0)
+    monkeypatch.setattr("pytikv.client.txn.retries.queue_wait.PATIENCE_S", 60.0)
 
     async def main(url):
         has_read, may_go_on = asyncio.Queue(), asyncio.Queue()
@@ -113,14 +113,14 @@ def test_a_cancelled_asyncio_task_leaves_its_queue(new_place, monkeypatch):
             await has_read.get()
 
             waiters = [asyncio.create_task(db.run(add_one)) for _ in range(2)]
-            await until_async(lambda: len(tickets_of(db)) == 3)
+            await until_async(lambda: len(queued_calls_of(db)) == 3)
             waiters[0].cancel()
             with pytest.raises(asyncio.CancelledError):
                 await waiters[0]
-            assert len(tickets_of(db)) == 2
+            assert len(queued_calls_of(db)) == 2
             await may_go_on.put(None)
             await holder
             assert await waiters[1] == 2
-            assert not tickets_of(db)
+            assert not queued_calls_of(db)
 
     asyncio.run(main(new_place("served").url))

@@ -2,7 +2,7 @@
 
 As a program, this races until its input ends, and prints each commit as a line of JSON:
 
-    PYTHONPATH=OLD/src python tests/client/txn/retries/turns/one_rule.py URL
+    PYTHONPATH=OLD/src python tests/client/txn/retries/retrying_call/one_rule.py URL
 """
 
 import contextlib

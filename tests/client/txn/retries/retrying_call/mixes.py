@@ -3,7 +3,7 @@
 A workload has some groups of calls that may conflict, and bystanders that write next to them. As a program, this prints
 the results of more seeds than the tests run:
 
-    python -m tests.client.txn.retries.turns.mixes FIRST_SEED COUNT [steady]
+    python -m tests.client.txn.retries.retrying_call.mixes FIRST_SEED COUNT [steady]
 """
 
 from __future__ import annotations

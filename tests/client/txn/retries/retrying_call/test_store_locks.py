@@ -9,7 +9,7 @@ from pytikv.client.txn.gc.visibility import Visibility
 from pytikv.client.txn.writes import retry_locks
 from pytikv.client.txn.writes.retry_locks import TTL_MS
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from tests.client.txn.retries.turns.holders import Call, hold_locks
+from tests.client.txn.retries.retrying_call.holders import Call, hold_locks
 from tests.support.crowds import TRIP_S, add_one, in_simulation, take_seat
 from tests.support.rivals import as_rival
 from tests.support.waiting import until_async
@@ -257,16 +257,18 @@ async def test_the_quick_looks_at_a_lock_do_not_lengthen_the_pause_at_its_commit
     assert await sim.seconds_of(db.run(lambda txn: txn.put(b"row", b"")), sim.after(0.07, owner.commit())) < 0.4
 
 
-@pytest.mark.parametrize("retry", [False, True], ids=["first attempt", "retry with locks"])
+@pytest.mark.parametrize("limit", [1, 6, None], ids=["first attempt", "retry with locks", "retry with pauses"])
 @in_simulation
-async def test_a_call_whose_time_ends_at_a_lock_has_certainly_written_nothing(sim, retry):
+async def test_a_call_whose_time_ends_at_a_lock_has_certainly_written_nothing(sim, limit):
     db, other, calls = await sim.connect(), await sim.connect(), []
     owner = await other.begin(pessimistic=True)
     await owner.lock_keys([b"row"])
     # Some of these deadlines come just after a pause.
-    for tenths_ms in range(120, 500, 4):
+    for tenths_ms in range(120, 500, 4) if limit else range(60, 200, 2):
         with pytikv.deadline(tenths_ms / 10_000):
-            calls.append(await hold_locks(sim, db, add_to_row, 0) if retry else Call(sim.rt, db.run(add_one)))
+            calls.append(
+                Call(sim.rt, db.run(add_one)) if limit == 1 else await hold_locks(sim, db, add_to_row, 0, limit=limit)
+            )
         await sim.rt.sleep(0.06)
     assert {call.outcome.outcome for call in calls} == {pytikv.Outcome.NOT_APPLIED}
     await owner.rollback()
@@ -283,7 +285,7 @@ async def test_a_retry_that_is_cancelled_at_any_moment_leaves_no_lock(sim, pessi
 
     db, most_locks = await sim.connect(), 0
     for step in range(1000):
-        call = Call(sim.rt, db.run(work, [], pessimistic=pessimistic))
+        call = Call(sim.rt, db.run(work, [], pessimistic=pessimistic, attempts=3))
         await sim.rt.sleep(step * 0.7 * TRIP_S)
         if call.ended:
             break

@@ -9,10 +9,11 @@ import pytest
 
 import pytikv
 from pytikv import AssertionFailed, KeyExists, KeyLocked, ReadConflict, WriteConflict
-from pytikv.client.txn.for_tables.access import backend_of, core_of, id_of, runtime_of
+from pytikv.client.txn.for_tables.access import backend_of, core_of, runtime_of
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.retries import turns
-from pytikv.client.txn.serializable.anchors import anchor_of, stand_in_for
+from pytikv.client.txn.retries import plan
+from pytikv.client.txn.retries.retrying_call import RetryingCall
+from pytikv.client.txn.serializable.range_lock_keys import range_lock_key, stand_in_for
 from pytikv.client.txn.writes import retry_locks
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -20,7 +21,7 @@ from tests.support.places import EMBEDDED
 from tests.support.rivals import as_rival
 from tests.support.waiting import until
 
-ANCHOR = anchor_of(b"seat/", b"seat0")
+ANCHOR = range_lock_key(b"seat/", b"seat0")
 PROTOCOLS = pytest.mark.parametrize(
     "protocol", [{}, {"one_pc": False}, {"one_pc": False, "async_commit": False}], ids=["1PC", "async", "2PC"]
 )
@@ -66,7 +67,7 @@ class Scene:
 
     def lose_lock(self, txn, key):
         """Remove a lock without a trace, as a new leader does."""
-        core, own_id = core_of(self.rival), id_of(core_of(txn))
+        core, own_id = core_of(self.rival), txn.id
         runtime_of(self.rival).run(
             release_locks(backend_of(core), [self.wire(key)], own_id, TxnOptions().write_context())
         )
@@ -95,7 +96,7 @@ class Scene:
 def scene(request, new_place, monkeypatch):
     # A slow machine must not let the locks expire, or make an attempt too slow for them.
     monkeypatch.setattr(retry_locks, "TTL_MS", 120_000)
-    monkeypatch.setattr(turns, "LONGEST_LOCKING_S", 120)
+    monkeypatch.setattr(plan, "LONGEST_LOCKING_S", 120)
     with contextlib.ExitStack() as stack:
         yield Scene(new_place(getattr(request, "param", "served")), stack)
 
@@ -341,12 +342,12 @@ def test_a_retry_locks_its_anchor_and_an_older_booking_then_fails_at_its_prewrit
             with as_rival():
                 scene.rival.run(locking, isolation="serializable")
 
-    def noting(place, error, *more):
+    def noting(call, error, *more):
         conflicts.append(error.with_traceback(None))
-        return note_conflict(place, error, *more)
+        return conflict_of(call, error, *more)
 
-    has_locked, conflicts, note_conflict = [], [], turns.Place.note_conflict
-    monkeypatch.setattr(turns.Place, "note_conflict", noting)
+    has_locked, conflicts, conflict_of = [], [], RetryingCall.conflict_of
+    monkeypatch.setattr(RetryingCall, "conflict_of", noting)
     scene.db.run(older, isolation="serializable")
     assert has_locked == [False, False, True]
     # The error names the range, which the program knows.

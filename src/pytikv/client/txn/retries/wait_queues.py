@@ -1,0 +1,187 @@
+"""The wait queues of one client: for each contended key, its holder and its waiters. No I/O and no clock.
+
+    b"counter": holder A, waiters [B, C]
+    b"stock":   holder A, waiters []
+
+A call waits in one queue at a time, and holds only smaller keys meanwhile, so the queues cannot deadlock. Only the
+first waiter of a queue watches the holder while the others sleep, so a long queue does not make a step slower.
+
+Any number of threads and tasks may share the queues.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import operator
+from bisect import bisect_left, insort
+from collections.abc import Collection
+from typing import Final
+
+from pytikv.client.txn.retries.plan import Plan
+from pytikv.rt.locks import mutex
+from pytikv.rt.shared import SharedFuture
+
+_priority_of: Final = operator.attrgetter("priority")
+
+
+class Waiter:
+    """The entry of one call in the wait queues. Class attributes hold the defaults, because most commits never wait."""
+
+    priority: tuple[float, int] = (math.inf, 0)
+    """The call's deadline if it is urgent, and its number in the order of arrival. The smallest goes first."""
+    plan = Plan()
+    attempt_s = 0.0
+    """The duration of the call's last attempt."""
+    may_be_released = True
+    """Whether the call may leave a queue without a turn when the contention seems to be over."""
+    is_committing = False
+    has_met_others = False
+    """Whether another call has wanted one of its keys at the same time."""
+    held: Collection[bytes] = ()
+    """The keys that it may be holding. They are ordered, so that a simulation can be replayed."""
+    waits_at: bytes | None = None
+    wakeup: SharedFuture[None] | None = None
+    """Set when it has become the first waiter of its queue, or its wait is over."""
+
+    def wake(self) -> None:
+        """Let the call check its queue again."""
+        if self.wakeup is not None:
+            self.wakeup.set_result(None)
+
+
+class WaitQueue:
+    """The calls that want one key."""
+
+    __slots__ = ("held_since", "holder", "unused_turns", "waiters")
+
+    def __init__(self, holder: Waiter, now: float) -> None:
+        self.holder = holder
+        self.held_since = now
+        self.waiters: list[Waiter] = []
+        self.unused_turns = 0
+
+
+class WaitQueues:
+    """All wait queues of one client. A queue exists while it has a holder."""
+
+    def __init__(self) -> None:
+        self.mutex = mutex()
+        self.by_key: dict[bytes, WaitQueue] = {}
+        self._arrivals = itertools.count(1)
+
+    def acquire(self, waiter: Waiter, keys: Collection[bytes], now: float, *, partially: bool) -> bytes | None:
+        """Hold all keys without waiting, or return the first key that another call holds.
+
+        If a key is busy, the call gets none of the keys, or with `partially` those that are free.
+        """
+        by_key, busy = self.by_key, None
+        with self.mutex:
+            for key in keys:
+                queue = by_key.get(key)
+                if queue is not None and queue.holder is not waiter:
+                    waiter.has_met_others = queue.holder.has_met_others = True
+                    busy = key
+                    break
+            if busy is None or partially:
+                # The waiter records its keys first, so that it releases all of them after Ctrl-C.
+                waiter.held = dict.fromkeys([*waiter.held, *keys]) if waiter.held else keys
+                for key in keys:
+                    if key not in by_key:
+                        by_key[key] = WaitQueue(waiter, now)
+        return busy
+
+    def join(self, waiter: Waiter, key: bytes, now: float) -> None:
+        """Hold a key if it is free. Otherwise enter its queue, and stay there until `waits_at` is None again."""
+        with self.mutex:
+            deadline, arrival = waiter.priority
+            waiter.priority = deadline, arrival or next(self._arrivals)
+            waiter.held = dict.fromkeys([*waiter.held, key])
+            queue = self.by_key.setdefault(key, WaitQueue(waiter, now))
+            if queue.holder is waiter:
+                queue.held_since = now
+            else:
+                self._enqueue(waiter, key)
+
+    def promote(self, waiter: Waiter, deadline: float) -> None:
+        """Move an urgent waiter ahead of the waiters that are not urgent or have a later deadline."""
+        with self.mutex:
+            key = waiter.waits_at
+            if key is not None and waiter.priority[0] == math.inf:
+                self._dequeue(waiter, key)
+                waiter.priority = deadline, waiter.priority[1]
+                self._enqueue(waiter, key)
+
+    def holds(self, waiter: Waiter, key: bytes) -> bool:
+        """Return True if a call is the holder of a key."""
+        queue = self.by_key.get(key)
+        return queue is not None and queue.holder is waiter
+
+    def is_being_committed(self, key: bytes) -> bool:
+        """Return True if the holder of a key has begun its commit."""
+        queue = self.by_key.get(key)
+        return queue is not None and queue.holder.is_committing
+
+    def leave(
+        self, waiter: Waiter, now: float, *, keeps: bytes | None = None, used: Collection[bytes] | None = None
+    ) -> None:
+        """Stop waiting, and pass all keys except `keeps` to their next waiters.
+
+        If the call has ended in its turn, `used` has the keys that it has really written.
+        """
+        with self.mutex:
+            if waiter.waits_at is not None:
+                self._dequeue(waiter, waiter.waits_at)
+            for key in waiter.held:
+                queue = self.by_key.get(key)
+                if queue is None or queue.holder is not waiter or key == keeps:
+                    continue
+                if used is not None and queue.waiters:
+                    _release_waiters_if_unused(queue, used)
+                self._pass_on(key, now)
+            waiter.held = (keeps,) if keeps is not None and keeps in waiter.held else ()
+
+    def _enqueue(self, waiter: Waiter, key: bytes) -> None:
+        waiter.waits_at = key
+        insort(self.by_key[key].waiters, waiter, key=_priority_of)
+
+    def _dequeue(self, waiter: Waiter, key: bytes) -> None:
+        queue = self.by_key.get(key)
+        waiters = [] if queue is None else queue.waiters
+        at = bisect_left(waiters, waiter.priority, key=_priority_of)
+        # Ctrl-C may have come before the waiter was in the queue.
+        if waiters[at : at + 1] == [waiter]:
+            del waiters[at]
+        if waiters and not at:
+            waiters[0].wake()
+        waiter.waits_at = None
+
+    def _pass_on(self, key: bytes, now: float) -> None:
+        queue = self.by_key[key]
+        if not queue.waiters:
+            del self.by_key[key]
+            return
+        # The first waiter is woken early, because nobody else would notice if Ctrl-C came in between.
+        first = queue.waiters[0]
+        first.wake()
+        queue.holder, queue.held_since = first, now
+        self._dequeue(first, key)
+
+
+def _release_waiters_if_unused(queue: WaitQueue, used: Collection[bytes]) -> None:
+    """Let the waiters retry at once if the holder wrote none of the keys that the first waiter needs.
+
+    For example, after a race to create a row, every retry finds that row and writes nothing.
+    """
+    first = queue.waiters[0]
+    if not first.may_be_released or any(key in used for key in first.plan.needed):
+        return
+    queue.unused_turns += 1
+    if queue.unused_turns <= first.plan.unused_turns:
+        return
+    queue.unused_turns = 0
+    released = [waiter for waiter in queue.waiters if waiter.may_be_released]
+    for waiter in released:
+        waiter.wake()
+        waiter.waits_at = None
+    queue.waiters = [waiter for waiter in queue.waiters if not waiter.may_be_released]
