@@ -53,7 +53,7 @@ def test_a_small_sale_is_measured_and_checked(benchmark_module, capsys, more, ro
 
 @pytest.mark.long
 @pytest.mark.process
-@pytest.mark.parametrize(("workload", "rows"), [("sale", 4), ("bookings", 1)])
+@pytest.mark.parametrize(("workload", "rows"), [("sale", 4), ("row", 3), ("bookings", 1)])
 def test_the_fairness_of_turns_is_measured_and_checked(
     benchmark_module, capsys, monkeypatch, new_place, workload, rows
 ):
@@ -61,6 +61,28 @@ def test_the_fairness_of_turns_is_measured_and_checked(
     monkeypatch.setattr(program, "_LONGEST_WAIT_S", 600)
     program.main([workload, new_place("served v1").url, "--seconds=0.01", "--runs=2", "--guests=8"])
     assert len(printed_rows(capsys)) == rows
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_workload_of_the_retry_goals_is_simulated(benchmark_module) -> None:
+    [run] = benchmark_module("retry_goals").measure(ROOT / "src", 1, ["begin beside 8 clients"])
+    assert 0 < run["outsider_rate"] < run["rate"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "fault"),
+    [
+        ({}, None),
+        ({"rate": 84}, "only 84% of the better release's commits"),
+        ({"outsider_longest_s": 2.1}, "a call of run has waited more than 2 s"),
+        ({"least_outsider_rate": 0}, "the further writer has committed nothing"),
+    ],
+)
+def test_a_missed_retry_goal_is_reported(benchmark_module, changes, fault) -> None:
+    today = {"rate": 85, "longest_s": 2, "outsider_longest_s": 2, "least_outsider_rate": 1} | changes
+    figures = {"0.5.0": {"rate": 50}, "0.6.0": {"rate": 100}, "today": today}
+    assert benchmark_module("retry_goals").missed_goals("row", figures) == ([f"row: {fault}"] if fault else [])
 
 
 @pytest.mark.parametrize(
