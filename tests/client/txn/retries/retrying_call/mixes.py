@@ -18,7 +18,9 @@ from typing import NamedTuple
 import pytest
 
 import pytikv
+from pytikv.client.txn.retries import retrying_call
 from pytikv.client.txn.retries.attempts import Attempts
+from pytikv.client.txn.retries.plan import Plan
 from pytikv.model import Table
 from pytikv.testing.sim import Link, World
 from tests.support.crowds import TRIP_S, Simulation
@@ -207,7 +209,8 @@ def play(requests, *, turns=True):
     results = []
     with pytest.MonkeyPatch.context() as patch, World(1, link=Link(0.45 * TRIP_S, 0.55 * TRIP_S)) as world:
         if not turns:
-            patch.setattr(Attempts, "_takes_turns", lambda *_: False)
+            patch.setattr(Attempts, "_may_queue", lambda *_: False)
+            patch.setattr(retrying_call, "plan_retry", lambda *_: Plan())
         sim = Simulation(world)
         sim.run(_serve_all(sim, requests, results))
     return results
