@@ -1,1 +1,25 @@
-"""Reads and writes under a stored schema. `binding` joins the parts, and `rows.bindings` decides when they apply."""
+"""Let an application's class read and write a table whose stored schema may differ from that class.
+
+- The *stored schema* is the table's definition in the database. A class is *bound* to it once they have been compared.
+- The *fit* (`schema.definition.fit`) is the result of that comparison: it pairs the class's fields and indexes with the
+  schema's. A field of the schema that the class lacks is *omitted*.
+- A *record* is an object of the class, or an object nested in it. A *body* is a record encoded as JSON, MessagePack or
+  protobuf, and its *members* are its name-value pairs. A row has one body, plus one for each field group.
+- A field's *stored name* is its name in bodies. It never changes, even if a migration renames the field.
+- A field's *stored default* (`missing`) is its value in rows that lack it. Its *fill* is the value that a new row gets
+  from a class that omits the field.
+- `Rows` is the object that reads and writes the rows of one table, and `Records` describes its class.
+- A *write hook* takes part in each write, to enforce one rule.
+- A *generated struct* is a class made from the schema, for code that has no class of the application.
+
+Suppose that a migration has renamed `name` to `title` and added `price`, and that a class has only `id` and `title`:
+
+1. `binding` compares the class with the schema, and creates a `BoundRows` (`rows`).
+2. On `put`, `codec` encodes the record, and `translation` renames the member `title` to its stored name `name`.
+3. A hook in `participants` copies the omitted `price` from the old row. `constraints` checks types and checks.
+4. `encoders` computes the index entries. For an index on `price`, it decodes the row with a class from `structs`.
+5. On `get`, the names are translated back, and `validators` checks that no validator has changed an indexed value.
+
+The modules `message*` do the same for protobuf, `recoding` adapts rows that a batch has already encoded, and
+`automatic` stores the schema of a table without migrations. `model.rows.bindings` decides when a class is bound.
+"""

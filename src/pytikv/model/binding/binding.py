@@ -1,4 +1,4 @@
-"""Bind a class to a stored schema, or make rows for a schema that has no class at hand."""
+"""Create the `Rows` of a table under a stored schema, for the application's class or for a generated struct."""
 
 from __future__ import annotations
 
@@ -54,9 +54,9 @@ def bound(
     *,
     has_unbuilt_index: bool = False,
 ) -> BoundRows[Any]:
-    """Return the rows of a declared table under a schema. Raises SchemaError if its class does not fit.
+    """Bind a declared table to `schema`, and return its `Rows`. Raises SchemaError if the class is incompatible.
 
-    `unstored_indexes` are declared with code that no adoption has compared with the schema. They are never ready.
+    `unstored_indexes` are declared with a function or a property, and the schema lacks them. They are never ready.
     """
     declared = relations.rows
     own, view = _compared(declared, options, schema, unstored_indexes)
@@ -75,7 +75,7 @@ def bound(
 def _compared(
     declared: Rows[Any], options: Mapping[str, Any], schema: StoredSchema, unstored_indexes: Collection[str]
 ) -> tuple[StoredSchema, Fit]:
-    """Return what a table declares, and how that shows a schema.
+    """Return the schema that the table declares, and its fit to the stored `schema`.
 
     The release before an adoption may have indexes with code. The adoption has shown that the schema's index of the
     same name has the same entries. The catalog admits such a class until `finish`.
@@ -102,7 +102,7 @@ def _with_references(rows: BoundRows[R], children: Mapping[TableLocation, Relati
 
 
 class _StructRows(BoundRows[Any]):
-    """The rows of a generated struct."""
+    """The `Rows` of a generated struct, for code that has no class of the application."""
 
     _has_program_class = False
 
@@ -126,10 +126,10 @@ def _has_enumeration(type_: Type) -> bool:
 
 
 def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated: bool = False) -> Rows[Any]:
-    """Return rows with all indexes of a schema, whose records are generated structs; see `structs`.
+    """Return `Rows` that read and write the table of `schema` with a generated struct; see `structs`.
 
-    They have all fields, unless they are those of `indexed_rows`. Like those of any class, their reads and writes
-    follow the schema that the store has at that moment. `keeps_updated` is as in `BoundRows`.
+    The struct has all fields, or with `is_for_deletes` only the key and the indexed fields. Reads and writes follow the
+    schema that is stored at the time of each call. `keeps_updated` is as in `BoundRows`.
     """
     records, declared = struct_of(schema, indexed_fields(schema) if is_for_deletes else schema.fields)
     again = functools.partial(rows_of, is_for_deletes=is_for_deletes, keeps_updated=keeps_updated)
@@ -156,7 +156,7 @@ def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated
 
 
 def shared_rows(schema: StoredSchema) -> Rows[Any]:
-    """Like `rows_of`, with one object for equal schemas. Rows take milliseconds to make, and form reference cycles."""
+    """Like `rows_of`, but cached. Creating `Rows` takes milliseconds, and leaves reference cycles."""
     return _rows_at(schema.place, encode(schema))
 
 
@@ -166,9 +166,10 @@ def _rows_at(place: TableLocation, encoded: bytes) -> Rows[Any]:
 
 
 async def indexed_rows(txn: Reader, place: TableLocation) -> Rows[Any]:
-    """Return the rows of a managed table with only its indexed fields, for a cascade, a sweep or a truncation.
+    """Return `Rows` that decode only the key and the indexed fields, for a cascade, a sweep or a truncation.
 
-    They serve one transaction. If a migration takes one of these fields meanwhile, they raise TransactionAborted.
+    The table must have a stored schema. The result serves one transaction, and raises TransactionAborted if a migration
+    removes one of these fields meanwhile.
     """
 
     def bind(schema: StoredSchema | None) -> Rows[Any]:
@@ -196,12 +197,12 @@ def _overtaken(place: TableLocation) -> TransactionAborted:
 
 
 def program_tables() -> list[AnyTable]:
-    """Return the declared tables, except those of migration files, which only serve their own step."""
+    """Return the tables that the application declares, without those that are declared inside migrations."""
     return [table for table in declared_tables() if source_of(table.rows.records.cls.__module__) is None]
 
 
 class EndingReferences(Participant):
-    """Refuses the writes of a cascade in a child table that this program declares without the stored rule."""
+    """A write hook that refuses a cascade whose stored `on_delete` action this process no longer declares."""
 
     sees_records = False
 
@@ -211,7 +212,7 @@ class EndingReferences(Participant):
         self._declared = weakref.WeakKeyDictionary[AnyTable, tuple[Reference, ...]]()
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        """See `Participant`. It needs the deletes that the call has decided so far."""
+        """Raise ReferenceViolation if a row is changed because the same call deletes its parent by an ending rule."""
         for link in self._given_up(write) if pending.writes else ():
             for parent in _parents(write, link, await self._live_rows(write, pending)):
                 if pending.writes.get(parent.row_key, b"") is None:
@@ -227,7 +228,7 @@ class EndingReferences(Participant):
         stored = self._schema
         views = [table for table in program_tables() if table.schema.place == stored.place]
         declared = {ref for view in views for ref in self._references_of(view)}
-        # A program without the table has no rule of its own.
+        # A process that does not declare the table follows the stored rule.
         ending = {(ref.fields, ref.on_delete) for ref in stored.announced.ending_refs if views and ref not in declared}
         return [link for link in write.write_plan.links if (link.fields, link.on_delete) in ending]
 

@@ -1,6 +1,6 @@
-"""The codec of a class under a stored schema: the class's own `Body`, with a `translation` around it. No I/O.
+"""The codec of a class under a stored schema: the class's own `Body`, wrapped in a `translation`. No I/O.
 
-A whole body takes the fast path of `translation` if that can translate it.
+A complete body takes the fast path of `translation` where possible.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _Names = tuple[str, ...]
 
 
 class TranslatedBody(Body[R]):
-    """Bodies with the stored names of a schema. The arguments `renamed` are always empty."""
+    """Encodes and decodes a class's records under the schema's stored names. `renamed` is always empty here."""
 
     def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:
         self.library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
@@ -69,9 +69,9 @@ class TranslatedBody(Body[R]):
         self.typed, self.encode_whole = self._own.typed, self._own.encode_whole
         self._shown_quickly: Callable[[bytes], bytes] = self._shown_slowly
         self.written: Callable[[bytes], bytes] = self._written_slowly
-        """Returns the stored form of a body that the class has encoded from a whole record."""
+        """Converts a body that the class has encoded from a whole record to its stored form."""
         self.reads_back_directly = False
-        """Whether `read_back` gives the record that a read of the stored body would."""
+        """Whether `read_back` returns the same record as a read of the stored body would."""
         if self.translates_reads:
             self._prepare_reads(fit)
         if self.translates_writes:
@@ -121,7 +121,7 @@ class TranslatedBody(Body[R]):
         return self._own.decode_fields([self._shown(bodies, fills=False)], {}, names)
 
     def missing_values(self, names: Iterable[str]) -> dict[str, Any]:
-        """Return the values that the schema gives some fields in a row that lacks them."""
+        """Return the stored defaults of the fields `names`, decoded as the class's types."""
         return self._own.decode_fields([self._shown(())], {}, names)
 
     def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
@@ -136,7 +136,7 @@ class TranslatedBody(Body[R]):
         return self._own.stored_part(self._shown((body,), fills=False), {}, names)
 
     def present_name(self, stored: str) -> str:
-        """See `Body`. A dropped field gets a name that no field can have."""
+        """Return the class's name for the member `stored`, or `~` and that name if the class has no such field."""
         stored = self._older.get(stored, stored)
         return next((name for name, one in self._stored_names.items() if one == stored), f"~{stored}")
 
@@ -146,7 +146,7 @@ class TranslatedBody(Body[R]):
     # --- writing ------------------------------------------------------------------------------------------------------
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
-        """See `Body`. Only a whole record gets the fills of omitted fields."""
+        """Encode the fields `names` of `record`, or all fields. Only the latter adds the fills of omitted fields."""
         body = self._own.encode(record, names, is_group)
         if not self.translates_writes:
             return body
@@ -159,7 +159,7 @@ class TranslatedBody(Body[R]):
         )
 
     def read_back(self, record: R) -> tuple[R, bytes]:
-        """Return a record as the class decodes its own body, and the stored form of that body."""
+        """Encode `record`. Return the record that this body decodes to, and the body's stored form."""
         assert self._own.encode_whole is not None
         assert self._own.typed is not None
         body = self._own.encode_whole(record)
@@ -169,7 +169,7 @@ class TranslatedBody(Body[R]):
         return self.join(self._tag | self._translation.written(self.split(body)))
 
     def may_have_omitted(self, body: bytes) -> bool:
-        """Tell whether a put must look closer at the only body of the row that it replaces."""
+        """Return False if the stored `body` has only members that the class declares, so a put can overwrite it."""
         if self._decode_declared is None:
             return True
         try:
@@ -193,7 +193,8 @@ class TranslatedBody(Body[R]):
         renamed: Mapping[str, str],
         named: Iterable[str],
     ) -> list[bytes]:
-        # A further value has the changes that have made the row readable, but not what the class omits from them.
+        # An additional value in `stored` has the changes that made the row readable, but not the fields that the class
+        # omits.
         held, known, new = map(self.members, (stored[: len(self._groups)], before, after))
         unnamed = known.keys() - {self._stored_names.get(name, name) for name in named}
         unchanged = {name: held[name] for name in unnamed & held.keys() if known[name] == new.get(name)}
@@ -213,7 +214,7 @@ class TranslatedBody(Body[R]):
             raise self._records.error(text, error.field) from None
 
     def filled(self, new: Members) -> list[bytes]:
-        """Return the bodies of a new row with the fills of omitted fields."""
+        """Return the bodies of a new row: the members `new`, plus the fills of the omitted fields."""
         return self._by_group(self._translation.with_older_names(new | self._translation.fills))
 
     def _by_group(self, members: Members) -> list[bytes]:
@@ -227,7 +228,7 @@ class TranslatedBody(Body[R]):
 
 
 class BoundCodec(RowCodec[R]):
-    """The codec of one class under one schema."""
+    """The JSON or MessagePack codec of one class under one stored schema."""
 
     def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:
         self.translated = body = TranslatedBody(records, schema, fit)
@@ -246,7 +247,7 @@ class BoundCodec(RowCodec[R]):
         return super()._read_back(record)
 
     def version_of(self, value: bytes) -> int:
-        """Return the version of the schema. The older versions that adopted rows may have mean nothing any more."""
+        """Return the schema's version for every value. The version tags in adopted rows no longer matter."""
         return self.version
 
     def missing_value(self, name: str) -> Any:
@@ -254,7 +255,7 @@ class BoundCodec(RowCodec[R]):
         return found[name] if found else super().missing_value(name)
 
     def with_defaults(self, found: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
-        """Like that of `RowCodec`, with the missing values of the schema before the defaults of the class."""
+        """Complete `found` for the fields `names`, with stored defaults first and then the class's defaults."""
         if len(found) < len(names):
             found |= self.translated.missing_values([name for name in names if name not in found])
         return super().with_defaults(found, names)
@@ -269,7 +270,7 @@ _PLAIN: Final = (*_CONTAINERS, str, int, float, bool, type(None), None)
 
 
 def records_within(first: Iterable[RecordFit]) -> list[RecordFit]:
-    """Return some records and all that are nested in them."""
+    """Return the record fits `first`, and those of all records nested in them at any depth."""
     found = list(first)
     for record in found:
         found += [inner for field in record.fields for inner in field.records if inner not in found]
@@ -285,7 +286,7 @@ def _class_fields(records: Records[Any]) -> list[ClassField]:
 
 
 def constant_fields(records: Records[Any]) -> set[str]:
-    """Return the names of the fields that have a constant default of their type, wherever the class has them."""
+    """Return the field names that have a correctly typed constant default in every record that has them."""
     fields = _class_fields(records)
     return {one.name for one in fields} - {one.name for one in fields if not one.constant} - _untyped_fields(records)
 
@@ -297,7 +298,7 @@ def _untyped_fields(records: Records[Any]) -> set[str]:
 
 
 def _is_untyped(field: ClassField, reads_enum_values: bool) -> bool:
-    """Tell whether a constant default is not what a read of it would give, such as 0 for a Decimal."""
+    """Return True if the constant default of `field` does not have the field's type, such as 0 for a Decimal."""
     if not field.constant or field.constant[0] is None or not field.classes:
         return False
     default = field.constant[0]
@@ -321,8 +322,8 @@ def _hides_fields(fits: Iterable[RecordFit]) -> bool:
 
 
 def _with_other_missing(records: Records[Any], fits: Iterable[RecordFit]) -> Iterator[Field]:
-    """Yield the fields to which the class itself would not give the missing value of the schema."""
-    # A description gives the missing value None to each nullable field that has no constant of its type.
+    """Yield the fields whose default in the class may differ from their stored default."""
+    # A schema gives the stored default None to each nullable field that has no constant of its type.
     not_none = {one.name for one in _class_fields(records) if not one.constant or one.constant[0] is not None}
     untyped = _untyped_fields(records)
     for own, stored, _ in _fields_within(fits):
@@ -332,7 +333,7 @@ def _with_other_missing(records: Records[Any], fits: Iterable[RecordFit]) -> Ite
 
 
 def translates_reads(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
-    """Tell whether the class itself could decode other values from some stored records than the schema says."""
+    """Return True if bodies must be translated before the class decodes them, or it could read wrong values."""
     if (records.runs_code or may_have_extras(records.cls)) and _hides_fields(fits):
         return True
     if any(field.lacks_records or _has_other_name(field) for field in _fields_within(fits)):
@@ -346,35 +347,35 @@ def translates_nested_reads(records: Records[Any], fit: Fit) -> bool:
 
 
 def translates_writes(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
-    """Tell whether the class itself would encode some new records with other members than the schema asks for."""
+    """Return True if the bodies that the class encodes must be translated before they are stored."""
     if may_have_extras(records.cls) and _hides_fields(fits):
         return True
     return any(map(_has_other_name, _fields_within(fits))) or _adds_members(records, fits)
 
 
 def _adds_members(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
-    """Tell whether a new record must be stored with fields that the class does not encode."""
+    """Return True if a new row must store members that the class does not encode: fills, or omitted defaults."""
     configs = [getattr(class_of(arm), "__struct_config__", None) for arm in reachable(records.cls)]
     omits_defaults = any(config is not None and config.omit_defaults for config in configs)
     return any(omits_defaults or any(one.fill for one in record.omitted) for record in records_within(fits))
 
 
 def encodes_all_fields(records: Records[Any], fit: RecordFit) -> bool:
-    """Tell whether the bodies of a class have just its fields, and their stored forms differ only in names."""
+    """Return True if the class encodes exactly its fields, and a stored body differs from that only in names."""
     if may_have_extras(records.cls) or _adds_members(records, [fit]):
         return False
     return not any(one.declared.may_be_absent for one in _fields_within([fit]))
 
 
 def omits_fields(records: Records[Any], fit: Fit, schema: StoredSchema) -> bool:
-    """Tell whether a put could remove values that the class does not show."""
+    """Return True if rows may have values that the class lacks, so that a put must preserve them."""
     if schema.has_extras and not records.has_extras:
         return True
     return any(record.omitted for record in records_within([fit.record]))
 
 
 def open_records(records: Records[Any], fit: Fit) -> list[RecordFit]:
-    """Return the nested records whose extra members the class reads and writes itself."""
+    """Return the fits of the nested records in which the class itself reads and writes unknown members."""
     untyped = [field for field in fit.record.fields if records.fields[field.declared.name].hint is Any]
     found = records_within(record for field in untyped for record in field.records)
     if may_have_extras(records.cls):
@@ -386,19 +387,19 @@ def open_records(records: Records[Any], fit: Fit) -> list[RecordFit]:
 
 
 def nested_in(fit: Fit) -> list[RecordFit]:
-    """Return the records in the fields of a class."""
+    """Return the fits of the records that are directly nested in the fields of the class."""
     return [record for field in fit.record.fields for record in field.records]
 
 
 def unproven_fields(records: Records[Any], fit: Fit) -> list[str]:
-    """Return the fields of the schema that a row may break although the class has accepted its record."""
+    """Return the fields that each write must validate, because the class accepts values that the schema does not."""
     omitted = [field.name for field in fit.record.omitted if _may_break(field)]
     omitted += shown_as_extras(records, fit)
     return [*(field.stored.name for field in fit.record.fields if not _is_proven(records, field)), *omitted]
 
 
 def shown_as_extras(records: Records[Any], fit: Fit) -> list[str]:
-    """Return the omitted fields that a class has as extra fields, as it may have had before they were added."""
+    """Return the omitted fields that the class reads and writes as extra fields, as with `extra="allow"`."""
     fields = fit.record.omitted if records.has_extras else []
     return [one.name for one in fields if one.stored_names == (one.name,) and not one.is_dropping and not one.group]
 
@@ -424,7 +425,7 @@ def _is_proven(records: Records[Any], field: FieldFit) -> bool:
 
 
 def has_stored_values(records: Records[Any], fit: Fit, fields: Iterable[str]) -> bool:
-    """Tell whether the records have some fields of the schema exactly as their rows store them."""
+    """Return True if records of the class have all of `fields` with exactly the values that their rows store."""
     shown = {field.stored.name: field for field in fit.record.fields}
     return not records.runs_code and all(name in shown and _is_exact(shown[name]) for name in fields)
 
@@ -437,7 +438,7 @@ def _is_exact(field: FieldFit) -> bool:
 
 
 def groups_in_use(fit: Fit, schema: StoredSchema) -> list[str]:
-    """Return the groups that the class must read and write. It leaves the values of the others alone."""
+    """Return the field groups that the class must read and write. It leaves the other groups untouched."""
     used = {*fit.names.values(), *(path[0] for _, path in schema.uses())}
     used.update(field.name for field in fit.record.omitted if field.fill or field.oneof or _may_break(field))
     return [group for group, fields in schema.groups.items() if not used.isdisjoint(fields)]

@@ -1,7 +1,7 @@
-"""Judge the stored values of a row by its schema: types, required fields and checks. No I/O.
+"""Validate the stored values of a row against its schema: types, required fields and checks. No I/O.
 
-`schema.definition.values` decides what fits a type, but it is slow. So msgspec first tries a decoder that accepts no
-more than the types do, and only a row that it rejects is looked at again.
+`schema.definition.values` decides which values a type allows, but it is slow. So msgspec first tries a decoder that
+accepts no more than the types do, and only a row that it rejects takes the slow path.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _LIMITS_OF_MSGSPEC: Final = frozenset(("gt", "ge", "lt", "le", "min_length", "ma
 
 
 def _exact(arm: Type, hint: Any) -> Any:
-    """Return a hint with the choices and limits of an alternative. Raises TypeError if msgspec cannot check them."""
+    """Return `hint` with the enum values and limits of `arm`. Raises TypeError if msgspec cannot check them."""
     forms: Any = typing
     limits = arm.get(LIMITS, {})
     if "enum" in arm:
@@ -52,9 +52,9 @@ def _may_be_lacking(field: Field) -> bool:
 
 
 class Constraints:
-    """The constraints of one schema. Only the types of the fields `names` are checked, by default those of all.
+    """Validates encoded rows against one schema. Types are checked only for the fields `names` (default: all).
 
-    `advice` ends the error for a value that the stored type does not allow.
+    `advice` is appended to the error for a value that the stored type does not allow.
     """
 
     def __init__(self, schema: StoredSchema, names: Collection[str] | None = None, advice: str = "") -> None:
@@ -76,7 +76,7 @@ class Constraints:
         self._checks = RowChecks(schema.name, schema.checks, get) if schema.checks else None
 
     def check_stored(self, values: Sequence[bytes]) -> None:
-        """Raise RowError or CheckViolation unless the row with these values, the main one first, meets the schema."""
+        """Raise RowError or CheckViolation if the row violates the schema. `values` has its main value first."""
         codec = self._codec
         if self._fields:
             try:
@@ -91,7 +91,7 @@ class Constraints:
 
 
 class _MemberTypes:
-    """The types of some fields of rows in JSON or MessagePack."""
+    """Checks the types of some fields in rows that are encoded as JSON or MessagePack."""
 
     def __init__(self, schema: StoredSchema, fields: Sequence[Field], codec: BoundCodec[Any], advice: str) -> None:
         self._table = schema.name

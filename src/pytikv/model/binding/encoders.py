@@ -1,7 +1,8 @@
-"""Encode the rows of a class under a schema, with the entries of all its indexes. No I/O.
+"""Encode the rows of a class under a stored schema, with their entries in all indexes of that schema. No I/O.
 
-Entries come from stored values. If the records of the class surely have these values, the ordinary `Encoder` takes them
-from there. Otherwise `IndirectEncoder` decodes each encoded row again, with a generated struct.
+Entries must match the stored values. If the class's records are known to have exactly these values, the ordinary
+`Encoder` takes them from the record. Otherwise `IndirectEncoder` decodes each encoded row again, with a generated
+struct.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ def codec_of(records: Records[R], schema: StoredSchema, view: Fit) -> BoundCodec
 def layout_of(
     records: Records[Any], codec: RowCodec[Any], schema: StoredSchema, view: Fit, indexes: Mapping[str, IndexSchema]
 ) -> Layout:
-    """Return the layout of a class under a schema. It has the class's names of the fields."""
+    """Return the key layout of `schema` with `indexes`, expressed in the field names of the class."""
     own = {name: declared for declared, name in view.names.items()}
     groups = {
         group: tuple(own[name] for name in schema.groups[group] if name in own) for group in groups_in_use(view, schema)
@@ -63,7 +64,7 @@ def layout_of(
 def encoder_of(
     records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit, *, has_unbuilt_index: bool = False
 ) -> Encoder[R]:
-    """Return the encoder of a class under a schema."""
+    """Return an `Encoder` if index entries can be computed from the records, and otherwise an `IndirectEncoder`."""
     # The ordinary encoder computes the entries of all indexes, so an unbuilt one would refuse rows that it cannot hold.
     if has_unbuilt_index or not has_stored_values(records, view, indexed_fields(schema)):
         return IndirectEncoder(records, codec, schema, view)
@@ -73,7 +74,7 @@ def encoder_of(
 
 
 class _BoundStoredRows(StoredRows[R]):
-    """Stored rows whose missing values are fixed."""
+    """Decodes rows under a stored schema. If the class omits the expiry field, it always decodes whole rows."""
 
     def __init__(
         self, layout: Layout, records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit
@@ -85,7 +86,7 @@ class _BoundStoredRows(StoredRows[R]):
 
 
 class IndirectEncoder(Encoder[R]):
-    """The encoder of a class that lacks an indexed field, or may show other values than the stored ones.
+    """Computes index entries from the encoded row, for a class that omits an indexed field or may alter its value.
 
     Its own layout has no indexes, so a new row gets all its entries from `with_entries`.
     """
@@ -105,7 +106,7 @@ class IndirectEncoder(Encoder[R]):
         self.entry_rows = _BoundStoredRows(self.entry_layout, struct, its_codec, main, its_view)
 
     def with_entries(self, row: NewRow[R], layout: Layout) -> NewRow[R]:
-        """Give a row the entries of its main value. This changes the row, so that its caller sees them too."""
+        """Compute the index entries of `row` from its encoded main value, set them in place, and return the row."""
         value = row.puts[row.row_key]
         if row.entries_from == (value, layout):
             return row

@@ -1,7 +1,7 @@
-"""Generate a protobuf class for the fields of a schema, so that rows can be read and written without their own. No I/O.
+"""Generate a protobuf class from a stored schema, to read and write rows without the application's class. No I/O.
 
-This is the counterpart of `structs`. The class has the present names of the fields, and a pool of its own. A closed
-enum becomes an int32, so the class also reads the values that the schema does not allow.
+This is the counterpart of `structs`. The class has the current field names, and its own descriptor pool. A closed enum
+becomes an int32, so the class also reads values that the schema does not allow.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _Proto: Final = descriptor_pb2.FieldDescriptorProto
 
 
 def message_of(schema: StoredSchema, names: Collection[str]) -> tuple[Records[Any], StoredSchema]:
-    """Return the records of a message with the key and some fields, and its declaration for `fit`."""
+    """Generate a message class with the key and the fields `names`. Return its `Records` and its own schema."""
     oneofs = {field.oneof for name, field in schema.fields.items() if name in names} - {None}
     # The last stored member of a oneof replaces the others, so the message needs them all.
     wanted = {*names, *schema.key_fields, *(name for name, field in schema.fields.items() if field.oneof in oneofs)}
@@ -45,7 +45,7 @@ def message_of(schema: StoredSchema, names: Collection[str]) -> tuple[Records[An
 
 
 def _readable(record: Record) -> Record:
-    """Return a record with only those fields, and those facts about them, that a generated class has."""
+    """Return `record` without its opaque fields, and without the field options that a generated class lacks."""
     fields = []
     for one in record.fields.values():
         if not is_opaque(one):
@@ -69,7 +69,7 @@ def _class_of(encoded: str, is_wide: bool) -> type:
 
 
 class _File:
-    """Builds one file of proto3. `scope` has the type names of the enclosing messages by their record names."""
+    """Builds one proto3 file descriptor. `scope` maps the record names of enclosing messages to their type names."""
 
     def __init__(self, is_wide: bool) -> None:
         self.proto = descriptor_pb2.FileDescriptorProto(name="pytikv/stored.proto", syntax="proto3")
@@ -77,7 +77,7 @@ class _File:
         self._is_wide = is_wide
 
     def _new_message(self, name: str) -> descriptor_pb2.DescriptorProto:
-        # Each place has its own record, which migrations may have changed in its own way.
+        # Each use of a nested class has its own record, because migrations may have changed them differently.
         taken = {one.name for one in self.proto.message_type}
         name = name if name.isascii() else "Message"
         return self.proto.message_type.add(name=f"{name}_{len(taken)}" if name in taken else name)

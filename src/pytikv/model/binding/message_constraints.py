@@ -20,7 +20,7 @@ _Faults = Callable[[Any], Iterable[_Fault]]
 
 
 class MessageTypes:
-    """The types of some fields. The parser checks all but the range of 32-bit integers and closed enums."""
+    """Checks what protobuf's parser does not: the ranges of 32-bit integers, and the values of closed enums."""
 
     def __init__(self, table: str, fields: Iterable[Field], codec: RowCodec[Any]) -> None:
         record = Record("", by_name(fields))
@@ -40,7 +40,7 @@ class MessageTypes:
 
 
 class _RecordTypes:
-    """Finds the faults in a message. `around` has the objects for the enclosing records by their names."""
+    """Yields the invalid values in a message. `around` has the checkers of the enclosing records by name."""
 
     def __init__(self, record: Record, around: Mapping[str, _RecordTypes]) -> None:
         around = {**around, record.name: self}
@@ -55,7 +55,7 @@ class _RecordTypes:
 
 
 def _test_of(field: Field, arm: Type, around: Mapping[str, _RecordTypes]) -> _Faults | None:
-    """Return a function that finds the faults in a value, or None if there can be none."""
+    """Return a function that yields the invalid parts of a value of the type `arm`, or None if all are valid."""
     if kind_of(arm) == "record":
         if is_well_known(record_name(arm)):
             return None

@@ -1,10 +1,10 @@
-"""Keep the fields of a stored protobuf message that a class does not have, and remove the dropped ones. No I/O.
+"""Preserve the fields of a stored protobuf message that a class lacks, and remove the dropped ones. No I/O.
 
-A field is *unknown* to a class if the class lacks its number. The schema may have it, or a program in another language
-may have written it. A write replaces only the known fields: the unknown ones come from the stored message, also if the
-record has an older copy of them. The same holds within nested messages and the values of maps.
+A field is *unknown* to a class if the class lacks its number. The schema may have it, or an application in another
+language may have written it. A write replaces only the known fields. The unknown ones come from the stored message,
+even if the record has an older copy of them. The same holds within nested messages and the values of maps.
 
-An element of a repeated field has no identity. If it was read from the table, it brings its own unknown fields. Any
+An element of a repeated field has no identity. If it was read from the table, it still carries its unknown fields. Any
 other element gets those of the stored element that has the same `id`, or the same known fields.
 """
 
@@ -23,7 +23,7 @@ from pytikv.model.schema.definition.wire_types import value_arm
 
 
 class LostElementError(Exception):
-    """A write changes an element of the repeated `field` whose unknown fields it does not bring."""
+    """A write replaces an element of the repeated `field`, and the element's unknown fields would be lost."""
 
     def __init__(self, field: str) -> None:
         super().__init__(field)
@@ -38,7 +38,7 @@ class _Nested(NamedTuple):
 
 
 class Merger:
-    """Merges the messages of one class, or of one nested class. Methods raise ValueError for damaged bytes.
+    """Copies the unknown fields of a stored message into its replacement. Methods raise ValueError for damaged bytes.
 
     `built` has the mergers of the enclosing messages, because a message may contain itself.
     """
@@ -60,7 +60,7 @@ class Merger:
                 self._nested[own.number] = _Nested(own.name, kind, built.get(record) or Merger(record, inner, built))
 
     def merged(self, old: bytes | None, new: bytes) -> WireFields:
-        """Return the fields of a message that replaces `old`, or that is new. Raises LostElementError."""
+        """Return the fields of `new` plus the unknown fields of `old` (None for a new row). Raises LostElementError."""
         fields = wire.split(new)
         stored = wire.split(old or b"")
         if old is not None:
@@ -99,7 +99,7 @@ class Merger:
         return [*(wire.delimited(number, one) for one in payloads), *others]
 
     def entries(self, old: Sequence[bytes], new: Sequence[bytes]) -> list[bytes]:
-        """Return the entries of a map whose values are messages of this class."""
+        """Return the `new` entries of a map of messages, each merged with the `old` entry that has the same key."""
         stored = {_key_of(entry): wire.merged_payload(entry.get(2, ())) for entry in map(wire.split, old)}
         found = []
         for entry in map(wire.split, new):
@@ -108,7 +108,7 @@ class Merger:
         return found
 
     def elements(self, old: Sequence[bytes], new: Sequence[bytes]) -> list[bytes]:
-        """Return the elements of a repeated field of this class. Raises LostElementError."""
+        """Return the `new` elements of a repeated field, merged with their `old` versions. Raises LostElementError."""
         stored, given = ([self.body(None, one) for one in each] for each in (old, new))
         sources: dict[int, bytes] = {}
         left = dict(enumerate(stored))
@@ -149,7 +149,10 @@ class Merger:
 def _match(
     identity: Callable[[bytes], bytes], given: Sequence[bytes], left: dict[int, bytes], sources: dict[int, bytes]
 ) -> None:
-    """Move stored elements from `left` to `sources`, each to the position of a given one with the same identity."""
+    """Pair each unmatched element of `given` with a stored element of `left` that has the same `identity`.
+
+    A paired element moves from `left` to `sources`, under the position of the given element.
+    """
     waiting = collections.defaultdict[bytes, collections.deque[int]](collections.deque)
     for at, element in left.items():
         waiting[identity(element)].append(at)
@@ -175,7 +178,7 @@ def _message_in(kind: str, occurrence: WireField) -> bytes:
 def _changed(
     number: int, kind: str, occurrences: Sequence[WireField], change: Callable[[bytes], bytes]
 ) -> list[WireField]:
-    """Apply a function to each message in a field. One that stays the same keeps its bytes."""
+    """Apply `change` to each message in the `occurrences` of a field. An unchanged message keeps its bytes."""
     found = []
     for one in occurrences:
         old = _message_in(kind, one)
@@ -194,7 +197,7 @@ def _changed(
 
 
 def has_dropped(record: Record) -> bool:
-    """Return True if a record has lost a field, at any depth."""
+    """Return True if a migration has dropped a field of `record` or of a record nested in it."""
     nested = (inner for field in record.fields.values() for inner in records_in(field.type))
     return bool(record.dropped) or any(map(has_dropped, nested))
 
@@ -216,7 +219,7 @@ class Purger:
                     self._nested[field.number] = (kind_of(value_arm(field.type)), inner)
 
     def __call__(self, body: bytes) -> bytes:
-        """Return a message as it is if it has no dropped field. Raises ValueError for damaged bytes."""
+        """Return `body` without its dropped fields, if it has any. Raises ValueError for damaged bytes."""
         stored = wire.split(body)
         kept = {number: one for number, one in stored.items() if number not in self._dropped}
         for number in kept.keys() & self._nested.keys():

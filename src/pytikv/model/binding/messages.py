@@ -44,7 +44,7 @@ class MessageCodec(RowCodec[R]):
 def message_hooks(
     codec: MessageCodec[Any], records: Records[Any], schema: StoredSchema, fit: Fit
 ) -> Iterator[Participant]:
-    """Yield the write hooks for the fields that a class does not have."""
+    """Yield the write hooks that preserve or update the fields that a protobuf class omits."""
     yield UnknownFields(codec, records, schema, fit)
     omitted = by_name(fit.record.omitted)
     revision, updated = omitted.get(schema.revision or ""), omitted.get(schema.updated or "")
@@ -68,9 +68,9 @@ def _scalars(field: Field) -> Type:
 
 
 class UnknownFields(Participant):
-    """Lets a write keep the stored fields that its class does not have; see `message_merging`.
+    """A write hook that preserves the stored fields that the class lacks; see `message_merging`.
 
-    A put always reads the old row, because programs in other languages may store fields that the schema lacks.
+    A put always reads the old row, because applications in other languages may store fields that the schema lacks.
     """
 
     sees_records = False
@@ -88,7 +88,7 @@ class UnknownFields(Participant):
         self._checks_new_rows = self._omits_fields or has_dropped(schema.record)
 
     def may_skip_read(self, write: Write[Any]) -> bool:
-        """A row may meet the constraints only with the stored values of its omitted fields."""
+        """Return False if the class omits fields, because the constraints may depend on their stored values."""
         return not self._omits_fields
 
     def keys(self, write: Write[Any]) -> Sequence[bytes]:
@@ -117,7 +117,7 @@ class UnknownFields(Participant):
             return None  # a put can replace a damaged row
 
     def _has_unknown(self, body: bytes) -> bool:
-        """Return False if the class itself would serialize these bytes. That spares most writes the slow merge."""
+        """Return False if `body` has no field that the class lacks. That spares most writes the slow merge."""
         try:
             message = self._parse(body)
         except REFUSALS:
@@ -146,7 +146,7 @@ class UnknownFields(Participant):
 
 
 class OmittedMessageStamps(Participant):
-    """Raises the revision and sets the time of the last write, if the class lacks these fields; see `OmittedStamps`."""
+    """A write hook that updates the `revision` and `updated` fields if a protobuf class omits them."""
 
     sees_records = False
 

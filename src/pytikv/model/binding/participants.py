@@ -1,4 +1,4 @@
-"""The rules of a schema that the ordinary participants of a write cannot keep, because they work on records."""
+"""Write hooks that enforce a stored schema on encoded rows, where the class omits fields or rules."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _stored_members(codec: BoundCodec[Any], values: Iterable[bytes | None]) -> M
 
 
 class OmittedFields(Participant):
-    """Lets a put keep the fields that its class omits, as an update does. For that, it reads the old row."""
+    """Preserves the fields that the class omits when a put replaces a row. For that, it reads the old row."""
 
     sees_records = False
     allows_plain_rows = True
@@ -51,7 +51,7 @@ class OmittedFields(Participant):
         self._omits_fields = omits_fields
 
     def may_skip_read(self, write: Write[Any]) -> bool:
-        """A row may keep the rules only with the stored values of its omitted fields."""
+        """Return False if the class omits fields, because the constraints may depend on their stored values."""
         return not self._omits_fields
 
     def keys(self, write: Write[Any]) -> Sequence[bytes]:
@@ -66,7 +66,7 @@ class OmittedFields(Participant):
                 row.new = self._completed(write, row.new, old is not None)
 
     def _has_more(self, old: StoredRow) -> bool:
-        """Tell whether a row may have a value that the class does not write."""
+        """Return True if the row `old` may store a value that the class would not write back."""
         codec, value = self._codec, old.values[0]
         try:
             if codec.translated.has_groups:
@@ -103,7 +103,7 @@ class OmittedIds(Participant):
         self._sequence = sequence
 
     def _unset(self, write: Write[Any]) -> list[RowChange[Any]]:
-        # A load must take back the rows of an export.
+        # A load must accept the rows of an export.
         if write.source != PROGRAM or write.kind not in (PUT, INSERT):
             return []
         return [row for row, new in write.written() if new.key[-1] == self._default]
@@ -124,9 +124,10 @@ class OmittedIds(Participant):
 
 
 class OmittedStamps(Participant):
-    """Raises the revision and sets the time of the last write, if the class lacks these fields.
+    """Increments the `revision` field and sets the `updated` field, if the class omits them.
 
-    Such a put cannot be stale, because its record has no revision. But the records of other programs become stale.
+    Such a put cannot raise StaleRow, because its record has no revision. But it makes the records of other processes
+    stale.
     """
 
     sees_records = False
@@ -162,14 +163,14 @@ def _under_all_names(field: Field, value: object) -> Members:
 
 
 class KeptUpdated(Updated):
-    """Lets updates keep the time of the last write. They still cannot name its field."""
+    """Like `Updated`, but updates leave the `updated` field unchanged. They still cannot set it explicitly."""
 
     def stamp(self, write: Write[Any], record: Any) -> Any:
         return record if write.kind == UPDATE else super().stamp(write, record)
 
 
 class OmittedExpiry(Expiry):
-    """Judges rows by a field that the class lacks. Its `stored` rows are those of a generated struct."""
+    """Decides whether rows have expired if the class omits the expiry field. A generated struct decodes them."""
 
     def until(self, row: StoredRow) -> object:
         return super().until(StoredRow(row.key, row.encoded_key, row.row_key, row.values[:1]))
@@ -179,7 +180,7 @@ class OmittedExpiry(Expiry):
 
 
 class ZonedExpiry(Participant):
-    """Refuses a time of expiry without a zone while the index on it is unbuilt. Otherwise its entry refuses it."""
+    """Refuses an expiry time without a time zone while the expiry index is not live. A live index refuses it itself."""
 
     def __init__(self, records: Records[Any], field: str, index: str) -> None:
         self._records = records
@@ -200,7 +201,7 @@ class ZonedExpiry(Participant):
 
 
 class Validation(Participant):
-    """Refuses the rows that break the types or checks of the schema. It must be the last to revise them."""
+    """Refuses rows that violate the types or checks of the schema. It must run after all hooks that change rows."""
 
     sees_records = False
 
@@ -208,7 +209,7 @@ class Validation(Participant):
         self._check = constraints.check_stored
 
     def revise(self, write: Write[Any]) -> None:
-        # Maintenance changes no value, and must get past the rows that are older than a rule.
+        # Maintenance changes no value, and must not fail on rows that are older than a constraint.
         if write.source == UPKEEP:
             return
         places = write.encoder.stored.places if write.encoder.schema.groups else None
@@ -223,9 +224,9 @@ class Validation(Participant):
 
 
 class DeclaredCheck(Participant):
-    """Keeps a class from breaking a check of its own that the schema does not have yet, or not any more.
+    """Enforces a check that the class declares and the stored schema does not have.
 
-    Another release may have stored a row that fails it. That row stays writable, or it would stop this release.
+    Another release may have stored a row that fails the check. That row stays writable, or it would block this release.
     """
 
     def __init__(self, check: RowChecks) -> None:
@@ -242,7 +243,7 @@ class DeclaredCheck(Participant):
         return all(self._passes(new.record) for _, new in write.written())
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        """See `Participant`. It reads only for a record that fails."""
+        """Raise CheckViolation for a failing record, unless the stored row, which is read only then, already fails."""
         stored = write.encoder.stored
         for row, new in write.written() if write.source != UPKEEP else ():
             if self._passes(new.record):

@@ -1,4 +1,4 @@
-"""Adapt the rows that a batch or a load has encoded before it knew its store, without decoding them. No I/O."""
+"""Adapt rows that a batch or a load has encoded before it knew the stored schema, without decoding them. No I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pytikv.model.storage.layout import Entry
 
 
 def recoder_of(declared: Rows[Any], rows: BoundRows[Any], fit: Fit) -> Recoder | None:
-    """Return a recoder if a declaration and a schema differ only in names. Otherwise rows must be encoded again."""
+    """Return a recoder if the declaration and the schema differ only in names, or None if rows must be encoded anew."""
     own, encoder = declared.schema, rows.writer.encoder
     if declared.codec.renamed or _traits(declared) != _traits(rows):
         return None
@@ -45,7 +45,7 @@ def _traits(rows: Rows[Any]) -> object:
 
 
 class _Renaming(Recoder):
-    """Gives the members and the index entries of rows their stored names."""
+    """Renames the members and the index entries of encoded rows to their stored names."""
 
     def __init__(self, declared: Rows[Any], rows: BoundRows[Any], fit: Fit) -> None:
         self.source = declared.writer.encoder

@@ -1,4 +1,4 @@
-"""The `Rows` of a class under one schema. They take the ordinary paths of reads and writes, with other parts."""
+"""The `Rows`, the declaration and the catalog of a class that is bound to a stored schema."""
 
 from __future__ import annotations
 
@@ -59,17 +59,17 @@ R = TypeVar("R")
 
 
 class BoundRows(Rows[R]):
-    """The rows of one class under one schema.
+    """Reads and writes the rows of one class under one stored schema.
 
     Args:
-        records: The records of the class.
-        declared: What it declares. Its queries use only these indexes. It keeps these checks, this revision and this
-            time of the last write even while the schema does not ask for them.
+        records: The description of the class.
+        declared: The schema that the class declares. Queries use only its indexes. Its checks and its `revision` and
+            `updated` fields are enforced even while the stored schema lacks them.
         schema: The stored schema.
-        fit: How the class shows it.
-        bindings: Those of the declaration, which choose other rows when the schema has changed.
+        fit: The pairing of the class's fields and indexes with those of `schema`.
+        bindings: The table's bindings, which supply other `Rows` when the schema has changed.
         ids: The sequence that the class declares.
-        keeps_updated: Whether updates leave the time of the last write as it is.
+        keeps_updated: Whether updates leave the `updated` field unchanged.
         has_unbuilt_index: Whether the schema has an index that writers do not maintain yet.
     """
 
@@ -114,7 +114,7 @@ class BoundRows(Rows[R]):
         return None if self._validators is None else self._validators.error_for(row.row_key, row.values[0], record)
 
     def await_schema(self, in_store: StoredSchema) -> None:
-        """Make these rows provisional: they can read a table that still has the schema `in_store`."""
+        """Mark these rows as provisional: the database still has the schema `in_store`, until a write extends it."""
         self.awaits_schema, self.schema_in_store = True, in_store
 
     def _participants(self, declared: StoredSchema, fit: Fit, time_rule: type[Updated]) -> Iterator[Participant]:
@@ -186,10 +186,9 @@ class BoundRows(Rows[R]):
 
 
 class BoundDeclaration(Declaration):
-    """A class under one schema. `layout` has the indexes that the class declares, by its own names for them.
+    """The declaration of a class under a stored schema. `layout` has its declared indexes, under their declared names.
 
-    `is_own` is False for a class that was generated from the schema, as for a cascade. It has all indexes, but relies
-    on none of them.
+    `is_own` is False for a generated struct, as in a cascade. Such a class has all indexes, but relies on none of them.
     """
 
     def __init__(self, layout: Layout, encoder: Encoder[Any], schema: StoredSchema, fit: Fit, *, is_own: bool) -> None:
@@ -210,17 +209,17 @@ class BoundDeclaration(Declaration):
         self.forms = {name: self._with_stored_names(form) for name, form in self.forms.items()}
 
     def _with_stored_names(self, form: IndexForm) -> IndexForm:
-        # The name of a field is left out, because a later field may get it.
+        # A field's current name is left out, because a later field may reuse it.
         fields = [self._fields.get(part.removeprefix("-")) for part in form["fields"]]
         pairs = zip(fields, form["fields"], strict=True)
         return {**form, "names": [_names_in_forms(field) if field else [part] for field, part in pairs]}
 
     def moved(self, row: CatalogRow) -> str:
-        """Return an empty text: `fit` has compared the keys."""
+        """Return "", because the key was already compared when the class was bound."""
         return ""
 
     def change(self, row: CatalogRow, name: str) -> str:
-        """Return an empty text: a migration gives a changed index another name."""
+        """Return "", because a migration stores a changed index under a new name."""
         return ""
 
     def stored_index(self, name: str) -> str:
@@ -271,11 +270,11 @@ class BoundDeclaration(Declaration):
         )
 
     def _own_link(self, link: Link) -> Link | None:
-        """Return a link with the names that its fields have in the index entries. None: it is of a later schema."""
+        """Return `link` with the field names that the index entries use, or None if it belongs to a later schema."""
         return _named_like(link, self._fields if self._encoder.is_direct else self.stored_schema.fields)
 
     def link_in_class(self, link: Link) -> Link | None:
-        """Return a link with the class's names of its fields. None: the class omits one."""
+        """Return `link` with the field names of the class, or None if the class omits one of its fields."""
         return _named_like(link, self._fields)
 
 
@@ -291,7 +290,10 @@ def _named_like(link: Link, fields: Mapping[str, Field]) -> Link | None:
 
 
 class _BoundRules(Rules):
-    """A reader may go on under an older schema, because stored names never change. `Catalog` stops its writes."""
+    """The catalog checks of a bound class. It may keep reading under an older schema, as stored names never change.
+
+    `Catalog` stops the writes under an older schema.
+    """
 
     def __init__(self, declaration: BoundDeclaration) -> None:
         self._declaration = declaration
@@ -322,7 +324,7 @@ class _BoundRules(Rules):
         return not self._declaration.all_names.isdisjoint(row.new_fields)
 
     async def prepare_writes(self, backend: TxnBackend, view: View, write_plan: WritePlan) -> tuple[View, WritePlan]:
-        """Wait until no program can commit under a schema that lacks a field of this class."""
+        """Wait until no process can commit under a schema that lacks a field of this class, which it would erase."""
         own = self._declaration
         if write_plan.blocked:
             view = await Leases.of(backend, own.layout.catalog_key).read(backend)
@@ -351,7 +353,7 @@ class _BoundRules(Rules):
 
 
 class BoundCatalog(Catalog):
-    """The catalog of one class under one schema."""
+    """The `Catalog` of a class that is bound to a stored schema."""
 
     def __init__(self, declaration: BoundDeclaration) -> None:
         super().__init__(declaration, lambda _: _BoundRules(declaration))

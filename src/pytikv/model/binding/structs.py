@@ -1,7 +1,7 @@
-"""Generate a struct for the fields of a schema, so that rows can be read and written without a class. No I/O.
+"""Generate a msgspec struct from a stored schema, to read and write rows without the application's class. No I/O.
 
-Its values are the stored ones with their types. A member of an enumeration is its value, and a nested record is a dict
-by the present names of its fields. The struct has no limits, so it also reads the rows that break them.
+The struct has the stored values with their types. A member of an enumeration is its value, and a nested record is a
+dict with the current field names. The struct has no limits, so it also reads the rows that violate them.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from pytikv.model.schema.definition.types import ANY, Type, arms_of, inner_types
 from pytikv.model.schema.definition.values import typed
 
 Refine = Callable[[Type, Any], Any]
-"""Takes an alternative of a type and its plain hint, and returns the hint to use."""
+"""Takes one alternative of a schema type and its Python type hint, and returns the hint to use instead."""
 
 
 def hint_of(type_: Type, refine: Refine = lambda arm, hint: hint) -> Any:
-    """Return the hint with which msgspec decodes a type. Raises TypeError if there is none."""
+    """Return the type hint with which msgspec decodes the schema type `type_`. Raises TypeError if none exists."""
     if type_ == ANY:
         return Any
     hint = functools.reduce(operator.or_, [refine(arm, _arm_hint(arm, refine)) for arm in arms_of(type_)])
@@ -80,7 +80,7 @@ def _typed_dict(record: Record, refine: Refine) -> Any:
 
 
 def _by_present_names(type_: Type) -> Type:
-    """Return a type whose records are encoded with the names of their fields, and have no defaults."""
+    """Return `type_` with its nested records keyed by current field names instead of stored names, without defaults."""
 
     def renamed(arm: Type) -> Type:
         if not is_record(arm):
@@ -98,10 +98,10 @@ def _by_present_names(type_: Type) -> Type:
 def struct_of(
     schema: StoredSchema, names: Collection[str], *, is_lenient: bool = False
 ) -> tuple[Records[Any], StoredSchema]:
-    """Return the records of a struct with the key and some fields, and its declaration for `fit`.
+    """Generate a struct with the key and the fields `names`. Return its `Records` and its own schema.
 
-    `is_lenient`: a field that has no value is None, as in a row that is not complete yet; see `_stays_absent`.
-    A protobuf table gets a message in place of a struct.
+    With `is_lenient`, a field without a value is None, as in a row that is not complete yet; see `_stays_absent`. A
+    protobuf table gets a message class instead of a struct.
     """
     if schema.codec == "protobuf":
         return message_of(schema, names)
@@ -128,7 +128,7 @@ def struct_of(
 
 
 def _stays_absent(field: Field, schema: StoredSchema) -> bool:
-    """Tell whether index entries must tell an absent value from None. Covered values can, but keys cannot."""
+    """Return True if an absent `field` must not become None. Covered values keep the difference, but keys cannot."""
     return field.may_be_absent and not any(field.name in index.fields for index in schema.indexes.values())
 
 
@@ -141,7 +141,7 @@ def _has_listed_records(type_: Type) -> bool:
 
 
 def declaration_of(schema: StoredSchema, names: Collection[str]) -> StoredSchema:
-    """Return what the struct with the key and some fields of a schema declares."""
+    """Return the schema of a generated struct that has the key and the fields `names` of `schema`."""
     chosen = [field for name, field in schema.fields.items() if name in names or name in schema.key_fields]
     layout = {option: getattr(schema, option) for option in ("name", "prefix", "keys", "key", "shards", "codec")}
     return StoredSchema(fields=by_name(map(_declared, chosen)), **layout)
@@ -164,7 +164,7 @@ def _member(field: Field, hint: Any, is_lenient: bool) -> Any:
 
 
 def _typing_of(untyped: Mapping[str, Type]) -> Callable[[Any], None]:
-    """Return a `__post_init__` that gives their types to the values which msgspec cannot."""
+    """Return a `__post_init__` that converts the `untyped` fields, which msgspec cannot decode to their types."""
 
     def give_types(row: Any) -> None:
         for name, type_ in untyped.items():

@@ -1,8 +1,8 @@
-"""Translate between the members that a class encodes and those that a managed table stores. No I/O.
+"""Translate between the members that a class encodes and those that the table stores. No I/O.
 
-    shown     stored -> class   the class's names, the fixed values of missing fields, and nothing that was dropped
-    written   class -> stored   the stored names, all declared fields, and the fills of omitted ones
-    kept      old, new -> new   a written value with all that the class omits from the old one
+    shown     stored -> class   use the class's names, add stored defaults, and hide dropped fields
+    written   class -> stored   use the stored names, and add all declared fields and the fills of omitted ones
+    kept      old, new -> new   copy the fields that the class omits from the old value to the written one
 
 Nested records are translated alike. An element of a list is recognized if it is unchanged, or by its field `id`. Its
 position says nothing, because the element there may be a new one. If a value of an omitted field could belong to an
@@ -33,15 +33,15 @@ Members = dict[str, Any]
 
 
 _Outer = tuple["RecordTranslation", ...] | None
-"""The records around a nested one."""
+"""The translations of the records that enclose a nested record."""
 
 
 class NoFastPathError(Exception):
-    """A record has older names, contains itself, or is in a tuple or in a union with another record or a dict."""
+    """A record needs the slow path: it has former names, is recursive, or is in a tuple or an ambiguous union."""
 
 
 class AmbiguousElementError(Exception):
-    """A list has lost an element with a value in an omitted field, and has gained one that may be the same."""
+    """A write may have changed a list element that has a value in an omitted field, and that value would be lost."""
 
     def __init__(self, omitted: str) -> None:
         self.omitted = omitted
@@ -57,31 +57,31 @@ class Context(NamedTuple):
     shows_unknown: bool
     """Whether the class may read members that the schema does not know, as extra fields or with a validator."""
     open_records: Collection[RecordFit]
-    """The nested records in which it also writes them. In the others, they count as omitted."""
+    """The nested records in which the class also writes unknown members. Elsewhere, these count as omitted."""
     translations: dict[RecordFit, RecordTranslation]
     constants: Collection[str] = ()
     """The names of the fields that have a constant default, in each record of the class that has them."""
 
     def of(self, fit: RecordFit) -> RecordTranslation:
-        """Return the translation of a nested record, which may contain itself."""
+        """Return the translation of a nested record. It is cached, because a record may contain itself."""
         return self.translations.get(fit) or RecordTranslation(fit, self)
 
     def decoded(self, value: Any) -> Any:
-        """Return a member without its type."""
+        """Decode `value` to plain dicts, lists and scalars if it is still a `msgspec.Raw`."""
         return self.library.decode(value) if type(value) is msgspec.Raw else value
 
     def in_codec(self, field: Field, value: Any) -> Any:
-        """Return a value of a schema, which is given as JSON, as the table's codec stores it."""
+        """Convert a default of `field` from the schema's JSON to the plain value that the table's codec stores."""
         return self.library.decode(self.library.encode(typed(field.type, value, definitions_in(field.type))))
 
 
 def older_names(record: Record) -> dict[str, str]:
-    """Return the `renamed` of an adopted table, by stored names."""
+    """Map the former names that an adopted table had in `renamed` to the stored names of their fields."""
     return {old: field.stored_name for field in record.fields.values() for old in field.older_stored_names}
 
 
 class RecordTranslation:
-    """Translates one record. Immutable. `as_extras` has omitted fields that the class may use as extra fields."""
+    """Translates the members of one record. Immutable. The class may use the omitted fields `as_extras` as extras."""
 
     def __init__(self, fit: RecordFit, context: Context, as_extras: Collection[str] = ()) -> None:
         context.translations[fit] = self
@@ -94,7 +94,8 @@ class RecordTranslation:
         self._taken = {*fields, *self._older, *(one.stored_name for one in fit.stored.dropped)}.difference(as_extras)
         """The stored names that no extra field can have."""
         self._missing = self._values(fields.values(), "missing")
-        # A validator may look whether a row has a field, so the class applies the defaults that are right itself.
+        # A validator may check whether a row has a field. So where the class has the right default, it applies it
+        # itself.
         known = {
             one.stored.stored_name for one in fit.fields if context.shows_unknown and _has_right_default(one, context)
         }
@@ -114,7 +115,7 @@ class RecordTranslation:
         return {field.stored_name: in_codec(field, value) for field in fields for value in getattr(field, attribute)}
 
     def shown(self, stored: Members, *, fills: bool = True) -> Members:
-        """Return stored members as the class decodes them. Without `fills`, the missing ones are left out."""
+        """Return `stored` with the class's names, ready for decoding. With `fills`, add the stored defaults."""
         if self._older:
             stored = resolved(dict(stored), self._older)
         members = self._supplied | stored if fills else dict(stored)
@@ -140,8 +141,8 @@ class RecordTranslation:
         return Renaming(self._context.library, self._stored_names, inner, self._defaults, self.fills)
 
     def only_declared(self, outer: _Outer = ()) -> Renaming:
-        """Like `quick_shown`, for a renaming that changes nothing, and refuses every member that the class lacks."""
-        # Where a row lacks such a field, its missing value may have something that the class omits.
+        """Return a `Renaming` that renames nothing, and whose decoder rejects every member that the class lacks."""
+        # Where a row lacks such a field, its stored default may have something that the class omits.
         if self.fills or any(self._missing.get(name) for name in self._inner):
             raise NoFastPathError
         names = {name: name for name in self._stored_names.values()}
@@ -156,11 +157,13 @@ class RecordTranslation:
         return {name: inner.hints(lambda one: quick(one, around)) for name, inner in self._inner.items()}
 
     def unknown(self, stored: Members) -> Members:
-        """Return the members that never were fields."""
+        """Return the members of `stored` that belong to no current or former field of the schema."""
         return {name: value for name, value in stored.items() if name not in self._taken}
 
     def written(self, own: Members) -> Members:
-        """Return the members of a class as they are stored. Raises ValueError for an extra field with a taken name."""
+        """Return the class's members `own` in their stored form. Raises ValueError if an extra field has a reserved
+        name.
+        """
         members = {}
         for shown, value in own.items():
             if shown not in self._stored_names and shown in self._taken:
@@ -175,7 +178,7 @@ class RecordTranslation:
         return self.with_older_names(members | self.fills)
 
     def kept(self, old: Members, new: Members, *, keeps_unknown: bool) -> Members:
-        """Return written members with the omitted fields of the old ones. Raises AmbiguousElementError."""
+        """Return the members `new` plus the omitted fields of `old`. Raises AmbiguousElementError."""
         if self._older:
             old = resolved(dict(old), self._older)
         members, decoded = resolved(dict(new), self._older), self._context.decoded
@@ -200,7 +203,7 @@ class RecordTranslation:
         return self.with_older_names(members)
 
     def omitted_in(self, stored: Members) -> Iterator[str]:
-        """Yield the omitted fields, at any depth, whose values a new record would not get."""
+        """Yield the names of the omitted fields in `stored`, at any depth, whose values a rewrite would lose."""
         for field in self.fit.omitted:
             name = field.stored_name
             # A field that is about to be dropped must not stop the release without it.
@@ -212,7 +215,7 @@ class RecordTranslation:
             yield from inner.omitted_in(stored.get(name))
 
     def with_older_names(self, members: Members) -> Members:
-        """Add the names from an adopted table's `renamed`. Until `finish`, an earlier release may read only these."""
+        """Also store each member under its former names. Until `finish`, an earlier release may read only those."""
         return with_old_names(members, self._older) if self._older else members
 
 
@@ -222,7 +225,7 @@ def _has_right_default(field: FieldFit, context: Context) -> bool:
 
 
 def _likeness(record: Record, members: Members) -> tuple[int, int] | None:
-    """Tell how well some members match one record of a union. None: they cannot belong to it."""
+    """Score how well `members` match `record`, one alternative of a union. Return None if they cannot match."""
     for field in record.fields.values():
         if field.stored_name not in members:
             if field.is_required:
@@ -233,7 +236,7 @@ def _likeness(record: Record, members: Members) -> tuple[int, int] | None:
 
 
 class _Nested:
-    """Finds the records in the decoded values of one type, and translates them. All else stays as it is."""
+    """Translates the records nested in a value of one type, such as a list of records. Other values are unchanged."""
 
     def __init__(self, type_: Type, field: FieldFit, context: Context) -> None:
         arms, inner = arms_of(type_), functools.partial(_Nested, field=field, context=context)
@@ -254,7 +257,9 @@ class _Nested:
         self._values = inner(_any_of(values)) if values else None
 
     def _record(self, value: Any, side: str) -> RecordTranslation | None:
-        """Return the translation of a record. `side` is the attribute of its fit whose names the value has."""
+        """Return the translation for `value`, or None if it is no record. `side` is "stored" or "declared" for its
+        names.
+        """
         if type(value) is not dict or not self._records:
             return None
         if not self._is_ambiguous:
@@ -330,7 +335,7 @@ class _Nested:
         return max(scores, key=scores.__getitem__, default=None)
 
     def earlier_forms(self, old: Sequence[Any], new: Sequence[Any]) -> list[Any]:
-        """Return the old element that each new element of a list stands for, or None."""
+        """For each element of the list `new`, return its earlier version in `old`, or None if it has none."""
         old_ids, new_ids = self._identified(old), self._identified(new)
         found = {at: old_ids[id] for id, at in new_ids.items() if id in old_ids}
         unchanged: dict[str, collections.deque[int]] = collections.defaultdict(collections.deque)
@@ -348,7 +353,7 @@ class _Nested:
         return [old[found[at]] if at in found else None for at in range(len(new))]
 
     def _refuse_loss(self, lost: Sequence[Any], staying: Sequence[Any], may_be_changed: bool) -> None:
-        """Raise AmbiguousElementError unless the class has surely removed some elements, or nothing depends on that."""
+        """Raise AmbiguousElementError if an element of `lost` has omitted values and may not be meant as removed."""
         alike = collections.defaultdict(list)
         for element in staying:
             alike[self._content(element)].append(element)
@@ -363,13 +368,13 @@ class _Nested:
         return self._with_context(self._context._replace(shows_unknown=False, translations={}))
 
     def _content(self, element: Any) -> str:
-        """Return a text that is equal for the elements whose declared fields are."""
+        """Return a string that is equal for two elements if their declared fields are equal."""
         plain = self._only_fields
         record = plain.record_of_written(element)
         return repr(record.shown(element) if record else plain.shown(element))
 
     def _identified(self, elements: Sequence[Any]) -> Mapping[object, int]:
-        """Return the positions of the records whose id no other element has, by their ids."""
+        """Map each id that occurs only once in `elements` to the position of its record."""
         positions = collections.defaultdict(list)
         for at, element in enumerate(elements):
             if (record := self.record_of_written(element)) and element.get(record.id) is not None:
@@ -389,7 +394,7 @@ def _any_of(types: Iterable[Type]) -> Type:
 
 
 class Hints(NamedTuple):
-    """The types of a value before and after its renaming."""
+    """The type hints with which msgspec decodes a value (`source`) and encodes it with new names (`target`)."""
 
     source: Any
     target: Any
@@ -403,14 +408,14 @@ UNCHANGED: Final = Hints(msgspec.Raw, Any)
 
 
 def one_of(choices: Sequence[Hints]) -> Hints:
-    """Return the types of a value that is None or one of the choices. Without any, it has nothing to rename."""
+    """Return the hints for a value that is None or one of `choices`. Without choices, the value is not renamed."""
     if not choices:
         return UNCHANGED
     return Hints(*(functools.reduce(operator.or_, side) | None for side in zip(*choices, strict=True)))
 
 
 class Renaming(NamedTuple):
-    """What happens to the members of one record."""
+    """A plan for renaming the members of one record with msgspec, without a loop in Python."""
 
     library: Any
     names: Mapping[str, str]
@@ -418,13 +423,13 @@ class Renaming(NamedTuple):
     inner: Mapping[str, Hints]
     """The members that contain records, by their old names."""
     defaults: Mapping[str, Any] = {}
-    """The values of lacking members, by their old names."""
+    """The values for absent members, by their old names."""
     added: Mapping[str, Any] = {}
     ignored: Collection[str] | None = ()
     """The members to drop. Any other unknown one raises ValidationError. None drops them all."""
 
     def hints(self) -> Hints:
-        """Return the two structs. A member has the same attribute in both."""
+        """Generate the source and target structs. Each member has the same attribute name in both."""
         source, target = list[Any](), list[Any]()
         for at, (old, new) in enumerate(self.names.items()):
             hints = self.inner.get(old, UNCHANGED)

@@ -33,15 +33,15 @@ _NOT_COMPARABLE: Final = (TypeError, ValueError, OverflowError, AttributeError, 
 
 
 class ValidatorCheck(RecordChecks):
-    """Compares the records of one class with their rows, under one schema. Threads and tasks may share it.
+    """Detects validators that change a key or an indexed value on read. Threads and tasks may share it.
 
     Args:
-        encoder: That of the class. Its `entry_rows` decode the stored values without the class.
+        encoder: The encoder of the class. Its `entry_rows` decode the stored values without the class.
         codec: The codec of the class.
         layout: The layout with the indexes that the class declares.
-        declared: What the class declares.
+        declared: The schema that the class declares.
         schema: The stored schema.
-        fit: How the class shows the schema.
+        fit: The pairing of the class's fields and indexes with those of `schema`.
     """
 
     def __init__(
@@ -100,7 +100,7 @@ class ValidatorCheck(RecordChecks):
     # --- comparing ----------------------------------------------------------------------------------------------------
 
     def error_for(self, row_key: bytes, value: bytes, record: Any) -> RowError | None:
-        """Return an error if a record has another key or other entries than the main value that it was read from.
+        """Return an error if `record` has another key or other index entries than its stored main `value`.
 
         The error has no keys or values, so it may be logged.
         """
@@ -165,7 +165,7 @@ class ValidatorCheck(RecordChecks):
         return self._encoder.entry_layout.entries(plain, row.encoded_key, row.key, (self._stored_names[index],))
 
     def _as_rewritten(self, row: StoredRow, record: Any) -> Any:
-        """Return the stored values that a put of the record would leave.
+        """Return the row that a put of `record` would store, decoded without the class's validators.
 
         The class cannot encode covered values itself, because it may omit nested fields or have other names for them.
         """
@@ -177,7 +177,7 @@ class ValidatorCheck(RecordChecks):
 
 
 def _inputs_of(key_fields: Sequence[str], indexes: Iterable[IndexSchema]) -> tuple[str, ...]:
-    """Return the fields and the nested terms that decide the key of a row and its entries in some indexes."""
+    """Return the fields and nested values from which the primary key and the entries of `indexes` are computed."""
     terms = {term for index in indexes for term in (*index.terms, *map(Term.parse, index.covering))}
     # A plain field is read faster than a function of it.
     inputs = {term.text if term.members else term.field for term in terms}

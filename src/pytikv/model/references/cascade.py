@@ -1,10 +1,10 @@
-"""The parent's half of the rule: what a delete does to the rows that refer to the deleted ones.
+"""Apply `on_delete` to the child rows of deleted parent rows.
 
-A cascade goes level by level: it takes all guards of the deleted rows, searches their children, and deletes or changes
-these by nested writes, which may report further deleted rows. A row that is already deleted is not found again, so
-cycles end. `restrict` is checked last, so a child that the same call deletes does not count.
+A cascade goes level by level. It locks all guards of the deleted rows, searches for their children, and deletes or
+changes these by nested writes, which may report further deleted rows. A row that is already deleted is not found again,
+so cycles end. `restrict` is checked last, so a child that the same call deletes does not count.
 
-An expired child is deleted whatever `on_delete` says. If it stayed, an older transaction could extend its time.
+An expired child is deleted whatever `on_delete` says. If it stayed, an older transaction could extend its expiry.
 """
 
 from __future__ import annotations
@@ -58,11 +58,11 @@ _FIRST_PAGE_TO_REFUSE: Final = 8
 """One live child is enough for a refusal, and a pessimistic transaction locks the rows that it looks at."""
 
 RowsFromSchema = Callable[[Reader, TableLocation], Awaitable[Rows[Any]]]
-"""Returns rows of a managed table that need no class."""
+"""Returns the `Rows` of a table with a stored schema, without needing the application's class."""
 
 
 class ParentTable(NamedTuple):
-    """A table whose rows may have children, and the child tables that this program declares."""
+    """A table whose rows may have children, with the child tables that this process declares."""
 
     catalog: Catalog
     children: Mapping[TableLocation, Relations]
@@ -70,7 +70,10 @@ class ParentTable(NamedTuple):
 
 
 class _Search(NamedTuple):
-    """The children of some deleted rows by one reference. `rows` is None if this program does not declare it."""
+    """A search for the children of the deleted `parents` through one foreign key.
+
+    `rows` is None if the child table has no stored schema and this process does not declare the foreign key.
+    """
 
     table: ParentTable
     referrer: Referrer
@@ -79,7 +82,7 @@ class _Search(NamedTuple):
 
 
 class Cascade:
-    """The consequences of the deletes of one call."""
+    """Collects the rows that one call deletes, and applies `on_delete` to their children."""
 
     def __init__(self, pending: Pending, table: Declaration) -> None:
         self._pending = pending
@@ -92,13 +95,13 @@ class Cascade:
         self._bytes = 0
 
     def add(self, table: ParentTable, rows: Sequence[StoredRow]) -> None:
-        """Note deleted rows of a table that may have children."""
+        """Queue the deleted `rows` of `table`, so that `run` handles their children."""
         if not self._deleted or self._deleted[-1][0] is not table:
             self._deleted.append((table, []))
         self._deleted[-1][1].extend(rows)
 
     async def run(self) -> None:
-        """Add the consequences to the pending writes. Raises ReferenceViolation and TransactionTooLarge."""
+        """Add the cascaded changes to the pending writes. Raises ReferenceViolation and TransactionTooLarge."""
         restricting: list[_Search] = []
         while self._deleted:
             for search in await self._searches(*self._deleted.popleft()):
@@ -113,7 +116,7 @@ class Cascade:
             await self._txn.lock_keys(self._guards)
 
     async def _searches(self, table: ParentTable, rows: Sequence[StoredRow]) -> list[_Search]:
-        """Keep new children away from deleted rows, and return the searches for the existing ones."""
+        """Lock the guards of the deleted `rows`, and return one search for each foreign key that refers to `table`."""
         found = await referrers(table.catalog, self._txn)
         if not found:
             return []
@@ -144,7 +147,7 @@ class Cascade:
             await child.rows.bindings.for_writing(self._txn)
 
     async def _require_index(self, rows: Rows[Any], index: str | None) -> None:
-        """Raise SchemaError if an upgrade changes the index. Its entries then do not tell which parent a row has."""
+        """Raise SchemaError if rows await an upgrade, because `index` may then point to the wrong parent."""
         if rows.stored.upgrades is not None and index is not None and index in rows.schema.indexes:
             await rows.catalog.require(self._txn, index)
 
@@ -178,7 +181,7 @@ class Cascade:
             await self._require_same_rule(search.referrer.link, rows)
 
     async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
-        """Raise TransactionAborted if a migration has changed or dropped the rule that this cascade has followed.
+        """Raise TransactionAborted if a migration has changed or dropped the `on_delete` that was just applied.
 
         `binding.binding` cannot refuse such a cascade, because it checks only rules that are still stored.
         """
@@ -202,13 +205,13 @@ class Cascade:
                 hits, size = hits[size:], min(2 * size, _PAGE)
 
     def _rely_on(self, hit: Hit) -> None:
-        """Let a serializable commit check a stored child that was found at a new timestamp, and gets no lock."""
+        """Make a serializable commit check that the child `hit` exists, since it was read later and is not locked."""
         is_own = hit.key in self._pending.writes or has_written(self._txn, hit.key)
         if self._txn.is_pessimistic and not is_own:
             note_presence(self._txn, hit.key, exists=True)
 
     async def _change(self, search: _Search, rows: Rows[Any], hits: Sequence[Hit]) -> None:
-        """Do to some children what their reference says."""
+        """Apply the foreign key's `on_delete` to the child rows that `hits` point to."""
         referrer, link, pending = search.referrer, search.referrer.link, self._pending
         children = await children_at(pending, rows, referrer, hits)
         deleted = [one.row.row_key for one in children if one.is_expired or link.on_delete == CASCADE]
@@ -285,7 +288,7 @@ _WORTH_A_SORT: Final = 64
 
 
 class Hit(NamedTuple):
-    """The key of a parent, and the index entry of a child. Without an index: its stored key, and no value."""
+    """A child row that a search has found: its parent's key, and its index entry or else its row key."""
 
     parent: tuple[Any, ...]
     key: bytes
@@ -293,14 +296,14 @@ class Hit(NamedTuple):
 
 
 class _DecidedKeys:
-    """The keys of a call's writes, in order. All its searches share them, since a long chain has one for each row."""
+    """A sorted index of the keys in the pending writes. A cascade's searches share it, to avoid repeated sorts."""
 
     def __init__(self, writes: dict[bytes, bytes | None]) -> None:
         self._writes = writes
         self._keys: list[bytes] = []
 
     def pairs(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
-        """Return the pairs that the call puts in a range."""
+        """Return the pending key-value pairs from `start` to below `end`, without the deletes."""
         self._add_new()
         keys = self._keys[bisect.bisect_left(self._keys, start) : bisect.bisect_left(self._keys, end)]
         return [(key, value) for key in keys if (value := self._writes[key]) is not None]
@@ -316,7 +319,7 @@ class _DecidedKeys:
 
 
 class ChildSearch:
-    """One search. `first` is the size of the first page for each parent."""
+    """Scans a child table for the rows that refer to `parents`. `first` is the size of each scan's first page."""
 
     def __init__(self, pending: Pending, referrer: Referrer, parents: Sequence[tuple[Any, ...]], first: int) -> None:
         self._txn = txn = pending.txn
@@ -328,10 +331,10 @@ class ChildSearch:
         self._open: list[tuple[tuple[Any, ...], Pages]] = []
         self._reads: ParallelReads | None = None
         self._own = ParallelReads(txn).own if txn.is_pessimistic else None
-        """The writes that a scan at a new timestamp does not see."""
+        """The transaction's own writes, which a scan at a new timestamp does not see."""
 
     async def next_page(self) -> list[Hit]:
-        """Return further children, in no particular order. There are none only at the end."""
+        """Return the next children, in no particular order. An empty list means that the search is done."""
         hits: list[Hit] = []
         while not hits and (self._open or self._waiting):
             reads = self._reads or await self._begin()
@@ -380,7 +383,7 @@ class ChildSearch:
 
 
 class Child(NamedTuple):
-    """A row that refers to the parent with this key."""
+    """A child row, with the primary key of the parent that it refers to."""
 
     parent: tuple[Any, ...]
     row: StoredRow
@@ -388,7 +391,7 @@ class Child(NamedTuple):
 
 
 async def children_at(pending: Pending, rows: Rows[Any], referrer: Referrer, hits: Sequence[Hit]) -> list[Child]:
-    """Read the rows of hits, and return those that still refer to their parent.
+    """Read the rows that `hits` point to, and return those that still refer to their parent.
 
     The call itself may have changed a row since the search, and in a pessimistic transaction so may others.
     """
@@ -402,7 +405,7 @@ async def children_at(pending: Pending, rows: Rows[Any], referrer: Referrer, hit
                 f"index {referrer.index!r} of table {rows.schema.name!r} was dropped while the transaction ran: "
                 "retry it"
             )
-        # The index is another release's, and this one has just taken it out of use.
+        # The index belongs to another release, and this release has just taken it out of use.
         raise link_refusals.no_index(referrer.link)
     parent_of = {_row_key(layout, referrer.index, hit): hit.parent for hit in hits}
     stored = rows.stored.all_at(await pending.read(list(parent_of)))
@@ -430,21 +433,21 @@ def _refers(held: Held, parent: tuple[Any, ...]) -> bool:
 
 
 # --- declared rules ---------------------------------------------------------------------------------------------------
-# Keep a delete from following the stored rule of a managed child, if the child's class declares another one.
+# Keep a delete from following the `on_delete` in a child's stored schema, if the child's class declares another one.
 #
 # That happens when a release runs before `apply` or `finish`. `binding.binding` covers the rules that a class
 # has only removed, which cannot be told from omitted ones before `apply`.
 
 
 def _is_of_migration(table: Declaration) -> bool:
-    """Tell whether a migration file defines the class of a table."""
+    """Return True if the class of `table` is defined inside a migration."""
     from pytikv.jobs.source_modules import source_of
 
     return source_of(table.records.cls.__module__) is not None
 
 
 class DeclaredRules:
-    """The rules that the classes declare along one cascade, which begins in `table`."""
+    """Checks stored `on_delete` actions against those that the classes declare, for one cascade from `table`."""
 
     def __init__(self, table: Declaration) -> None:
         self._table = table
@@ -452,21 +455,21 @@ class DeclaredRules:
         """The declared children of the tables that were reached. The rows of a nested delete do not know them."""
 
     async def allowed(self, txn: Reader, link: Link, children: Mapping[TableLocation, Relations]) -> Link:
-        """Return a stored link, changed to `restrict` if the child's class declares that.
+        """Return the stored `link` to follow, changed to `restrict` if the child's class declares that.
 
-        Raises SchemaError if the class lacks the stored rule and does not fit the schema, as happens before `apply`.
+        Raises SchemaError if the class declares an action that the schema does not have yet, as happens before `apply`.
         """
         child = self._children.setdefault(link.target.place, children).get(link.child)
         if child is None:
             return link
         declaration = child.rows.catalog.declaration
-        # A migration may run in a program whose classes are several files ahead.
+        # A migration may run in a process whose classes are several migrations ahead.
         if _is_of_migration(self._table) and not _is_of_migration(declaration):
             return link
         self._children.setdefault(link.child, child.children)
 
         rule = _rule_for(link, declaration)
-        # A program that counts on a refusal must not delete children, even before its migration is finished.
+        # An application that relies on `restrict` must not delete children, even before its migration is finished.
         if RESTRICT in (link.on_delete, rule):
             return link._replace(on_delete=RESTRICT)
         if rule != link.on_delete:

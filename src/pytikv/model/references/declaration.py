@@ -1,4 +1,4 @@
-"""The argument `refs` of a table, and all reasons to refuse it. No I/O."""
+"""Validate the argument `refs` of a table. No I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _INEXACT_TYPES: Final = frozenset({"float", "decimal", "tuple"})
 
 
 class AnyTable(Protocol):
-    """What references need of a `Table`, whose module imports this one."""
+    """The attributes of `Table` that this package uses. Importing `Table` itself would create a cycle."""
 
     schema: DeclaredTable
     rows: Rows[Any]
@@ -55,7 +55,7 @@ Refs = Mapping[str, Ref] | Mapping[tuple[str, ...], Ref] | Mapping[str | tuple[s
 
 
 class Reference(NamedTuple):
-    """A checked reference: the `fields` of `child` hold a key of `parent`, unless one of them is None."""
+    """A validated foreign key: the `fields` of `child` hold a key of `parent`, unless one of them is None."""
 
     child: AnyTable
     fields: tuple[str, ...]
@@ -64,7 +64,7 @@ class Reference(NamedTuple):
 
     @property
     def link(self) -> Link:
-        """The reference as the catalog has it."""
+        """This foreign key in the form that the catalog stores."""
         rows, parent = self.child.rows, self.parent.schema
         names = tuple(tuple(names_of(field, rows.records, rows.codec.renamed)) for field in self.fields)
         target = Target(parent.place, tuple(part.is_descending for part in parent.key), parent.shards)
@@ -77,13 +77,13 @@ def parent_name(ref: Ref) -> str:
 
 
 def nullable_fields(rows: Rows[Any], fields: tuple[str, ...]) -> list[str]:
-    """Return the fields of a reference that `set_null` sets. Others stay, such as a tenant that is part of the key."""
+    """Return those of `fields` that `set_null` clears: the ones that allow None and are not in the primary key."""
     free = [field for field in fields if field not in rows.schema.key_fields]
     return [field for field in free if type(None) in (rows.records.classes_of(field) or ())]
 
 
 def checked_refs(refs: object, rows: Rows[Any]) -> dict[tuple[str, ...], Ref]:
-    """Return the argument `refs` by tuples of fields. Raises SchemaError for what is wrong whatever the parents are."""
+    """Validate `refs` against the child table, and return it keyed by tuples of fields. Raises SchemaError."""
     table = rows.schema.name
     if not isinstance(refs, Mapping):
         raise SchemaError(f"table {table!r}: refs must be a dict such as {{'author': Ref(users)}}, not {shown(refs)}")
@@ -114,7 +114,7 @@ def _fault_of_child(rows: Rows[Any], fields: tuple[str, ...], ref: object) -> st
 
 
 def refusal_of(reference: Reference) -> SchemaError | None:
-    """Return the error for a reference that does not fit its parent."""
+    """Return an error if the parent table or its key is unsuitable for `reference`, and otherwise None."""
     if fault := _fault_of_parent(reference):
         return _refusal(reference.child.schema.name, reference.fields, fault)
     return None
@@ -143,5 +143,5 @@ def _refusal(table: str, fields: tuple[str, ...], fault: str) -> SchemaError:
 
 
 def _spec(fields: tuple[str, ...]) -> str:
-    """Return fields as a declaration has them."""
+    """Format `fields` as the source code for an argument of `Table`."""
     return repr(fields[0] if len(fields) == 1 else fields)

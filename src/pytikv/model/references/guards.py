@@ -1,4 +1,4 @@
-"""Guard keys, by which the write of a child and the delete of its parent meet.
+"""Guard keys, which make the write of a child row conflict with the delete of its parent.
 
     mark     (table, 6[, shard], *key)          has a value if the row's guards are *spread*
     guard    (table, 6[, shard], *key, slot)    is only locked, and never has a value
@@ -6,16 +6,16 @@
 A transaction that adds a child locks one guard of the parent, and one that deletes the parent locks the mark and all
 guards. So the two conflict, while an update of the parent conflicts with neither, and children rarely with each other.
 
-A row has `FEW` guards, which keeps deletes cheap. After children have met at one of them, the next child writes the
-mark instead of taking a guard, and the row has `MANY` from then on. Only a delete of the row removes the mark.
+A row has `FEW` guards, which keeps deletes cheap. After two children have conflicted on a guard, the next child writes
+the mark instead of locking a guard, and the row has `MANY` from then on. Only a delete of the row removes the mark.
 
-Under a busy row, quick children take every guard several times during a slow transaction. The retry of that one locks
-the mark instead, which they leave alone.
+Under a hot parent, fast transactions lock every guard several times during a slow one. The retry of the slow
+transaction locks the mark instead, which the fast ones leave alone.
 
-A pessimistic child keeps its guard locked while it is open. Any guard will do, so its siblings move to another slot: a
-pessimistic one at once, and an optimistic one in its retry.
+A pessimistic transaction keeps its guard locked while it is open. Any guard will do, so competing transactions move to
+another slot: a pessimistic one at once, and an optimistic one in its retry.
 
-`docs/decisions/0021-references.md` has the argument.
+`docs/decisions/0021-references.md` explains why this is correct.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ SPREAD: Final = b"\x01"
 _SLOTS: Final = [encode((slot,)) for slot in range(MANY)]
 _REMEMBERED: Final = 1024
 _SLOW_S: Final = 1.0
-"""A quicker attempt gets its guard by the locks of its turn (`retries.plan`)."""
+"""An attempt that takes this long is slow. A faster one gets its guard through the wait queue of retries."""
 
 
 def mark_key(table: TableLocation, row_key: bytes) -> bytes:
@@ -63,17 +63,17 @@ def mark_key(table: TableLocation, row_key: bytes) -> bytes:
 
 
 def guard_key(mark: bytes, slot: int, *, is_spread: bool) -> bytes:
-    """Return the guard of a row for a transaction's slot."""
+    """Return the guard key at `slot` for the parent row with this `mark`."""
     return mark + _SLOTS[slot % (MANY if is_spread else FEW)]
 
 
 def all_guards(marks: Iterable[bytes], spread: Container[bytes]) -> list[bytes]:
-    """Return the guards of the rows with these marks."""
+    """Return all guard keys of the rows with `marks`. `spread` has the marks that exist in the database."""
     return [mark + slot for mark in marks for slot in _SLOTS[: MANY if mark in spread else FEW]]
 
 
 def refuse_unguarded(txn: AsyncTransaction, table: str) -> None:
-    """Raise InvalidArgument if guards cannot protect a transaction."""
+    """Raise InvalidArgument if `txn` is pipelined or has a given start_ts, because guards cannot protect it."""
     if txn.is_pipelined:
         reason = "a pipelined transaction cannot lock keys: use a batch"
     elif has_given_start(txn):
@@ -85,16 +85,16 @@ def refuse_unguarded(txn: AsyncTransaction, table: str) -> None:
 
 @dataclasses.dataclass(slots=True)
 class _Call:
-    """What the attempts of one call share. After a conflict the slot stays, because the retry queues at that guard."""
+    """The state that the attempts of one call share. A conflict keeps the slot, as the retry queues on that guard."""
 
     slot: int
     slow_losses: int = 0
-    """How many slow attempts have been overtaken at a guard, or have had a conflict at a mark."""
+    """How many slow attempts have conflicted with a later transaction on a guard, or with any on a mark."""
     former_slots: frozenset[int] = frozenset()
-    """The slots among the few from which the call has moved on. It may still hold such guards of other rows."""
+    """The slots, modulo `FEW`, that the call has left. It may still hold their guards for other rows."""
     may_spread: bool = True
     last_lock: tuple[bytes, int] | None = None
-    """The row's mark and the other transaction, for the last lock that has ended an attempt."""
+    """The parent's mark and the lock holder's timestamp, for the last lock that made an attempt fail."""
     has_met_delete: bool = False
 
     @property
@@ -109,26 +109,27 @@ class _Call:
 
 
 def _slots_of(calls: Sequence[_Call]) -> set[int]:
-    """Return the slots among the few that an inner transaction must leave to its outer calls. One always remains."""
+    """Return the slots, modulo `FEW`, that an inner transaction must leave to its outer `calls`; never all."""
     present = {call.slot % FEW for call in calls}
     used = present.union(*(call.former_slots for call in calls))
     return used if len(used) < FEW else present
 
 
 class _Connection:
-    """Gives the transactions of one connection different slots, and remembers where they met others."""
+    """Assigns different slots to the transactions of one connection, and remembers contended parent rows."""
 
     def __init__(self, backend: TxnBackend) -> None:
         self._numbers = itertools.count(backend.rt.rng.randrange(MANY))
         self._holders: list[Callable[[], AsyncTransaction | None]] = [lambda: None] * FEW
         self._calls: weakref.WeakKeyDictionary[object, _Call] = weakref.WeakKeyDictionary()
         self.contended: set[bytes] = set()
-        """The marks to write. Losing one only costs another conflict."""
+        """The marks of rows whose guards should be spread. Forgetting one only costs another conflict."""
 
     def calls_for(self, txn: AsyncTransaction, outer: Sequence[AsyncTransaction]) -> list[_Call]:
-        """Return the calls of the `outer` transactions, in whose blocks `txn` runs, and then its own. The slots differ.
+        """Return the state of each `outer` transaction's call and then that of `txn`, all with different slots.
 
-        A conflict with an outer one would repeat this transaction, and a wait for its lock would never end.
+        `txn` runs inside the blocks of the outer transactions. A conflict with one of them would repeat `txn`, and a
+        wait for its lock would never end.
         """
         calls: list[_Call] = []
         # An outer transaction gets its slot now, because it may add its own child later.
@@ -140,7 +141,7 @@ class _Connection:
         return calls
 
     def _next_slot(self, txn: AsyncTransaction, taken: Container[int]) -> int:
-        """Skip the slots that an open transaction has among the few, unless all are in use."""
+        """Reserve and return a slot for `txn` that is not `taken`, preferring one that no open transaction uses."""
         slots = (number % MANY for number in self._numbers if number % FEW not in taken)
         slot = next(slots)
         for _ in range(FEW):
@@ -151,25 +152,25 @@ class _Connection:
         return slot
 
     def is_in_use(self, slot: int) -> bool:
-        """Tell whether an open transaction has reserved a slot among the few."""
+        """Return True if an open transaction of this connection has reserved `slot`, modulo `FEW`."""
         holder = self._holders[slot % FEW]()
         return holder is not None and holder.is_open
 
     def reserve(self, slot: int, txn: AsyncTransaction) -> None:
-        """Let other transactions prefer other slots while this one is open."""
+        """Reserve `slot`, so that other transactions avoid it while `txn` is open."""
         self._holders[slot % FEW] = weakref.ref(txn)
 
     def note(self, mark: bytes) -> None:
-        """Remember that children have met under a row."""
+        """Remember that writers have conflicted on a guard of the row with `mark`, so that the next one spreads it."""
         if len(self.contended) >= _REMEMBERED:
             self.contended.clear()
         self.contended.add(mark)
 
 
 class Guards:
-    """The guards that one transaction takes for its children.
+    """Chooses and tracks the parent guards that one transaction locks for the child rows that it writes.
 
-    It is a condition of the commit that always holds, in order to learn of conflicts.
+    It registers as a commit condition that always holds, only to be told about conflicts.
     """
 
     def __init__(self, txn: AsyncTransaction) -> None:
@@ -179,20 +180,20 @@ class Guards:
         self._now = backend_of(txn).rt.now
         self._begun_s = begun_s(txn)
         self.held: dict[bytes, bytes] = {}
-        """The locked keys, by the marks of the rows that were found. Like locks, they outlast a savepoint."""
+        """The locked key for each parent's mark. Like the locks, the entries survive a rollback to a savepoint."""
         if not self._call.former_slots or self._untried_slots():
             set_replaceable_keys(txn, self.held.values())
 
     @staticmethod
     def of(txn: AsyncTransaction) -> Guards:
-        """Return the guards of a transaction."""
+        """Return the `Guards` of `txn`, and create them at the first use."""
         found = conditions_of(txn).get(Guards)
         if not isinstance(found, Guards):
             found = conditions_of(txn)[Guards] = Guards(txn)
         return found
 
     def choose(self, mark: bytes, *, is_spread: bool) -> bytes:
-        """Return the key to lock for a row: one of its guards, or the mark itself."""
+        """Return the key to lock for the parent row with `mark`: one of its guards, or the mark itself."""
         if is_spread:
             self._connection.contended.discard(mark)
         if self._call.locks_marks or self.spreads(mark):
@@ -200,20 +201,20 @@ class Guards:
         return self.guard(mark, is_spread=is_spread)
 
     def spreads(self, mark: bytes) -> bool:
-        """Tell whether the transaction should write a mark, after it has locked it."""
+        """Return True if this transaction should spread a contended row's guards by writing its `mark`."""
         is_wanted = mark in self._connection.contended and self._call.may_spread
         return is_wanted and not any(has_written(one, mark) for one in self._outer)
 
     def guard(self, mark: bytes, *, is_spread: bool) -> bytes:
-        """Return the transaction's guard of a row."""
+        """Return the guard key at this transaction's slot for the row with `mark`."""
         return guard_key(mark, self._call.slot, is_spread=is_spread)
 
     def needs_spread(self, mark: bytes, guard: bytes) -> bool:
-        """Tell whether a delete locks a chosen key only if the row has its mark."""
+        """Return True if `guard` is one of the additional guards, which a delete locks only while `mark` exists."""
         return guard not in (mark, self.guard(mark, is_spread=False))
 
     def note_conflict(self, key: bytes | None, marks: Container[bytes]) -> None:
-        """Remember to spread the guards of a row, if `key` is this transaction's guard for one of the `marks`."""
+        """If the conflicting `key` is this transaction's guard for one of `marks`, record that row as contended."""
         slot = _SLOTS[self._call.slot % FEW]
         if key is not None and key.endswith(slot) and (mark := key.removesuffix(slot)) in marks:
             self._connection.note(mark)
@@ -227,7 +228,7 @@ class Guards:
         return sorted((slot for slot in following if slot % FEW not in taken), key=self._connection.is_in_use)
 
     def keep(self, slot: int, txn: AsyncTransaction) -> None:
-        """Stay at one of the `other_slots`, whose guards the transaction has locked."""
+        """Adopt `slot`, one of `other_slots`, after the transaction has locked its guards."""
         self._call.move_to(slot)
         self._connection.reserve(slot, txn)
 
@@ -237,7 +238,7 @@ class Guards:
         return [slot for slot in self.other_slots() if slot % FEW not in self._call.former_slots]
 
     def _avoid(self, error: KeyLocked) -> None:
-        """Let the next attempt lock another key, if this one has ended at a locked guard or mark."""
+        """If `error` was caused by a lock on a guard or a mark, make the next attempt lock another key."""
         call = self._call
         mark = next((mark for mark, key in self.held.items() if key == error.key), None)
         if mark is None:
@@ -260,7 +261,7 @@ class Guards:
         return MAX_TIMESTAMP
 
     async def renew(self) -> None:
-        """See `Condition`."""
+        """Do nothing, because this commit condition never expires."""
 
     def end_commit(self) -> None:
         """Note the conflict that ended the commit, if any. The transaction calls this while it raises that error."""
@@ -270,9 +271,9 @@ class Guards:
         if not isinstance(error, WriteConflict):
             return
         self.note_conflict(error.key, self.held)
-        # The mark helps only against quicker children. A crowd of slow ones would meet there.
+        # The mark helps only against faster transactions. Many slow ones would all conflict on it.
         counts = error.conflict_start_ts > error.start_ts or self._call.locks_marks
         is_slow = self._now() - self._begun_s >= _SLOW_S
-        # An inner transaction must not meet its outer one at the mark.
+        # An inner transaction must not conflict with its outer transaction on the mark.
         if counts and is_slow and error.key in self.held.values() and not self._outer:
             self._call.slow_losses += 1

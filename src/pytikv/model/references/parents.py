@@ -1,11 +1,12 @@
-"""The child's half of the rule: the parents that a write refers to exist, and stay until its commit.
+"""Check that the parents of written child rows exist, and keep them from being deleted until the commit.
 
-An optimistic transaction reads a parent in its snapshot. A later delete makes its commit conflict at the guard. A
+An optimistic transaction reads a parent in its snapshot. A later delete makes its commit conflict on the guard. A
 pessimistic transaction waits for the guard instead, so it must read the parent afterwards, at a new timestamp.
 
-A parent that the transaction has written needs no guard, because a delete would meet it at the row itself.
+A parent that the transaction has written needs no guard, because a delete would conflict on the row itself.
 
-A serializable transaction does not check the parents that its guards hold, but it checks what a refusal has shown.
+A serializable transaction does not add guarded parents to its read set. It does add the reads behind a
+ReferenceViolation, because the application may act on that error.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from pytikv.model.storage.layout import given_key
 
 
 class Parent(NamedTuple):
-    """A row that a child refers to: its key as values and as stored, and the key of its mark."""
+    """A parent row that a child refers to: its primary key, its database key, and the key of its mark."""
 
     link: Link
     key: tuple[Any, ...]
@@ -42,7 +43,7 @@ class Parent(NamedTuple):
 
 
 def parent_at(link: Link, key: tuple[Any, ...]) -> Parent | None:
-    """Return the parent for the values of a reference's fields. If one of them is None, there is none."""
+    """Return the parent row for the foreign key values `key`, or None if one of them is None."""
     if None in key:
         return None
     row_key = link.target.row_key(link.target.encoded(key))
@@ -55,7 +56,7 @@ def keys_to_read(parents: Iterable[Parent]) -> list[bytes]:
 
 
 def violation(link: Link, key: tuple[Any, ...], text: str) -> ReferenceViolation:
-    """Return the error for a reference to the parent row with this key."""
+    """Return a ReferenceViolation with the message `text`, for `link` and the parent's primary `key`."""
     child, parent = link.child.name, link.target.place.name
     return ReferenceViolation(text, table=child, field=link.name, parent=parent, key=given_key(key))
 
@@ -71,7 +72,7 @@ def missing(parent: Parent) -> ReferenceViolation:
 
 
 async def hold_parents(txn: AsyncTransaction, parents: Sequence[Parent]) -> dict[bytes, bytes]:
-    """Keep others from deleting some parents, and return the marks to write. Raises ReferenceViolation."""
+    """Check that `parents` exist, and lock their guards. Return the marks to write. Raises ReferenceViolation."""
     if not parents:
         return {}
     refuse_unguarded(txn, parents[0].link.child.name)
@@ -85,7 +86,7 @@ async def hold_parents(txn: AsyncTransaction, parents: Sequence[Parent]) -> dict
         return {}
 
     guards = Guards.of(txn)
-    # Around the moment when a reference is added, a delete may not have known of guards.
+    # While a foreign key is being added, a delete may not know of the guards yet. So the row itself is locked too.
     young = [one.row_key for one in others if one.link.is_young(txn.start_ts)]
     wanted = [one for one in others if one.mark not in guards.held]
     if txn.is_pessimistic:
@@ -108,7 +109,7 @@ def _require(parents: Iterable[Parent], found: Collection[bytes]) -> None:
 async def _note_refusal(
     txn: AsyncTransaction, parents: Sequence[Parent], found: Collection[bytes], at_start: Collection[bytes]
 ) -> None:
-    """If a parent is missing, let the commit check what the error says: that it is the first missing one."""
+    """If a parent is missing, add it and the parents before it to the read set of a serializable commit."""
     keys = [parent.row_key for parent in parents]
     count = next((at for at, key in enumerate(keys, 1) if key not in found), 0)
     unchanged = []
@@ -175,7 +176,7 @@ async def _lock(
         if await _try_lock(txn, guards, chosen):
             guards.keep(slot, txn)
             return chosen
-    # Another child may be writing the mark. A crowd that waited there would run one by one.
+    # Another child may be writing the mark. Transactions that waited there would run one by one.
     chosen = {one.mark: guards.guard(one.mark, is_spread=one.mark in found) for one in parents}
     await txn.lock_keys(chosen.values())
     return chosen

@@ -1,7 +1,7 @@
-"""The participant of writes that keeps references valid. `parents` and `cascade` have the two halves of the rule.
+"""The write hook that enforces foreign keys. It uses `parents` for child rows, and `cascade` for deletes.
 
-It takes part only if the catalog or the declaration has a reference from or to the table. A write that leaves a row's
-reference alone needs no check: a delete of the parent finds that row, and then refuses or writes it too.
+It runs only if the catalog or the declaration has a foreign key from or to the table. A write that leaves a row's
+foreign key unchanged needs no check: a delete of the parent finds that row, and then fails or writes it too.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _Paths = Collection[str | None]
 
 
 class _Consequences:
-    """What a call and its nested writes must check and do, once their own changes are decided."""
+    """The cascades and parent checks that a call and its nested writes run after computing their own changes."""
 
     def __init__(self, pending: Pending, table: Declaration) -> None:
         self._pending = pending
@@ -50,7 +50,7 @@ class _Consequences:
 
 
 class References(Participant):
-    """Keeps the references from and to one table."""
+    """The write hook that enforces the foreign keys from and to one table."""
 
     sees_records = False
     allows_plain_rows = True
@@ -69,7 +69,7 @@ class References(Participant):
         return not write.write_plan.links
 
     def keys_ahead(self, write: Write[Any]) -> Iterable[bytes]:
-        """Return the marks of deleted rows, or the parents of written ones with their marks."""
+        """Return the keys to prefetch: the marks of deleted rows, or the parents of written rows and their marks."""
         if write.kind == DELETE:
             return [mark_key(self._place, row.row_key) for row in write.rows] if write.write_plan.children else ()
         # An update has its new rows only after its first read.
@@ -114,7 +114,7 @@ class References(Participant):
                     yield parent.row_key
 
     def _parent_in(self, link: Link, write: Write[Any], fields: Mapping[str, Any]) -> Parent | None:
-        """Return the parent that the changes of an update name by themselves."""
+        """Return the parent that the changed `fields` of an update name, or None if they do not determine one."""
         if all(fields.get(field) is not None for field in link.fields):
             # The check of the changed record reports a value that does not fit.
             with contextlib.suppress(ValueError, OverflowError):
@@ -123,7 +123,7 @@ class References(Participant):
         return None
 
     def _new_parents(self, write: Write[Any]) -> list[Parent]:
-        """Return the parents that the written rows refer to, unless they did so before."""
+        """Return the parents that the written rows refer to, except where a row's foreign key is unchanged."""
         found: list[Parent] = []
         for link in write.write_plan.links:
             if changed := _changed_references(write, link):
@@ -132,7 +132,7 @@ class References(Participant):
 
 
 def _changed_references(write: Write[Any], link: Link) -> dict[RowChange[Any], tuple[Any, ...]]:
-    """Return the written rows with the values of a reference, unless they had these values before."""
+    """Map each written row whose foreign key `link` is new or changed to the values of that key."""
     paths = write.write_plan.layout.paths_by_prefix.get(link.fields, ())
     changed = {}
     for row in write.rows:
@@ -150,7 +150,7 @@ def _changed_references(write: Write[Any], link: Link) -> dict[RowChange[Any], t
 
 
 def _new_reference(write: Write[Any], link: Link, paths: _Paths, new: NewRow[Any]) -> tuple[Any, ...]:
-    """Return the values of a new row's reference."""
+    """Return the values of the foreign key `link` in the row `new`."""
     key = _stored_reference(link, paths, new.key, new.entries)
     if key is not None:
         return key
@@ -162,7 +162,7 @@ def _new_reference(write: Write[Any], link: Link, paths: _Paths, new: NewRow[Any
 def _stored_reference(
     link: Link, paths: _Paths, key: tuple[Any, ...], entries: Sequence[Entry]
 ) -> tuple[Any, ...] | None:
-    """Return the values of a row's reference from its key or its entries, or None if these do not have them."""
+    """Extract the values of the foreign key `link` from a row's `key` or `entries`. None if neither has them."""
     if None in paths:
         return key[: len(link.fields)]
     for entry in entries:
@@ -172,7 +172,10 @@ def _stored_reference(
 
 
 def _orphans(write: Write[Any], stored: Collection[bytes]) -> dict[bytes, tuple[bytes, ReferenceViolation]]:
-    """Return the rows of a put whose parent is neither stored nor can be written, with its key and the error."""
+    """Find the rows of a put whose parent is neither `stored` nor written as a valid row of the same put.
+
+    Map the key of each such row to the key of its parent and the error.
+    """
     children: dict[bytes, list[tuple[bytes, Parent]]] = collections.defaultdict(list)
     for link in write.write_plan.links:
         for row, key in _changed_references(write, link).items():

@@ -1,7 +1,7 @@
-"""The references between the tables that this program declares. No I/O.
+"""The graph of foreign keys between the tables that this process declares. No I/O.
 
-A child keeps its parents alive, and a parent knows its children only while the program holds them. A parent
-that is declared twice, or unpickled, finds the children of its namesakes by their latest declarations.
+A child table holds strong references to its parents, and a parent only weak ones to its children. A parent that is
+declared twice, or unpickled, finds its children through the latest declaration of each table.
 """
 
 # ruff: noqa: SLF001 (the objects of this one class connect each other)
@@ -28,7 +28,7 @@ class Relations:
     """The references from and to one table: `table.references`."""
 
     def __init__(self, table: AnyTable, refs: Mapping[tuple[str, ...], Ref]) -> None:
-        """Connect a table with its parents, and with the children that have named it. Raises SchemaError."""
+        """Connect `table` to its parents, and to earlier tables that name it as their parent. Raises SchemaError."""
         self.rows = table.rows
         self._table = weakref.ref(table)
         self._refs = refs
@@ -36,7 +36,7 @@ class Relations:
         self.children: weakref.WeakValueDictionary[TableLocation, Relations] = weakref.WeakValueDictionary()
         """The tables that declare a reference to this one."""
         self._awaited = {ref.parent for ref in refs.values() if isinstance(ref.parent, str)} - {table.schema.name}
-        """The names of parents that were not declared after this table. An earlier namesake may stand in."""
+        """The parents given by name that may still be declared. Until then, an earlier table of that name stands in."""
 
         if self._refusal() is not None:
             from pytikv.introspection import collector
@@ -64,9 +64,9 @@ class Relations:
         return [self._resolved[fields] for fields in self._refs]
 
     def family(self) -> list[AnyTable]:
-        """Return the tables that references connect with this one, directly or not, in the order of declaration.
+        """Return all tables that foreign keys connect with this one, directly or not, in the order of declaration.
 
-        The table itself is among them, unless the program no longer holds it.
+        The table itself is among them, unless it was garbage collected.
         """
         found: list[Relations] = [self]
         for one in found:
@@ -80,7 +80,7 @@ class Relations:
         return next(filter(None, [refusal_of(reference) for _, reference, _ in self._connections()]), None)
 
     def _connections(self) -> list[tuple[Relations, Reference, Relations]]:
-        """Return the references that this declaration completes, each between its child and its parent."""
+        """Return (child, reference, parent) for each foreign key whose two tables exist now that this one does."""
         schema = self.rows.schema
         ends = [(self, fields, self._parent_of(ref)) for fields, ref in self._refs.items()]
         for other in _all():
@@ -109,7 +109,7 @@ class Relations:
 
 
 def declared_at(place: TableLocation) -> Relations | None:
-    """Return the latest declaration of a stored table in this program."""
+    """Return the relations of the latest table that this process has declared at `place`, or None."""
     for one in reversed(_all()):
         if (one.rows.schema.name, one.rows.schema.prefix) == (place.name, place.prefix):
             return one
@@ -117,12 +117,12 @@ def declared_at(place: TableLocation) -> Relations | None:
 
 
 def declared_tables() -> list[AnyTable]:
-    """Return all tables that this program declares."""
+    """Return all tables that this process declares."""
     return [table for one in _all() if (table := one._table()) is not None]
 
 
 def children_of(parent: TableLocation) -> dict[TableLocation, Declaration]:
-    """Return the tables whose latest declaration refers to a stored table."""
+    """Return the tables whose latest declaration has a foreign key to the table at `parent`."""
     latest = {one.rows.schema.place: one.rows.catalog.declaration for one in _all()}
     return {place: one for place, one in latest.items() if any(link.target.place == parent for link in one.parents)}
 

@@ -1,4 +1,4 @@
-"""Rows as dicts: their fields, and how stored values become them. No I/O."""
+"""Decode stored rows to dicts whose values have the described types. No I/O."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ from pytikv.model.schema.definition.stored_description import fields_in
 
 Row = dict[str, Any]
 Translate = Callable[[Row], Row]
-"""Shows the stored members of a managed table's row as its schema says."""
+"""Applies a stored schema to the members of a row: adds stored defaults, and removes dropped fields."""
 
 
 class DictRecords(Records[Row]):
-    """The view of rows that are dicts. A row may lack fields, and may have members that are no fields."""
+    """Gives access to the fields of rows that are dicts. A row may lack fields, and may have additional members."""
 
     kind = "reflected"
 
     def __init__(self, description: Description, *, has_extras: bool) -> None:
         hints = {name: hint_of(field.schema) for name, field in description.fields.items()}
         fields = tuple(Field(name, hint, classes_of(hint), lambda: None) for name, hint in hints.items())
-        # Files find the types within a row through this class, which has no instances.
+        # Exports find the types within a row through this class, which has no instances.
         cls: Any = msgspec.defstruct("dict", [(f"field{at}", hint) for at, hint in enumerate(hints.values())])
         super().__init__(ClassView(self.kind, cls, fields), description.name)
         self.default_codec = description.codec
@@ -66,16 +66,16 @@ class DictRecords(Records[Row]):
         return {name: value for name, value in record.items() if name not in self.fields}
 
     def check(self, record: Row) -> NoReturn:
-        """Refuse to write the record."""
+        """Always raise an error, because a reflected table is read-only."""
         raise read_only(self.table)
 
     def replace(self, record: Row, changes: Mapping[str, Any], strict: bool = False) -> NoReturn:
-        """Refuse to change the record."""
+        """Always raise an error, because a reflected table is read-only."""
         raise read_only(self.table)
 
 
 class DictBody(Body[Row]):
-    """Decodes the bodies of a description's codec."""
+    """Decodes JSON, MessagePack or protobuf bodies to dicts, according to a description."""
 
     def __init__(self, description: Description, records: DictRecords, translate: Translate | None) -> None:
         self._records = records
@@ -87,7 +87,7 @@ class DictBody(Body[Row]):
         self._translate = translate
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
-        """Return nothing. Queries compute entries to compare their keys, and do not look at the covered fields."""
+        """Return `b""`. Only queries call this, to compare the keys of entries, and they ignore covered fields."""
         return b""
 
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> Row:
@@ -120,7 +120,7 @@ class DictBody(Body[Row]):
 
 
 def row_of_message(cls: Any, body: bytes) -> Row:
-    """Decode a protobuf message. If the class lacks some of its fields, the row also has its bytes."""
+    """Decode `body` with the message class `cls` to a dict. If it has unknown fields, add its bytes under `BODY`."""
     message = cls.FromString(body)
     message.DiscardUnknownFields()
     # The runtime in pure Python would not compute the size of one message again.
@@ -131,7 +131,7 @@ def row_of_message(cls: Any, body: bytes) -> Row:
 
 
 class DictCodec(RowCodec[Row]):
-    """Decodes the rows of a description."""
+    """The read-only codec of a reflected table, which decodes rows to dicts."""
 
     def __init__(self, description: Description, records: DictRecords, translate: Translate | None = None) -> None:
         self.dicts = DictBody(description, records, translate)
@@ -153,14 +153,14 @@ _AS_DECODED: Final = (type(None), bool, int, float, str, bytes)
 
 
 class TypedValues:
-    """Makes the converters for the types of one description."""
+    """Builds functions that convert decoded JSON or MessagePack values to the types of one description."""
 
     def __init__(self, definitions: Mapping[str, Schema]) -> None:
         self._definitions = definitions
         self._records: dict[int, Convert] = {}
 
     def members(self, fields: Sequence[FieldDescription], *, fills: bool) -> Callable[[Any], dict[str, Any]]:
-        """Return a converter for the members of a record. `fills`: a field that is not stored gets its default."""
+        """Return a function that converts a record's members to `fields`. With `fills`, it adds missing defaults."""
         converters = [(field, self._converter(field.schema)) for field in fields]
 
         def convert(stored: dict[str, Any]) -> dict[str, Any]:
@@ -175,7 +175,10 @@ class TypedValues:
         return convert
 
     def _converter(self, schema: Schema, *, is_key: bool = False) -> Convert:
-        """Return a converter for a type. `is_key`: the values are keys of a map, which JSON stores as text."""
+        """Return a function that converts a value to the type `schema`, or leaves it unchanged if it does not match.
+
+        Pass `is_key` for the keys of a dict, which JSON stores as strings.
+        """
         arms = alternatives(schema, self._definitions)
         exact = {type(value) for arm in arms for value in arm.get("enum", ())}
         exact |= {scalar.cls for scalar in map(scalar_in, arms) if scalar and scalar.cls in _AS_DECODED}
@@ -194,7 +197,7 @@ class TypedValues:
         return convert
 
     def _arm(self, arm: Schema, *, is_key: bool) -> Convert | None:
-        """Return a converter that raises one of `_MISFITS` for a value of another alternative. None: it needs none."""
+        """Return a converter for one arm of a union, or None if it needs none. It raises for values of other arms."""
         if scalar := scalar_in(arm):
             return functools.partial(msgspec.convert, type=scalar.cls, strict=not is_key)
         if is_key and "enum" in arm:
@@ -239,7 +242,7 @@ class TypedValues:
 
 
 def _record(required: set[str], tags: Mapping[str, Any], members: Convert, stored: dict[str, Any]) -> Any:
-    """Convert a record. Required fields and tags tell the records of a union apart."""
+    """Convert `stored` with `members`. Raises ValueError if required fields or tags show it is another record."""
     if required - stored.keys() or has_other_tag(stored, tags):
         raise ValueError("it is another record")
     return members(stored)
@@ -253,7 +256,7 @@ def _as_set(items: list[Any]) -> Any:
 
 
 def hint_of(schema: Schema) -> Any:
-    """Return the type hint of the converted values, for conditions and files. A record is a dict."""
+    """Return the Python type hint for converted values of the type `schema`. A nested record is a dict."""
     hint = _hint(schema)
     with contextlib.suppress(TypeError, NotImplementedError):
         msgspec.json.Decoder(hint)

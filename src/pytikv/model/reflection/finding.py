@@ -1,4 +1,4 @@
-"""Find out what the store knows about a table. Without a description, its catalog row and first rows tell a part."""
+"""Read the metadata of a table. If it has no schema or description, guess one from its catalog row and first rows."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _ADVICE: Final = "The next write by its program stores a schema"
 
 
 async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflection:
-    """Return what is known about a table. Raises SchemaError if there is none."""
+    """Return the `Reflection` of the table with this `name` and `prefix`. Raises SchemaError if there is none."""
     check_name(name)
     if not isinstance(prefix, bytes):
         raise WrongType(f"prefix must be bytes, not {type(prefix).__name__}")
@@ -55,7 +55,7 @@ async def _at(snapshot: AsyncSnapshot, place: TableLocation) -> Reflection | Non
     catalog = CatalogRow.decode(value if is_catalog(value) else None)
     if catalog.schema and (schema := await read_schema(snapshot, place)):
         description = dataclasses.replace(description_of(schema), refs=_present_refs(schema, catalog))
-        # Programs in other languages may store fields that the schema lacks.
+        # Applications in other languages may store fields that the schema lacks.
         has_others = schema.codec == "protobuf" and await _shows_others(snapshot, place.rows_head, description)
         return Reflection(description, catalog, has_others=has_others, schema=schema)
     stored = await read_stored(snapshot, place)
@@ -74,19 +74,19 @@ async def _at(snapshot: AsyncSnapshot, place: TableLocation) -> Reflection | Non
 
 
 def _refs(place: TableLocation, catalog: CatalogRow) -> tuple[RefDescription, ...]:
-    """Return the references that writers keep. A description may be that of an earlier version, or of the original."""
+    """Return the foreign keys in the catalog row. Those in a description may be outdated, as in a restored copy."""
     links = catalog.links_of(place)
     return tuple(sorted(RefDescription(link.fields, link.target.place.name, link.on_delete) for link in links))
 
 
 def _present_refs(schema: StoredSchema, catalog: CatalogRow) -> tuple[RefDescription, ...]:
-    """Like `_refs`, with the names that the fields have in a schema."""
+    """Return the foreign keys of `schema` that the catalog row has, with the current names of their fields."""
     parents = {link.target.place.name for link in catalog.links_of(schema.place)}
     return tuple(RefDescription(ref.fields, ref.parent, ref.on_delete) for ref in schema.refs if ref.parent in parents)
 
 
 def _remembers_others(description: Description, catalog: CatalogRow) -> bool:
-    """Tell whether a release has written fields that the description lacks."""
+    """Return True if the catalog row records that a release has written fields that `description` lacks."""
     retired, undescribed = catalog.stored_memory.get("retired", {}), catalog.stored_memory.get("undescribed", {})
     known = {*(field.identity for field in description.fields.values()), *description.renamed}
     # Nested members stay within their field, except in protobuf.
@@ -96,7 +96,7 @@ def _remembers_others(description: Description, catalog: CatalogRow) -> bool:
 
 
 async def _shows_others(snapshot: AsyncSnapshot, head: bytes, description: Description) -> bool:
-    """Like `_remembers_others`, by the first and the last rows. Earlier versions of pytikv leave no other trace."""
+    """Return True if the first or last rows have fields that `description` lacks. Early versions record none."""
     for reverse in (False, True):
         pairs = snapshot.scan(*prefix_range(head), limit=_ENDS, reverse=reverse)
         rows = _decoded(description, [value async for _, value in pairs])
@@ -106,17 +106,17 @@ async def _shows_others(snapshot: AsyncSnapshot, head: bytes, description: Descr
 
 
 def _is_current(description: Description, catalog: CatalogRow) -> bool:
-    """Tell whether the rows still have the described key. An older release may have taken over the empty table."""
+    """Return True if the rows still have the described key. An older release may have redefined the empty table."""
     directions = [part.is_descending for part in description.key]
     return not catalog.rows or key_shape(catalog.rows) == (directions, description.shards)
 
 
 async def _groups(snapshot: AsyncSnapshot, place: TableLocation) -> dict[str, bytes]:
-    """Return the groups of the first rows, each with one of its values."""
+    """Return the names of the field groups in a sample of rows, each with one stored value."""
     low, high = prefix_range(place.head + GROUPS)
     keys: dict[str, bytes] = {}
     async for key, _ in snapshot.scan(low, high, limit=_SAMPLE, keys_only=True):
-        # The plain keys of a program may be in this range too.
+        # The application's own keys may be in this range too.
         with contextlib.suppress(InvalidArgument):
             parts = decode(key[len(low) :])
             if parts and isinstance(parts[-1], str):
@@ -128,7 +128,7 @@ async def _groups(snapshot: AsyncSnapshot, place: TableLocation) -> dict[str, by
 def _guessed(
     place: TableLocation, catalog: CatalogRow, pairs: Sequence[tuple[bytes, bytes]], groups: dict[str, bytes]
 ) -> Reflection:
-    """Describe a table by its catalog row, the keys and values of its first rows, and a value of each group."""
+    """Guess a description from the catalog row, the sample `pairs` of rows, and one value of each field group."""
     bare = Description(
         name=place.name,
         prefix=place.prefix,
@@ -156,7 +156,7 @@ def _guessed(
 
 
 def _unnamed_keys(description: Description, pairs: Sequence[tuple[bytes, bytes]]) -> list[Row]:
-    """Return the keys of some rows as dicts, if the names of their parts are unknown."""
+    """Return the decoded keys of `pairs` as dicts with placeholder names, or `[]` if the real names are known."""
     names = [part.field for part in description.key]
     if not names[0].startswith("@") or description.keys == "text":
         return []

@@ -1,4 +1,4 @@
-"""Describe and reflect a table by its schema. No I/O."""
+"""Convert a stored schema or a declaration to a description, and apply the schema to reflected rows. No I/O."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _OPTIONS = (
 
 
 def description_of(schema: StoredSchema) -> Description:
-    """Describe the rows of a schema as `translation_of` shows them: nested fields have their present names."""
+    """Return the description of `schema`. Nested fields have their current names, as `translation_of` gives them."""
     definitions: dict[str, Type] = {}
     fields = {
         name: FieldDescription(
@@ -80,13 +80,13 @@ def _indexes_of(indexes: Mapping[str, IndexSchema]) -> dict[str, IndexDescriptio
 
 
 def _described(type_: Type, definitions: dict[str, Type], around: dict[str, str]) -> Type:
-    """Return a type whose records are in `definitions`. `around` has the names of the enclosing ones in there."""
+    """Return `type_` with its records moved to `definitions`. `around` maps enclosing records to their names there."""
 
     def reference(arm: Type) -> Type:
         name = record_name(arm)
         if not is_record(arm):
             return {"$ref": REFERENCE + around[name]}
-        # Each place has its own record, which migrations may have changed in its own way.
+        # Each use of a nested class has its own record, because migrations may have changed them differently.
         while name in definitions:
             name += "_"
         definitions[name], within = {}, around | {record_name(arm): name}
@@ -101,7 +101,7 @@ def _described(type_: Type, definitions: dict[str, Type], around: dict[str, str]
 
 
 def translation_of(schema: StoredSchema) -> Callable[[Members], Members]:
-    """Return a function that adds the missing values to the members of a row, and takes out the dropped ones."""
+    """Return a function that adds the stored defaults to the members of a row, and removes the dropped fields."""
     if schema.codec == "protobuf":
         return _message_translation(schema)
     library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
@@ -129,7 +129,7 @@ def _message_translation(schema: StoredSchema) -> Callable[[Members], Members]:
 
 
 def require_fit(description: Description, table: DeclaredTable, schema: StoredSchema) -> None:
-    """Raise SchemaError if a migration has changed what a reflected table relies on."""
+    """Raise SchemaError if `schema` no longer has the fields, indexes or expiry that the table was reflected with."""
     found = [(one, schema.record.find(name)) for name, one in description.fields.items()]
     names = {one.name: field.name for one, field in found if field and field.stored_name == one.identity}
     indexes = [(one, schema.indexes[name]) for name, one in table.indexes.items() if name in schema.indexes]

@@ -32,7 +32,7 @@ from pytikv.model.storage.text_layout import TextLayout
 
 
 class Reflection(NamedTuple):
-    """What the store says about a table. If it has no description, `missing` says so, and this one is a guess."""
+    """The metadata of a reflected table. If `description` is only a guess, `missing` says what is unknown."""
 
     description: Description
     catalog: CatalogRow
@@ -42,7 +42,7 @@ class Reflection(NamedTuple):
     has_others: bool = False
     """Whether rows are known to have members that the description lacks."""
     schema: StoredSchema | None = None
-    """The stored schema of a managed table, from which the description was made."""
+    """The stored schema from which the description was made, if the table has one."""
 
 
 def key_shape(rows: IndexForm) -> tuple[list[bool], int]:
@@ -51,7 +51,7 @@ def key_shape(rows: IndexForm) -> tuple[list[bool], int]:
 
 
 def reflected_rows(reflection: Reflection) -> Rows[Row]:
-    """Return the rows of a table."""
+    """Return the read-only `Rows` for a reflected table."""
     rows = (
         _described_rows(reflection) if reflection.schema is None else _rows_from_schema(reflection, reflection.schema)
     )
@@ -112,17 +112,17 @@ def _schema(reflection: Reflection, records: DictRecords) -> DeclaredTable:
     schema = _without_indexes(one, catalog, _expiry(one, catalog))
     if schema.is_text and missing:
         return schema  # the text of an entry depends on the type of its field
-    # The forms tell what the entries are, whichever release has built them.
+    # The forms describe the entries, whichever release has built them.
     found = [_index(name, form, schema, records, one.renamed) for name, form in catalog.forms.items()]
     return dataclasses.replace(schema, indexes={index.name: index for index in found if index is not None})
 
 
 def _expiry(description: Description, catalog: CatalogRow) -> str | None:
-    """Return the field by which rows are hidden, unless some release has stopped expiring rows by it."""
+    """Return the expiry field, or None if the table has none or a release has stopped using it."""
     if description.expires is None or catalog.stored_memory.get("ignores_expiry"):
         return None
     over_field = [index.name for index in description.indexes.values() if index.parts[0].field == description.expires]
-    # Only a program without the expiry can have dropped its index. A copy with text keys has no indexes.
+    # Only an application without the expiry can have dropped its index. A copy with text keys has no indexes.
     if catalog.rows and not any(name in catalog.indexes or name in catalog.foreign for name in over_field):
         return None
     return description.expires
@@ -131,7 +131,7 @@ def _expiry(description: Description, catalog: CatalogRow) -> str | None:
 def _index(
     name: str, form: IndexForm, schema: DeclaredTable, records: DictRecords, renamed: Mapping[str, str]
 ) -> IndexSchema | None:
-    """Return the index of a form, or None if queries cannot use it without the class."""
+    """Rebuild an index from its catalog `form`, or return None if queries cannot use it without the class."""
     plain = {word: value for word, value in form.items() if word not in ("partial", "covers")}
     index = described_index(name, plain, schema, records, renamed)
     if isinstance(index, str):
@@ -146,13 +146,13 @@ def _always(row: Row) -> bool:
 
 
 class _StoredDicts(StoredRows[Row]):
-    """`current` has the versions of the rows that the description describes."""
+    """Decodes rows to dicts. A row whose version is not in `current` is returned as stored, with its version."""
 
     def __init__(self, layout: Layout, records: DictRecords, codec: DictCodec, current: range) -> None:
         super().__init__(layout, records, codec, None)
         self._body = codec.dicts
         self._current = current
-        # A row is judged as a whole, because its version decides how its fields are read.
+        # A row is decoded as a whole, because its version decides how its fields are read.
         self.has_exact_fields = False
         self.inexact_fields = None
 
@@ -171,7 +171,7 @@ class _StoredDicts(StoredRows[Row]):
 
 
 class _Rules(Rules):
-    """A reflection serves until the table gets another key or further groups."""
+    """Keeps a reflected table usable until the stored table gets another key or further field groups."""
 
     def __init__(self, schema: DeclaredTable, reflection: Reflection) -> None:
         self._schema = schema
@@ -201,7 +201,7 @@ class _Catalog(Catalog):
         return view
 
     async def doubt(self, txn: Reader, index: str) -> None:
-        """Do nothing. The class may compute an entry from other values than those that are stored."""
+        """Ignore a mismatched entry, because the class may have computed it from values that are not stored."""
 
     def known_write_plan(self, txn: AsyncTransaction) -> NoReturn:
         raise read_only(self._schema.name)

@@ -1,18 +1,18 @@
-"""Run a coroutine for blocking and asynchronous clients alike.
+"""Run the coroutine of a table method for blocking and asyncio clients alike.
 
 With a blocking transaction or client, the coroutine runs in the calling thread and its result is returned. With an
-asynchronous one, the coroutine itself is returned. So the results here are `Any`, and the overloads of the public
-methods give them their types.
+asyncio one, the coroutine itself is returned. So the results here are `Any`, and the overloads of the public methods
+give them their types.
 
-Tasks may share an asynchronous transaction. Its calls then run one after another, each as a whole. A call tells the
-transaction what it writes, so that no task loses the update of another (`client.txn.state.sharing`).
+Tasks may share an asyncio transaction. Its calls then run one after another, each as a whole. A call tells the
+transaction what it writes, so that no task overwrites the update of another (`client.txn.state.sharing`).
 
-A client can stand in for a transaction. A read then gets a new snapshot, and a write its own transaction with retries.
-A write saves a timestamp; the decision 0019 has the argument. Inside the block of a transaction, the client
-cannot stand in for it (`client.txn.state.nesting`).
+A client may be passed instead of a transaction. A read then gets a new snapshot, and a write gets its own transaction
+with retries, which needs one timestamp less (decision 0019). Inside the block of a transaction, passing the client is
+refused (`client.txn.state.nesting`).
 
-The functions that take a table and the name of an operation also record it for metrics, traces and logs (see
-`observe.tables`). While nothing observes the client, they only check a flag.
+The functions that take a table and the name of an operation also record the call for metrics, traces and logs (see
+`observe.tables`). While none of these is enabled, they only check a flag.
 """
 
 from __future__ import annotations
@@ -69,27 +69,27 @@ _SNAPSHOTS: Final = (Snapshot, AsyncSnapshot)
 _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 _READ_ONLY: Final = "a snapshot is read-only: write in a transaction (with db.begin() as txn), or pass the client"
 _LOCKABLE_BYTES: Final = 7000
-"""A store may refuse the lock of a longer key, as it would refuse the row."""
+"""TiKV may refuse to lock a longer key. It would also refuse to store a row under that key."""
 
 
 class WriteNeeds(NamedTuple):
-    """The facts about a write that decide the isolation and the retries of a client's own transaction."""
+    """The properties of a write that determine its isolation and retries if it is called with a client."""
 
     name: str
-    """For metrics, traces and messages. Nothing follows from it."""
+    """The name of the method. It is used only in metrics, traces and messages."""
     may_extend_expiry: bool = False
     has_many_rows: bool = False
     deletes: bool = False
     takes_key: bool = False
-    """Whether the first argument of its work is the key of its row."""
+    """Whether the first argument of the write is the primary key of its row."""
     is_query: bool = False
-    """Whether it finds its rows by conditions, and not by their keys."""
+    """Whether the write finds its rows by conditions, and not by their keys."""
 
 
 def reader_of(txn: object) -> BlockingReader | AsyncReader:
-    """Return a transaction or snapshot as it is, and for a client a snapshot of the present, for a table's read.
+    """Return `txn` if it is a transaction or snapshot. If it is a client, return a new snapshot.
 
-    Raises WrongType, and InvalidArgument for a client inside a transaction.
+    Raises WrongType for other objects, and InvalidArgument for a client inside the block of a transaction.
     """
     if isinstance(txn, _CLIENTS):
         check_read(backend_of(core_of(txn)))
@@ -106,7 +106,7 @@ def _reader_of(txn: object) -> BlockingReader | AsyncReader:
 
 
 def no_transaction(found: object) -> WrongType:
-    """Return the error for a first argument of the wrong class."""
+    """Return the error for a first argument that is not a transaction, a snapshot or a client."""
     kind = type(found).__name__
     text = f"the first argument must be a transaction or a snapshot, not {kind}. A TransactionClient works too"
     return WrongType(text)
@@ -125,7 +125,7 @@ def refuse_snapshot(operation: str, txn: object) -> None:
 
 
 def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
-    """Return an argument that holds several values. Raises WrongType for a text, which would give its characters."""
+    """Return the argument `name` as a tuple. Raises WrongType for a string, bytes or a value that is not iterable."""
     # Tuples and lists come first, because the check for an abstract class is slow.
     if isinstance(values, (str, bytes, bytearray)) or not isinstance(values, (tuple, list, Iterable)):
         raise WrongType(f"{name} must be a list, not {shown(values)}: put a single one in brackets")
@@ -133,7 +133,7 @@ def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
 
 
 def in_transaction(txn: object, work: Work[T], *args: object, intent: Intent = READS) -> Any:
-    """Run `work`, which only reads if `txn` is not a transaction."""
+    """Run `work(reader, *args)` in the transaction or snapshot `txn`. A client gets a new snapshot."""
     reader = _reader_of(txn)
     if isinstance(reader, AsyncTransaction):
         return in_order(reader, work, reader, *args, intent=intent)
@@ -144,7 +144,7 @@ def in_transaction(txn: object, work: Work[T], *args: object, intent: Intent = R
 
 
 def in_client(db: object, work: Work[T], *args: object) -> Any:
-    """Run `work` with a client. Its errors have the outcome of all its transactions together (`calls.outcome`)."""
+    """Run `work(client, *args)`. An error reports whether any of its transactions committed (`calls.outcome`)."""
     if isinstance(db, TransactionClient):
         return runtime_of(db).run(counted(work, core_of(db), *args))
     if isinstance(db, AsyncTransactionClient):
@@ -153,7 +153,7 @@ def in_client(db: object, work: Work[T], *args: object) -> Any:
 
 
 def iterate_blocking(owner: Readable, next_page: Work[Sequence[T]]) -> Iterator[T]:
-    """Iterate over the rows of pages that are read from `owner`. An empty page is the end."""
+    """Yield the rows of each page that `next_page` returns, until a page is empty. `owner` supplies the runtime."""
     run = runtime_of(owner).run
     while page := run(next_page()):
         yield from page
@@ -170,7 +170,7 @@ async def iterate_async(owner: AsyncReadable, next_page: Work[Sequence[T]]) -> A
 
 
 def reading(table: DeclaredTable, operation: str, txn: object, work: Work[T], *args: object) -> Any:
-    """Like `in_transaction`, as an operation of a table."""
+    """Run the read `work(reader, *args)`, and record it as `operation` of `table`. A client gets a new snapshot."""
     if isinstance(txn, _BLOCKING):
         core, rt, is_recorded = unwrap(txn)
         return rt.run(recorded(table, operation, core, work, *args) if is_recorded else work(core, *args))
@@ -205,9 +205,11 @@ def writing(
     computed: Iterable[str] = (),
     first_try: Work[T] | None = None,
 ) -> Any:
-    """Like `reading`, for `work` that writes whole rows, or only `fields` and those that are `computed` from the row.
+    """Run the write `work(txn, *args)` and record it. A client gets its own transaction, with retries.
 
-    With a client, it may run several times, or not at all if `first_try` commits and finds its unread keys free.
+    `work` writes whole rows, or only `fields` and the fields that are `computed` from the old row. With a client,
+    `first_try` runs first if it is given. It writes without reading, and `work` runs only if one of its keys already
+    exists.
     """
     if isinstance(txn, AsyncTransaction):
         given = None if fields is None else frozenset(fields)
@@ -221,7 +223,7 @@ def writing(
     db = core_of(txn)
     check_write(backend_of(db), needs.name, table.name)
     run = _runner(db, table, needs)
-    # The client tells the calls of a crowd from others by their arguments.
+    # The client detects contention by comparing the arguments of concurrent calls.
     subject = (table.name, needs.name, args[0] if needs.takes_key else None)
 
     def attempt(own: AsyncTransaction, *_: object) -> Coroutine[Any, Any, T]:
@@ -261,7 +263,7 @@ async def _unless_taken(run: Work[Any], unread: Work[tuple[T, bool]], attempt: W
 def writing_many(
     table: DeclaredTable, needs: WriteNeeds, txn: object, work: Work[T], name: str, values: Iterable[Any], *args: object
 ) -> Any:
-    """Like `writing`, for `work` that writes the `values` of the parameter `name`, which may be an iterator."""
+    """Like `writing`, for a write of many items. `values` may be an iterator; `name` is its name in errors."""
     items = listed(name, values)
 
     async def write(own: AsyncTransaction) -> T:
@@ -273,9 +275,10 @@ def writing_many(
 
 
 def locking_missing_rows(txn: object, work: Work[T], row_key_of: Callable[[Any], bytes]) -> Work[T]:
-    """Return `work`, which skips the items whose rows are missing, so that it is serializable with a client too.
+    """Wrap `work`, which skips missing rows, so that it locks their keys if `txn` is a serializable client.
 
-    A client's write by key has no check of its reads. Locks on the missing rows replace it, and take no round trip.
+    A write by key through a client does not validate its reads. Locks on the missing rows keep it serializable, and
+    take no round trip.
     """
     if not isinstance(txn, _CLIENTS) or txn.config.isolation == "SI":
         return work
@@ -301,7 +304,7 @@ def locking(table: DeclaredTable, operation: str, txn: object, work: Work[T], *a
 def recorded(
     table: DeclaredTable, operation: str, txn: AsyncReader, work: Work[T], *args: object
 ) -> Coroutine[Any, Any, T]:
-    """Return `work(txn, *args)`, with a record of its own if the transaction or snapshot is observed."""
+    """Return the coroutine `work(txn, *args)`, wrapped for metrics, traces and logs if these are enabled."""
     if not is_observed(txn):
         return work(txn, *args)
     return record_call(txn, METHOD_PREFIX + operation, {"table": table.name}, work, txn, *args)
@@ -309,7 +312,7 @@ def recorded(
 
 @contextlib.contextmanager
 def recording_errors(table: DeclaredTable, operation: str, txn: AsyncReader) -> Iterator[None]:
-    """Record an operation only if the block raises. This is for an iterator, whose pages have their own records."""
+    """Record `operation` in the telemetry only if the block raises. Iterators record their pages separately."""
     try:
         yield
     except Exception as error:
@@ -336,9 +339,9 @@ def on_whole_table(
     writes: bool = True,
     checks_restores: bool = False,
 ) -> Any:
-    """Like `in_client`, as an operation of a table.
+    """Run `work(client, *args)`, a job over the whole table, and record it as `operation` of `table`.
 
-    One that `writes` raises RestoreUnfinished on a half-restored table, unless `work` itself `checks_restores`.
+    With `writes`, raise RestoreUnfinished on a half-restored table, unless `work` does that itself (`checks_restores`).
     """
     if writes and isinstance(db, _CLIENTS):
         check_write(backend_of(core_of(db)), operation, table.name)
@@ -350,7 +353,7 @@ def on_whole_table(
 
 
 async def _without_writes(work: Work[T], db: AsyncTransactionClient, *args: object) -> T:
-    # A GC barrier and the record of a job are no data, so they leave the outcome of an error alone.
+    # A GC barrier and the record of a job are not user data, so they must not count in the outcome of an error.
     return await uncounted(work(db, *args))
 
 
@@ -364,6 +367,6 @@ async def _unless_half_restored(table: DeclaredTable, work: Work[T], db: AsyncTr
 def recorded_in_client(
     table: DeclaredTable, operation: str, db: AsyncTransactionClient, work: Coroutine[Any, Any, T]
 ) -> Coroutine[Any, Any, T]:
-    """Return `work`, with a record of its own if the client is observed."""
+    """Return `work`, wrapped for metrics, traces and logs if the client has these enabled."""
     telemetry = telemetry_of(db)
     return work if telemetry is None else telemetry.run(METHOD_PREFIX + operation, work, {"table": table.name})

@@ -1,7 +1,7 @@
-"""Take a page of index entries apart, column by column. No I/O. `layout` describes their form.
+"""Decode a page of index entries column by column. No I/O. `layout` describes the format of entries.
 
-The key of an entry contains the encoded key of its row, so finding the row decodes nothing. Of the values in the key,
-only those that a query returns are decoded.
+An entry contains the encoded key of its row, so finding the row decodes nothing. Of the indexed values, only those that
+a query returns are decoded.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _WITH_KEY: Final = b"\x01\x05"
 
 
 class EntryPage:
-    """One or more entries of an index, as pairs of key and value. `head_size`: the length of the head of their `Span`.
+    """A non-empty page of key-value pairs of one index. `head_size` is the length of their head and shard.
 
     The methods raise RowError for an unreadable entry.
     """
@@ -49,11 +49,11 @@ class EntryPage:
 
     @property
     def encoded_keys(self) -> Sequence[bytes]:
-        """The keys of the rows."""
+        """The encoded primary key of each entry's row."""
         return self._values_and_keys()[1]
 
     def _values_and_keys(self) -> list[Sequence[bytes]]:
-        """Return the encoded values of the index, and the encoded keys. With text keys there are no values."""
+        """Return two columns: the encoded indexed values (empty with text keys), and the encoded primary keys."""
         if self._halves is None:
             if self._is_text:
                 self._halves = [[], [self._encoded_key(key, value) for key, value in self.pairs]]
@@ -63,7 +63,7 @@ class EntryPage:
         return self._halves
 
     def _cut(self, pieces: Pieces) -> list[Sequence[bytes]]:
-        """Return pieces of the tuple that each entry stands for: the values of the index and then the row's key."""
+        """Return a column for each of `pieces`, which count the index's parts and then those of the row's key."""
         tuples: Sequence[bytes] = self._keys
         if not self._head.startswith(_NO_KEY):
             tuples = [key if value[:2] == _NO_KEY else key + self._encoded_key(key, value) for key, value in self.pairs]
@@ -82,11 +82,14 @@ class EntryPage:
         return layout.encoded_key(layout.read_entry(self.index, key, value)[0])
 
     def key_at(self, at: int) -> tuple[Any, ...]:
-        """Return the key values of the row of an entry."""
+        """Return the decoded primary key of the row that entry number `at` points to."""
         return self._layout.read_entry(self.index, *self.pairs[at])[0]
 
     def belong_to(self, records: Sequence[Any]) -> bool:
-        """Tell whether each entry surely has the values of its record. A record needs only the fields of the index."""
+        """Return True if each entry provably matches the record at its position in `records`. False means unknown.
+
+        A record needs only the fields of the index.
+        """
         layout, index = self._layout, self.index
         if index.each is not None or self._is_text:
             return False
@@ -101,7 +104,7 @@ class EntryPage:
         return list(map(encoded.__getitem__, values)) == list(self._values_and_keys()[0])
 
     def columns(self, fields: tuple[str, ...]) -> dict[str, Sequence[Any]]:
-        """Return the values of some fields of the index and of the table's key."""
+        """Return a column of decoded values for each of `fields`, which must be in the index or the primary key."""
         layout, index = self._layout, self.index
         if isinstance(layout, TextLayout):
             rows = [(*layout.entry_values(index, key), *self.key_at(at)) for at, (key, _) in enumerate(self.pairs)]
@@ -126,7 +129,7 @@ class EntryPage:
 
 @functools.lru_cache(256)
 def _pieces(parts: tuple[Part, ...], fields: tuple[str, ...]) -> tuple[list[str], Pieces]:
-    """Return some fields in the order of their parts, and the piece of each."""
+    """Return `fields` in the order of `parts`, and for each field its range of parts for `cut`."""
     names = [part.field for part in parts]
     wanted = sorted(set(fields), key=names.index)
     return wanted, tuple((at, at + 1) for at in map(names.index, wanted))

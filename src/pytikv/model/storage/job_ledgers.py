@@ -1,4 +1,4 @@
-"""The names, fences and ledgers of a table's jobs."""
+"""Create the labels, fences and ledgers for the jobs of a table. `pytikv.jobs` defines these terms."""
 
 from __future__ import annotations
 
@@ -29,22 +29,22 @@ def label_of(place: TableLocation, kind: str, detail: str, subject: str) -> Labe
 
 
 def table_label(place: TableLocation) -> str:
-    """Return the `Label.table` of a table's jobs."""
+    """Return the name by which jobs identify a table: its name, after the hex of its prefix if it has one."""
     return f"{place.prefix.hex()}/{place.name}" if place.prefix else place.name
 
 
 def scope_of(place: TableLocation, *, has_files: bool = False) -> Scope:
-    """Return a table as the engine of jobs knows it."""
+    """Return the table's label and key range, from which `pytikv.jobs` builds a fence."""
     return Scope(table_label(place), prefix_range(place.head), has_files)
 
 
 def directory_of(place: TableLocation) -> Directory:
-    """Return where a table keeps its jobs with `once`."""
+    """Return the directory, within the table's own keys, for the records of its jobs with `once=True`."""
     return Directory(place.jobs_head, place.head, table_label(place))
 
 
 def place_of(directory: Directory) -> TableLocation | None:
-    """The reverse of `directory_of`. Return None for a directory that belongs to no table."""
+    """Return the location of the table that owns `directory`, or None if no table does."""
     prefix, _, name = directory.table.rpartition("/")
     places = [TableLocation(name, bytes.fromhex(prefix), is_text) for is_text in (False, True)]
     return next((place for place in places if directory_of(place) == directory), None)
@@ -53,13 +53,13 @@ def place_of(directory: Directory) -> TableLocation | None:
 async def fence_of(
     db: AsyncTransactionClient, place: TableLocation, ts: int | None = None, related: Iterable[TableLocation] = ()
 ) -> Fence:
-    """Return the fence for the life of a table at a timestamp (None: now). Raises RestoreUnfinished."""
+    """Return a fence for the table's generation at `ts` (None: now). Raises RestoreUnfinished."""
     return await read_fence(db, scope_of(place)._replace(related=tuple(map(scope_of, related))), ts)
 
 
 @contextlib.asynccontextmanager
 async def emptying(db: AsyncTransactionClient, place: TableLocation) -> AsyncIterator[None]:
-    """End the life of a table, whose rows the block deletes, and with it the table's unfinished jobs."""
+    """Cancel the table's jobs and begin a new generation, around a block that deletes all its rows."""
     table, reason = table_label(place), "its table was truncated or dropped"
     await begin_new_generation(db, table)
     await cancel_jobs(db, directory_of(place), lambda _: True, reason)
@@ -74,10 +74,14 @@ async def emptying(db: AsyncTransactionClient, place: TableLocation) -> AsyncIte
 async def stored_ledger(
     db: AsyncTransactionClient, place: TableLocation, label: Label, identity: object, restart: Restart | None = _ALWAYS
 ) -> StoreLedger:
-    """Return the ledger of a table's job. With `restart=None`, the job never starts again by itself."""
+    """Return a ledger that stores a job's progress in the database.
+
+    `identity` has the job's inputs. `restart` decides whether a job with other inputs starts again; with None it never
+    does.
+    """
     fence = await read_fence(db, scope_of(place, has_files=label.kind == "load"))
     assert fence.generation is not None
-    # The records of pytikv 0.4 have no life. They have the last restore in their identity.
+    # The records of pytikv 0.4 have no generation. They have the last restore in their identity.
     return StoreLedger(
         db, label, repr((place.is_text, fence.generation.restored, identity)), fence=fence, restart=restart
     )
@@ -86,9 +90,10 @@ async def stored_ledger(
 async def named_ledger(
     db: AsyncTransactionClient, place: TableLocation, label: Label, identity: object, portable: object, *, once: bool
 ) -> StoreLedger:
-    """Return the ledger of a job that the user has named. `portable` is like `identity`, without the table's name.
+    """Return the ledger of a job that the user has named. `portable` is `identity` without the table's name.
 
-    A job that has had `once` keeps it, and one that gets it keeps its positions, or stays cancelled.
+    A job that was ever run with `once` keeps that option. A job that gains `once` keeps its progress, or stays
+    cancelled.
     """
     plain = await stored_ledger(db, place, label, identity, None)
     directory, snapshot = directory_of(place), await db.snapshot()
@@ -113,9 +118,9 @@ async def call_ledger(
     *,
     is_repeatable: bool,
 ) -> Ledger:
-    """Return the ledger of a job that writes and has no name. `is_repeatable`: its steps may safely commit twice.
+    """Return the ledger of an unnamed job that writes. `is_repeatable` means that a step may safely commit twice.
 
-    The job stores its parts if it uses other processes, because their tasks can run twice or outlive the call.
+    The job stores its progress if it uses other processes, because their tasks can run twice or outlive the call.
     """
     if executor is None and not is_repeatable:
         return UnrepeatableLedger(Label("", operation), fence=fence)

@@ -1,7 +1,8 @@
-"""Walks over the key-value pairs of a table, run as jobs of `pytikv.jobs`. The module `passes` has the steps.
+"""Run walks over the key-value pairs of a table as jobs of `pytikv.jobs`. The module `passes` has the steps.
 
-A walk makes one or more *passes*, one after the other. A stored walk keeps its parts in the store: each step reads its
-part, processes the next pairs, and writes the part, all in one transaction. Other walks start again after an error.
+A walk makes one or more passes, one after the other. Each pass is divided into *job parts*, which are key ranges. With
+a stored ledger, each step reads its part's checkpoint, processes the next pairs, and writes the checkpoint, all in one
+transaction. Other walks start again after an error.
 """
 
 from __future__ import annotations
@@ -39,14 +40,14 @@ logger: Final = logging.getLogger("pytikv")
 
 
 def _begun_at(part: JobPart, after: bytes) -> JobPart:
-    """Return a new part whose keys up to `after` are done."""
+    """Return the new job part `part` with all keys up to and including `after` marked as done."""
     if after < part.start:
         return part
     return part._replace(position=after, is_done=after + b"\0" >= part.end)
 
 
 def _with_later_passes(passes: Sequence[Pass], parts: list[JobPart]) -> list[JobPart]:
-    """Return `parts` and the further parts that only a continued walk needs; see `Pass.repeats`.
+    """Return `parts` plus the job parts that a resumed walk needs to scan finished ranges again (`Pass.repeats`).
 
     Parts added after earlier interruptions keep their progress. So a walk ends even if each of its calls is too short
     for a whole pass.
@@ -83,7 +84,7 @@ def _progress(tally: CallProgress, position: bytes | None) -> Progress:
 
 
 class Walk:
-    """Walks over the pairs of some key ranges at one pace.
+    """Runs batched scans over key ranges, with the batch size, concurrency and rate of `pace`.
 
     `read` replaces the scan with which a step gets its pairs. `small` is passed to `Steps`. A walk without a ledger
     stops if the table at `place` is restored. Any walk stops while one of the `related` tables is half restored.
@@ -117,7 +118,7 @@ class Walk:
         return MemoryLedger(_UNSTORED, fence=await fence_of(self._db, self._place))
 
     async def run(self, spans: Spans, step: WalkStep, after: bytes | None = None) -> Progress:
-        """Process all pairs after the key `after`, and keep no position for later calls. Return the last progress."""
+        """Run `step` on all pairs in `spans` after the key `after`, and return the totals. It cannot be resumed."""
         ledger = await self._unstored()
         if self._place is not None:
             executor = self._pace.executor
@@ -132,7 +133,7 @@ class Walk:
         after: bytes | None = None,
         finish: Callable[[Job, list[JobPart]], Awaitable[object]] | None = None,
     ) -> Progress:
-        """Start or continue some passes. Then await `finish`, unless another caller has finished the job.
+        """Start or resume `passes`. Then await `finish`, unless another caller has finished the job.
 
         The pass with `is_counted` begins after the key `after`, such as a position stored by pytikv 0.3.0.
         """
@@ -174,7 +175,10 @@ class Walk:
         on_position: Callable[[bytes | None], None] | None = None,
         repair: Repair | None = None,
     ) -> None:
-        """Pass all pairs to `look` in batches, and its results to `on_result`. `on_position` gets `Tally.position`."""
+        """Scan `spans` from snapshots, call `look` on each batch, and pass its result to `repair` and `on_result`.
+
+        `on_position` gets the key up to which the scan is done.
+        """
         work = Looking(self._db, self._pace, [Inspection(spans, look, repair, self._calls_program)]).work
         job = self._job(await self._unstored(), work, functools.partial(split_by_region, self._db, spans), [spans])
         job.writes, job.on_result = repair is not None, on_result
@@ -190,7 +194,7 @@ class Walk:
         on_tally: Callable[[CallProgress], None],
         finish: Callable[[Job, list[JobPart]], Awaitable[object]],
     ) -> None:
-        """Like `look`, for several passes that continue after an interruption. `keep` stores the results.
+        """Like `look`, for several `passes` that can be resumed. `keep` stores the result of each batch.
 
         Then await `finish`, unless another caller has finished the job.
         """

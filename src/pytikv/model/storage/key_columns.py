@@ -19,7 +19,7 @@ Columns = Mapping[str, Sequence[Any]]
 
 
 class KeyColumns(NamedTuple):
-    """The keys of some rows. `entries` has a column of keys and then a column of values for each index."""
+    """The database keys of many rows. `entries` has a column of keys and a column of values for each index."""
 
     row_keys: Sequence[bytes]
     unsharded_keys: Sequence[bytes]
@@ -27,7 +27,7 @@ class KeyColumns(NamedTuple):
 
 
 def is_regular(layout: Layout) -> bool:
-    """Tell whether each row of a table is one value, and has one entry without covered fields in each index."""
+    """Return True if `key_columns` supports the table: tuple keys, no field groups, and only plain indexes."""
     schema = layout.schema
     if schema.is_text or schema.groups or layout.sees_records:
         return False
@@ -57,9 +57,9 @@ def key_columns(layout: Layout, columns: Columns) -> KeyColumns:
 def entry_pairs(
     layout: Layout, index: IndexSchema, values: Sequence[tuple[Any, ...]], rows: Sequence[StoredRow]
 ) -> dict[bytes, bytes]:
-    """Return the entries of stored rows in one index, whose picker has returned `values`. Raises InvalidArgument.
+    """Return the entries of `rows` in `index`, given the indexed `values` of each row. Raises InvalidArgument.
 
-    The table need not be regular, but the index must have one entry without covered fields for each row.
+    The table need not pass `is_regular`, but the index must have one entry without covered fields for each row.
     """
     keys = dict(zip(layout.schema.key_fields, zip(*[row.key for row in rows], strict=True), strict=True))
     columns = dict(zip(index.fields, zip(*values, strict=True), strict=True))
@@ -84,7 +84,7 @@ def _sharded(head: bytes, shards: int, hashed: Sequence[bytes], tails: Sequence[
 def _entries(
     layout: Layout, index: IndexSchema, columns: Columns, keys: Columns, encoded_keys: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """Return the keys and the values of an index. `keys` has the fields of the rows' keys."""
+    """Return the keys and the values of the entries in `index`. `keys` has the columns of the primary key."""
     encoded = _encoded(index.parts, columns)
     if index.is_unique:
         tails, hashed, values = encoded, list(encoded), _owners(layout, keys, encoded_keys)
@@ -106,7 +106,7 @@ def _rows_with_none(fields: Sequence[str], columns: Columns) -> set[int]:
 
 
 def _owners(layout: Layout, columns: Columns, encoded_keys: Sequence[bytes]) -> list[bytes]:
-    """Return the values of unique entries."""
+    """Return the value of each row's unique entry, which contains the row's primary key."""
     fields = layout.schema.key_fields
     if layout.is_key_plain and not _rows_with_none(fields, columns):
         # The nested tuple is encoded like the key itself.

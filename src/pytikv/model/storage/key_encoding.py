@@ -24,24 +24,24 @@ Range = tuple[bytes, bytes]
 
 
 class End(enum.Enum):
-    """Stands for a value that sorts before or after all values of a key part. Text keys use the enum's values."""
+    """A sentinel that sorts before or after all values of a key part. Text keys use the enum's values."""
 
     FIRST = "\0"
     LAST = "\U0010ffff"
 
 
 def path_name(index: IndexSchema | None) -> str:
-    """Return what messages call an index, or the key (None)."""
+    """Return the name of `index` for messages, or "the key" if it is None."""
     return "the key" if index is None else f"index {index.name!r}"
 
 
 def without_desc(values: Iterable[Any]) -> tuple[Any, ...]:
-    """Return decoded parts as plain values."""
+    """Return `values` with their `Desc` wrappers removed."""
     return tuple([value.value if isinstance(value, Desc) else value for value in values])
 
 
 class KeyEncoding:
-    """The encoding of one table whose keys are tuples. Where a method takes an `index`, None stands for the key."""
+    """Encodes values and ranges for a table with tuple keys. An `index` of None stands for the primary key."""
 
     def __init__(self, schema: DeclaredTable, records: Records[Any]) -> None:
         self._schema = schema
@@ -66,7 +66,7 @@ class KeyEncoding:
             raise self._records.error(f"cannot store {shown(tuple(values))} in {path_name(index)}: {error}") from error
 
     def encode_all(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[bytes]:
-        """Return `encode` of each of some rows of values."""
+        """Like `encode`, for each sequence of values in `rows`."""
         try:
             return tuples.encode_all(rows, self._descending.get(None if index is None else index.name, ()))
         except InvalidArgument:
@@ -76,11 +76,11 @@ class KeyEncoding:
     # --- ranges -------------------------------------------------------------------------------------------------------
 
     def serves_range(self, index: IndexSchema | None, part: Part) -> bool:
-        """Tell whether a range of values of this part is a range of stored keys (`index` None: of rows)."""
+        """Return True if keys sort like the values of `part`, so that a range condition on it is one key range."""
         return True
 
     def serves_prefix(self, index: IndexSchema | None, part: Part) -> bool:
-        """Tell whether values with a common prefix are a range of stored keys."""
+        """Return True if the values of `part` that start with a given string form one key range."""
         return not part.is_descending
 
     def equals(self, index: IndexSchema | None, values: Sequence[Any]) -> Range:
@@ -88,7 +88,7 @@ class KeyEncoding:
         return prefix_range(self.encode(index, values))
 
     def equal_ranges(self, index: IndexSchema | None, rows: Collection[Sequence[Any]]) -> list[Range]:
-        """Return `equals` of each of some rows of values."""
+        """Like `equals`, for each sequence of values in `rows`."""
         return [(key, key + b"\xff") for key in self.encode_all(index, rows)]
 
     def leading_size(self, index: IndexSchema | None, key: bytes, count: int) -> int:
@@ -99,7 +99,7 @@ class KeyEncoding:
             raise self._records.error(f"has an unreadable key in {path_name(index)}: {shown(key)}") from error
 
     def between(self, index: IndexSchema | None, before: Sequence[Any], low: Any, high: Any) -> Range:
-        """Return the range of keys that begin with the values `before`, followed by a value from `low` to below `high`.
+        """Return the range of keys whose first parts equal `before`, and whose next part is in [`low`, `high`).
 
         None leaves that side open. A stored None sorts first and is in no range that has a bound.
         """
@@ -126,7 +126,7 @@ class KeyEncoding:
         return head + bytes((min(codes),)), head + bytes((max(codes) + 1,))
 
     def beginning(self, index: IndexSchema | None, before: Sequence[Any], text: Any) -> Range:
-        """Return the range of keys that begin with the values `before`, followed by a str or bytes with this prefix."""
+        """Return the range of keys whose first parts equal `before`, and whose next part starts with `text`."""
         low = self.encode(index, [*before, text])[:-1]  # without the terminator
         # The next byte is anything but the terminator 00, or 00 ff for a zero byte in the text.
         cut = low.rstrip(b"\xff")
@@ -135,13 +135,16 @@ class KeyEncoding:
     # --- positions: stored keys without their head --------------------------------------------------------------------
 
     def values_in(self, index: IndexSchema | None, position: bytes, fields: Collection[str]) -> dict[str, Any]:
-        """Return the values of `fields` in a position. The position of a unique entry lacks the row's key."""
+        """Decode the values of `fields` from `position`, a key without its head. Unique entries lack the row's key."""
         parts = self._schema.key if index is None else (*index.parts, *self._schema.key)
         pairs = zip(parts, without_desc(tuples.decode(position)), strict=False)
         return {part.field: value for part, value in pairs if part.field in fields}
 
     def position_of(self, index: IndexSchema, values: Sequence[Any], encoded_key: bytes | None) -> bytes:
-        """Return the position of an entry. A value may be an `End`. `encoded_key` is None for a unique entry."""
+        """Return the key, without its head, of the entry with `values`, each of which may be an `End`.
+
+        `encoded_key` is the row's key, or None for a unique entry.
+        """
         pieces = []
         for part, value in zip(index.parts, values, strict=True):
             if isinstance(value, End):

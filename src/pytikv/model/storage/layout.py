@@ -60,7 +60,7 @@ class Span(NamedTuple):
 
 @dataclasses.dataclass(slots=True)
 class Entry:
-    """An index entry of a row. `is_exclusive`: no other row may have the same key."""
+    """An index entry of a row. `is_exclusive` is True if no other row may have an entry with the same key."""
 
     key: bytes
     value: bytes
@@ -70,7 +70,7 @@ class Entry:
 
 
 class EncodedKey(bytes):
-    """The encoded key of a stored row, in place of a caller's key."""
+    """Marks a primary key that is already encoded, so that it can be passed where a caller's key is expected."""
 
     __slots__ = ()
 
@@ -81,22 +81,22 @@ def given_key(parts: tuple[Any, ...]) -> Any:
 
 
 def object_key(kind: str, name: str, prefix: bytes) -> bytes:
-    """Return the first bytes of the keys of a counter, a sequence or a lease. No table's name begins like them."""
+    """Return the key prefix of a counter, a sequence or a lease. It cannot collide with the keys of a table."""
     return prefix + encode((f"~{kind}", name))
 
 
 def shard_parts(shards: int) -> list[bytes]:
-    """Return the part of a key that names each shard. Without shards, there is one empty part."""
+    """Return the encoded number of each shard, as it follows the head in keys. Without shards, return `[b""]`."""
     return [encode((FIRST_SHARD + shard,)) for shard in range(shards)] or [b""]
 
 
 def shard_part(data: bytes, shards: int) -> bytes:
-    """Return the part of a key that names the shard of some bytes. `Layout` looks it up instead, which is faster."""
+    """Return the encoded number of the shard that `data` hashes to, or `b""` without shards."""
     return encode((FIRST_SHARD + zlib.crc32(data) % shards,)) if shards else b""
 
 
 class Layout:
-    """The key layout of one table. Immutable."""
+    """Computes and decodes the database keys of one table's rows and index entries. Immutable."""
 
     _encoding_class: ClassVar[type[KeyEncoding]] = KeyEncoding
 
@@ -115,15 +115,15 @@ class Layout:
         self.encoding = self._encoding_class(schema, records)
         self.is_key_plain = not any(part.is_descending for part in schema.key)
         self.key_of: Callable[[Any], tuple[Any, ...]] = records.key_picker(schema.key_fields)
-        """Returns the key values of a record."""
+        """Returns the primary key of a record, as a tuple."""
         self.pickers = {name: records.key_picker(index.fields, index.each) for name, index in schema.indexes.items()}
         self._elements = {
             index.each: records.key_converter(index.each, of_elements=True) for index in self._indexes if index.each
         }
         self.sees_records = any(index.where or self.is_computed(index) for index in self._indexes)
-        """Whether an index has a condition, a term or a property, so that it needs more than `indexed_values`."""
+        """Whether an index has a condition, a term or a property, so that its entries need the whole record."""
         self.indexed_fields = tuple({name: None for one in self._indexes for name in (*one.fields, *one.covering)})
-        """The fields and properties that the entries of all indexes contain."""
+        """The fields and properties that occur in the entries of any index."""
         self.indexed_values = records.picker(self.indexed_fields) if self.indexed_fields else lambda _: ()
         """Returns the values that a record has in `indexed_fields`."""
         self._key_fields = schema.key_fields
@@ -132,7 +132,7 @@ class Layout:
         self._shard_bytes = len(self._shard(b""))
 
     def _kinds_of_plain_keys(self) -> frozenset[type]:
-        """Return the key types that need no conversion before they are encoded: int, for a single int field or id."""
+        """Return the key types that can be encoded without conversion: `int` if the key is one ascending int field."""
         part = self.schema.key[0]
         is_plain = len(self.schema.key) == 1 and not part.is_descending
         classes = set(self._records.fields[part.field].classes or ()) - {type(None)}
@@ -148,11 +148,11 @@ class Layout:
         return found
 
     def is_computed(self, index: IndexSchema) -> bool:
-        """Tell whether an index contains a property or a term."""
+        """Return True if `index` contains a property, or a nested or computed value."""
         return not self._records.fields.keys() >= set(index.fields)
 
     def runs_code(self, index: IndexSchema) -> bool:
-        """Tell whether only the program's own code can compute the entries of an index."""
+        """Return True if the entries of `index` depend on a property or a `where` function of the application."""
         return index.runs_code(self._records.fields)
 
     # --- rows ---------------------------------------------------------------------------------------------------------
@@ -183,7 +183,10 @@ class Layout:
         return [self._records.type_of(name).exact for name in self._key_fields]
 
     def is_former_key(self, stored: tuple[Any, ...], proper: tuple[Any, ...]) -> bool:
-        """Tell whether a row is stored under its `proper` key with numbers of other classes; see `former_keys`."""
+        """Return True if the key `stored` differs from `proper` only in its numeric types, as 1 does from 1.0.
+
+        `rows.former_keys` explains how such rows arise.
+        """
         encoded = self.encoded_key(proper)
         if self.encoded_key(stored) == encoded:
             return False
@@ -197,7 +200,7 @@ class Layout:
         return self.encoding.encode(None, key)
 
     def row_key(self, encoded_key: bytes) -> bytes:
-        """Return the stored key of a row."""
+        """Return the complete database key of a row: its head, its shard and `encoded_key`."""
         if self._shards:
             return self._rows_head + self._shard(encoded_key) + encoded_key
         return self._rows_head + encoded_key
@@ -207,16 +210,16 @@ class Layout:
         return self._rows_head + encoded_key
 
     def row_keys(self, encoded_keys: Iterable[bytes]) -> list[bytes]:
-        """Return the stored keys of rows."""
+        """Like `row_key`, for many rows."""
         head = self._rows_head
         return list(map(self.row_key, encoded_keys)) if self._shards else [head + key for key in encoded_keys]
 
     def group_key(self, encoded_key: bytes, group: str) -> bytes:
-        """Return the stored key of a field group."""
+        """Return the database key under which the row with `encoded_key` stores the field group `group`."""
         return self._groups_head + self._shard(encoded_key) + encoded_key + encode((group,))
 
     def group_range(self) -> Range:
-        """Return the range of the values of all groups, declared or not."""
+        """Return the key range that contains all field groups of the table, declared or not."""
         return self.schema.place.group_range
 
     def _shard(self, data: bytes) -> bytes:
@@ -243,12 +246,12 @@ class Layout:
         return row_key[len(self._rows_head) + self._shard_bytes :]
 
     def spans(self, index: str | None, start: bytes, end: bytes) -> list[Span]:
-        """Return the ranges, one per shard, of rows (`index` is None) or entries between two encoded bounds."""
+        """Return one span per shard between two encoded bounds, over the entries of `index` or the rows (None)."""
         head = self._rows_head if index is None else self._index_heads[index]
         return [Span(head + shard, start, end) for shard in self._shards or [b""]]
 
     def groups_of(self, index: str | None, ranges: Iterable[Range], points: Container[bytes]) -> list[list[Span]]:
-        """Return the `spans` of each range. One that starts at one of `points` is a single key, in one shard only."""
+        """Return the `spans` of each of `ranges`. A range that starts at one of `points` is one key, in one shard."""
         head = self._rows_head if index is None else self._index_heads[index]
         if not self._shards:
             return [[Span(head, start, end)] for start, end in ranges]
@@ -258,15 +261,15 @@ class Layout:
         ]
 
     def ranges(self, index: str | None) -> list[Range]:
-        """Return the stored keys, one range per shard, of all rows (`index` is None) or all entries of an index."""
+        """Return the key ranges, one per shard, of all entries of `index`, or of all rows if it is None."""
         return [(span.head + span.start, span.head + span.end) for span in self.spans(index, b"", b"\xff")]
 
     def everything(self) -> list[tuple[bytes, bytes]]:
-        """Return the ranges of everything that the table stores."""
+        """Return the key ranges of the rows, the field groups and the declared indexes, with the rows first."""
         return [prefix_range(self._rows_head), self.group_range(), *map(prefix_range, self._index_heads.values())]
 
     def store_indexes_as(self, names: Mapping[str, str]) -> None:
-        """Before the first use, give the entries of the indexes the keys of those with other names."""
+        """Store each index under the name that `names` maps it to. Call this before the layout's first use."""
         self._index_heads = {name: self.schema.place.index_head(stored) for name, stored in names.items()}
 
     def index_head(self, name: str) -> bytes:
@@ -280,18 +283,18 @@ class Layout:
     # --- sweeps -------------------------------------------------------------------------------------------------------
 
     def sweep_key(self, index: str) -> bytes:
-        """Return the key of the position of sweeps. Their late notes have this key as a prefix."""
+        """Return the key that stores how far expired rows have been deleted. Late notes have this key as a prefix."""
         return self.schema.place.head + SWEEPS + encode((index,))
 
     def row_of_timed_entry(self, index: IndexSchema, key: bytes) -> bytes:
-        """Return the stored key of the row of an entry that has an instant as its only value, and is not unique."""
+        """Return the row key for an entry of the expiry index, which is not unique and has only a datetime."""
         return self.row_key(key[len(self._index_heads[index.name]) + self._shard_bytes + _INSTANT_BYTES :])
 
     def _late_part(self, part: int) -> bytes:
         return encode((part,))
 
     def late_key(self, index: str, start_ts: int, note: bytes) -> bytes:
-        """Return the key of a transaction's late note."""
+        """Return the key of a *late note*, which lists expiry entries that a sweep may already have passed."""
         # The import is here because it loads OpenSSL, which most programs do not need.
         import hashlib
 
@@ -299,7 +302,7 @@ class Layout:
         return self.sweep_key(index) + self._shard(note) + self._late_part(start_ts) + self._late_part(digest)
 
     def late_ranges(self, index: str, start_ts: int) -> list[Range]:
-        """Return the ranges, one per shard, of the late notes of all transactions from `start_ts` on."""
+        """Return the key ranges, one per shard, of the late notes (see `late_key`) written from `start_ts` on."""
         heads = [self.sweep_key(index) + shard for shard in self._shards or [b""]]
         return [(head + self._late_part(start_ts), head + b"\xff") for head in heads]
 
@@ -308,7 +311,7 @@ class Layout:
     def entries(
         self, record: Any, encoded_key: bytes, key: tuple[Any, ...], names: Iterable[str] | None = None
     ) -> list[Entry]:
-        """Return the entries of a record in all or some indexes. Raises RowError for values that do not fit."""
+        """Return the entries of `record` in the indexes `names` (default: all). Raises RowError for invalid values."""
         found = []
         for index in self._indexes if names is None else map(self.schema.indexes.__getitem__, names):
             if index.where is not None and not self.is_wanted(index, record):
@@ -321,12 +324,15 @@ class Layout:
         return found
 
     def entry_keys(self, name: str, record: Any, encoded_key: bytes, key: tuple[Any, ...]) -> list[bytes]:
-        """Return the keys that a record's values have in an index. `record` needs only the fields of the index."""
+        """Return the keys of the entries of `record` in the index `name`, ignoring its `where` condition.
+
+        `record` needs only the fields of the index.
+        """
         index = self._bare[name]
         return [self._entry(index, record, values, encoded_key, key).key for values in self._values(index, record)]
 
     def is_wanted(self, index: IndexSchema, record: Any) -> bool:
-        """Evaluate `where` of a partial index. In a table with groups, it sees only the fields that are in no group."""
+        """Return True if `record` meets the `where` of `index`. A function sees only the fields outside of groups."""
         if index.where is None:
             return True
         if isinstance(index.where, Expression):

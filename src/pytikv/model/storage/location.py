@@ -24,7 +24,7 @@ _TEXT_TAG: Final = encode(("",))[:1]
 
 
 class TableLocation(NamedTuple):
-    """What fixes the keys of a table."""
+    """The name, key prefix and key style of a table, which determine where its data and metadata are stored."""
 
     name: str
     prefix: bytes
@@ -36,17 +36,17 @@ class TableLocation(NamedTuple):
 
     @property
     def keys(self) -> str:
-        """The style of the keys, as `Table` takes it."""
+        """The key style, "text" or "tuple", as in the argument `keys` of `Table`."""
         return "text" if self.is_text else "tuple"
 
     @property
     def head(self) -> bytes:
-        """The first bytes of the keys of rows. Without text keys, all keys of the table begin like this."""
+        """The prefix of the row keys. With tuple keys, it is the prefix of all keys of the table."""
         return _heads(self)[0]
 
     @property
     def rows_head(self) -> bytes:
-        """The first bytes that only the keys of rows have."""
+        """The prefix that the row keys have and no other key of the table has."""
         return _heads(self)[1]
 
     @property
@@ -56,18 +56,18 @@ class TableLocation(NamedTuple):
 
     @property
     def description_key(self) -> bytes:
-        """The key of the description."""
+        """The key of the description of the table that pytikv 0.6 and earlier store."""
         # No index has '@' in its name, so this text key is not the position of a sweep.
         return self.catalog_key + b"_@description" if self.is_text else self.head + _DESCRIPTION
 
     @property
     def schema_key(self) -> bytes:
-        """The key of the schema of a managed table."""
+        """The key of the stored schema."""
         return self.catalog_key + b"_@schema" if self.is_text else self.head + _SCHEMA
 
     @property
     def migrations_key(self) -> bytes:
-        """The key of the record of a managed table's migrations. It begins with `schema_key`."""
+        """The key that records which migrations were applied to the table. It begins with `schema_key`."""
         return self.schema_key + (b"/migrations" if self.is_text else encode(("migrations",)))
 
     @property
@@ -77,12 +77,15 @@ class TableLocation(NamedTuple):
 
     @property
     def lockout_key(self) -> bytes:
-        """A key that earlier versions take for a field group; see `catalog.row`. It sorts after all real ones."""
+        """A key that keeps pytikv 0.4 and earlier from treating the table as empty; see `catalog.row`.
+
+        They take it for a field group. It sorts after all real groups.
+        """
         return self.head + GROUPS + b"\xfe\xff"
 
     @property
     def keys_of_migrations(self) -> list[bytes]:
-        """The single keys that only a managed table has."""
+        """The metadata keys that only a table with a stored schema or with migrations has."""
         keys = [self.schema_key, self.migrations_key, self.stopped_run_key]
         return keys if self.is_text else [*keys, self.lockout_key]
 
@@ -93,7 +96,7 @@ class TableLocation(NamedTuple):
 
     @property
     def jobs_head(self) -> bytes:
-        """The first bytes of the keys of the jobs with `once`."""
+        """The key prefix of the records of the table's jobs with `once=True`."""
         return self.catalog_key + b"_@jobs/" if self.is_text else self.head + _JOBS
 
     def index_head(self, index: str) -> bytes:
@@ -102,12 +105,12 @@ class TableLocation(NamedTuple):
 
     @property
     def data_ranges(self) -> list[tuple[bytes, bytes]]:
-        """The ranges of the rows and of the entries of all indexes. Text keys do not show whose an entry is."""
+        """The key ranges of the rows and of all index entries. With text keys, only the range of the rows is known."""
         rows = prefix_range(self.rows_head)
         return [rows] if self.is_text else [rows, (self.head + _TEXT_TAG, self.head + bytes([_TEXT_TAG[0] + 1]))]
 
     def index_in(self, key: bytes) -> str | None:
-        """Return the name of the index if a key is an entry of this table. Text keys do not show that."""
+        """Return the name of the index that `key` is an entry of. Return None for other keys, and with text keys."""
         if self.is_text or not key.startswith(self.head):
             return None
         try:
@@ -126,7 +129,7 @@ class TableLocation(NamedTuple):
 
 @functools.lru_cache(1024)
 def _heads(place: TableLocation) -> tuple[bytes, bytes]:
-    """Return `head` and `rows_head`. A reference needs them for each parent row."""
+    """Return `head` and `rows_head`. They are cached, because a foreign key needs them for each parent row."""
     if place.is_text:
         head = place.prefix + f"{place.name}_".encode()
         return head, head

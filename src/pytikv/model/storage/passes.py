@@ -29,34 +29,34 @@ from pytikv.rt.shared import SharedFuture
 T = TypeVar("T")
 
 _LOOP_TURNS: Final = 4
-"""Enough turns of the event loop for a request to reach its socket."""
+"""Enough iterations of the event loop for a request to reach its socket."""
 _SLOW_STEP_S: Final = 0.5
 """A step that has worked this long checks its fence again, because a restore may have begun meanwhile."""
 
 Look = Callable[[AsyncTransactionClient, AsyncSnapshot, list[Found]], Awaitable[Any]]
-"""Gets some pairs with the snapshot that they were read from, and returns a result for the caller."""
+"""Examines a batch of pairs, given the snapshot that they were read from, and returns a result."""
 
 Repair = Callable[[AsyncTransactionClient, FenceLease, Any], Awaitable[None]]
-"""Acts on the result of a `Look`, and may change that result. The lease must cover each of its transactions."""
+"""Repairs what a `Look` has found, and may change that result. The lease must cover each of its transactions."""
 
 Keep = Callable[[AsyncTransaction, Checkpoint, Any], Awaitable[Mapping[str, int]]]
-"""Stores the result of a `Look` in the transaction that moves its part, and returns counts to add to that part."""
+"""Stores the result of a `Look` in the transaction that writes the checkpoint, and returns counts to add to it."""
 
 
 class Pass(NamedTuple):
-    """A pass over some spans.
+    """One scan of a walk over some key ranges, whose steps may write.
 
-    A stored part refers to its pass by number (`JobPart.stage`). So a job must always list every pass that any client
-    or release may have stored for it, in the same order. `is_planned` says which of them this call may add.
+    A stored job part refers to its pass by number (`JobPart.stage`). So a job must always list every pass that any
+    client or release may have stored for it, in the same order. `is_planned` says which of them this call may add.
 
     Attributes:
         spans: The key ranges.
         step: Processes the pairs in these ranges.
         is_counted: Whether the pairs count as `Progress.rows`.
         is_reported: Whether the steps are reported, and their changes count.
-        repeats: The number of an earlier pass. This pass then exists only in a continued walk, and covers the keys
+        repeats: The number of an earlier pass. This pass then exists only in a resumed walk, and covers the keys
             that the earlier pass had done before the interruption. With None, it covers all its spans.
-        calls_program: Whether the step calls a function of the program, which may be slow.
+        calls_program: Whether the step calls a function of the application, which may be slow.
         is_planned: Whether this call may add parts for the pass. If False, it only finishes those that are stored.
     """
 
@@ -70,7 +70,7 @@ class Pass(NamedTuple):
 
 
 class Inspection(NamedTuple):
-    """A pass that reads the pairs of some spans from snapshots. For `calls_program`, see `Pass`."""
+    """A pass that reads `spans` from snapshots and calls `look` on each batch. For `calls_program`, see `Pass`."""
 
     spans: Spans
     look: Look
@@ -85,9 +85,10 @@ def _gated(
 
 
 class _Stagger:
-    """Lets each job send its request before the next one processes its rows.
+    """Lets each concurrent step send its request before the next step processes its rows.
 
-    Jobs get their responses at about the same time. Without this, all would compute first, and then all would wait.
+    The steps get their responses at about the same time. Without this, all would compute first, and then all would
+    wait.
     """
 
     def __init__(self, rt: Runtime) -> None:
@@ -95,7 +96,7 @@ class _Stagger:
         self._last: SharedFuture[None] | None = None
 
     async def take(self) -> None:
-        """Wait for the jobs that came earlier. They wait for no response meanwhile."""
+        """Wait until the steps that arrived earlier have had time to send their requests."""
         ahead = self._last
         self._last = own = SharedFuture[None]()
         try:
@@ -108,7 +109,7 @@ class _Stagger:
 
 
 class _Work:
-    """Base of the two work functions of walks: `Stepping`, which writes, and `Looking`, which reads."""
+    """Base class of the work functions of walks, `WritingWork` and `ReadingWork`."""
 
     def __init__(self, db: AsyncTransactionClient, pace: Pace) -> None:
         self._pace = dataclasses.replace(pace, executor=None)
@@ -116,7 +117,7 @@ class _Work:
         self._stagger = _Stagger(backend_of(db).rt) if takes_turns else None
 
     def _size(self, time_slice: TimeSlice) -> int:
-        """Return the number of rows for a step, at the turn's rate, which another program may have changed."""
+        """Return the batch size for the current rate of `time_slice`, which another process may have changed."""
         return dataclasses.replace(self._pace, rate=time_slice.rate).step_rows
 
     async def _wait_for_others(self) -> None:
@@ -125,13 +126,13 @@ class _Work:
 
 
 def _advanced(part: JobPart, found: Sequence[Found], position: bytes | None, **counts: int) -> JobPart:
-    """Return a part after a step. `position` is None if the step has found no further pairs."""
+    """Return the job part after a step has processed `found`. `position` is None if no pairs remain."""
     is_done = position is None or position + b"\0" >= part.end
     return part.moved(found[-1][0] if found else part.position, is_done=is_done, rows=len(found), **counts)
 
 
 class _Batch(NamedTuple):
-    """A part before a step, and what `ReadStep` has returned for that step."""
+    """The input of a step: its job part, and the pairs and next position that `ReadStep` has returned."""
 
     part: JobPart
     found: list[Found]
@@ -139,7 +140,10 @@ class _Batch(NamedTuple):
 
 
 async def read_during(rt: Runtime, check: Awaitable[object], read: Awaitable[T]) -> T:
-    """Await both at once. The error of `check` is raised first, because it explains that of `read`."""
+    """Await `check` and `read` concurrently, and return the result of `read`.
+
+    If both fail, raise the error of `check`, because it explains the other.
+    """
 
     async def outcome(work: Awaitable[object]) -> object:
         try:
@@ -187,10 +191,10 @@ class Stepping(_Work):
             )
 
     def _new_steps(self, time_slice: TimeSlice) -> Steps:
-        # A stored part tells a repeated step that its rows are done.
+        # The checkpoint tells a repeated step that its rows are done.
         if self._is_repeatable or time_slice.checkpoint is not None:
             return Steps(time_slice.db, self._pace.batch, small=self._small)
-        # The program sees one call, whose commits need no second timestamp.
+        # The application sees one call, so its commits need no second timestamp.
         return Steps(time_slice.db, self._pace.batch, causal=True, small=self._small, may_repeat=False)
 
     async def _attempt(self, time_slice: TimeSlice, txn: AsyncTransaction, size: int) -> tuple[JobPart, int]:
@@ -200,7 +204,7 @@ class Stepping(_Work):
         began_at = rt.now()
         if txn.is_pessimistic:
             await check
-            # A lane that has locks must not wait for another.
+            # A step that holds locks must not wait for another step, so it passes the gate first.
             async with _gated(time_slice, own, takes_locks=True):
                 done = await self._step(time_slice, txn, await self._next_batch(time_slice, txn, size))
         else:
@@ -234,7 +238,10 @@ class Stepping(_Work):
 
 
 class Looking(_Work):
-    """Reads each batch from a new snapshot. The results go to `keep` in a stored walk, and otherwise to the caller."""
+    """The work function of a job that reads. Each batch comes from a new snapshot.
+
+    The results go to `keep` if the job has checkpoints, and otherwise to the caller.
+    """
 
     def __init__(
         self, db: AsyncTransactionClient, pace: Pace, passes: Sequence[Inspection], keep: Keep | None = None
@@ -270,7 +277,7 @@ class Looking(_Work):
     async def _store(
         self, txn: AsyncTransaction, checkpoint: Checkpoint, before: JobPart, after: JobPart, result: Any
     ) -> JobPart:
-        """Move a stored part from `before` to `after`, and keep the result. Return the part as it is stored then."""
+        """Advance the checkpoint from `before` to `after`, and store `result`. Return the job part as stored."""
         assert self._keep is not None
         stored = await checkpoint.read(txn)
         # Another worker, or an attempt whose response was lost, may have counted these pairs already.

@@ -1,5 +1,8 @@
-"""The tables that this program declares. Two tables of one name must have the same key and groups, or neither would
-find the other's rows. Their indexes may differ, as those of two releases do."""
+"""A registry of the tables that this process declares.
+
+Two tables of one name must have the same key and field groups, or neither would find the other's rows. Their indexes
+may differ, as those of two releases do.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from pytikv.observe.key_owners import OWNER_FINDERS, RANGE_FINDERS
 
 
 class Registration:
-    """The layout of a table name. Each table of this name holds a reference, so it lives as long as one of them."""
+    """The registry's entry for one table name. It exists as long as a `Table` of this name refers to it."""
 
     def __init__(self, schema: DeclaredTable) -> None:
         self.schema = schema
@@ -46,19 +49,22 @@ def register(schema: DeclaredTable) -> Registration:
 
 
 def is_registered(place: TableLocation) -> bool:
-    """Tell whether this program declares a table."""
+    """Return True if this process declares a table at `place`."""
     return (place.prefix, place.name) in _registered
 
 
 def owner_of(key: bytes) -> tuple[str, str | None] | None:
-    """Return the name of the declared table that has a key, and that of the index if the key is an entry."""
+    """Return the names of the declared table and index that `key` belongs to, or None if no table has it.
+
+    The index is None unless the key is an index entry.
+    """
     heads: dict[bytes, tuple[str, str | None]] = {}
     for registration in list(_registered.values()):
         place = registration.schema.place
         if not key.startswith(place.prefix if place.is_text else place.head):
             continue
         heads[place.head] = place.name, None
-        # A class may omit an index that its writes keep.
+        # A class may omit an index that its writes maintain.
         indexes = filter(None, [*registration.schema.indexes, place.index_in(key)])
         heads.update({place.index_head(index): (place.name, index) for index in indexes})
     # The name of one table or index may begin with that of another.
@@ -81,7 +87,7 @@ def _conflicts(place: tuple[bytes, str], schema: DeclaredTable) -> bool:
     found = _registered.get(place)
     if found is None:
         return False
-    # One class may omit or have renamed a field of the other. The store's catalog or schema then judges that.
+    # One class may omit or have renamed a field of the other. The catalog or the stored schema checks such fields.
     shared = _groups_by_field(found.schema).keys() & _groups_by_field(schema).keys()
     return _layout_of(found.schema, shared) != _layout_of(schema, shared)
 

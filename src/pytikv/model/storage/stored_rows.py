@@ -1,8 +1,8 @@
-"""Stored rows, seen in two ways: as the records that a program reads, and as the source of index entries.
+"""Decode stored rows, either into records for the application or into their existing index entries.
 
-A record is upgraded (`upgrades`) and must fit the class; otherwise RowError names the row's key. Index entries always
-belong to the values *as they are stored*, because only those are the same for every release. They are computed field by
-field if necessary, so a row that does not fit its class can still be replaced and deleted.
+A record is upgraded (`upgrades`) and must be valid for the class; otherwise RowError names the row's key. Index entries
+always belong to the values *as they are stored*, because only those are the same for every release. They are computed
+field by field if necessary, so a row that is invalid for its class can still be replaced and deleted.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from pytikv.model.storage.upgrades import Upgrades, plain_fields
 R = TypeVar("R")
 
 _NO_ENTRIES: Final = (RowError, AttributeError)
-"""Raised for the entries of a row that lacks a field, or whose values do not fit."""
+"""The errors from computing the entries of a row that lacks a field, or has a value of the wrong type."""
 
 Read = Callable[[Sequence[bytes]], Awaitable[Mapping[bytes, bytes]]]
 """Returns the values of those keys that exist."""
 
 
 class StoredRow(NamedTuple):
-    """A row's key as values, encoded and as stored, and its main value or all its values."""
+    """A row as read: its primary key, encoded key and row key, and its main value with or without field groups."""
 
     key: tuple[Any, ...]
     encoded_key: bytes
     row_key: bytes
     values: Sequence[bytes]
     record: Any = None
-    """The record of these values without an upgrade, if it was decoded already."""
+    """The record that `values` decode to without an upgrade, or None if it has not been decoded."""
 
 
 stored_row: Final[Callable[[tuple[Any, ...]], StoredRow]] = partial(tuple.__new__, StoredRow)
@@ -54,7 +54,7 @@ class Held:
     unknown: Sequence[str] = ()
     """The indexes whose entries cannot be computed."""
     is_guess: bool = False
-    """Whether the row does not fit its class, so that the entries may be wrong."""
+    """Whether the row is invalid for its class, so that the entries may be wrong."""
 
 
 class StoredRows(Generic[R]):
@@ -67,14 +67,14 @@ class StoredRows(Generic[R]):
         self.records = records
         self.codec = codec
         self.has_exact_fields = records.has_exact_fields
-        """Whether some fields may be read without the whole record."""
+        """Whether a single field can be decoded without building the whole record."""
         # Every row stores its key, so no default applies to it.
         inexact = records.inexact_fields
         self.inexact_fields = None if inexact is None else inexact.difference(layout.schema.key_fields)
         """Without `has_exact_fields`, the fields that need the whole record. None means all fields."""
 
     def places(self, encoded_key: bytes) -> list[bytes]:
-        """Return the stored keys of a row's values, the main one first."""
+        """Return the database keys of a row: that of the main value, and then one for each field group."""
         layout = self._layout
         places = [layout.row_key(encoded_key)]
         for group in self._schema.groups:
@@ -82,11 +82,13 @@ class StoredRows(Generic[R]):
         return places
 
     def at(self, row_key: bytes, value: bytes) -> StoredRow:
-        """Return the row with this main value."""
+        """Return a `StoredRow` for a row key and its main value."""
         return StoredRow(self._layout.key_of_row(row_key), self._layout.encoded_of_row(row_key), row_key, (value,))
 
     def all_at(self, found: Mapping[bytes, bytes]) -> list[StoredRow]:
-        """Like `at` for many rows. They have their records, if all are whole, of one version and need no upgrade."""
+        """Like `at`, for many rows. Also decode the records, if all rows have one version and need no groups or
+        upgrade.
+        """
         values = list(found.values())
         is_current = not self._schema.groups and (self.upgrades is None or not any(map(self.upgrades.is_due, values)))
         decoded = self.codec.decode_page(values, self.codec.head_like(values[0])) if is_current and values else None
@@ -96,7 +98,7 @@ class StoredRows(Generic[R]):
         return list(map(stored_row, zip(keys, encoded, row_keys, zip(values), records, strict=True)))
 
     async def whole(self, read: Read, rows: Sequence[StoredRow]) -> Sequence[StoredRow]:
-        """Return rows with all their values."""
+        """Return `rows` with the values of their field groups added, which `read` fetches."""
         if not self._schema.groups or not rows:
             return rows
         places = [self.places(row.encoded_key)[1:] for row in rows]
@@ -109,7 +111,7 @@ class StoredRows(Generic[R]):
     # --- records ------------------------------------------------------------------------------------------------------
 
     def record(self, row_key: bytes, values: Sequence[bytes]) -> R:
-        """Return the record of all values of a row. Raises RowError."""
+        """Upgrade and decode a row from its main value and the values of its field groups. Raises RowError."""
         try:
             if self.upgrades is not None:
                 values = self.upgraded(values)
@@ -118,20 +120,23 @@ class StoredRows(Generic[R]):
             raise self.named(error, row_key) from error.__cause__
 
     def record_of(self, row: StoredRow) -> R:
-        """Like `record`, for a whole row that may have its record already."""
+        """Return the record of `row`, and decode it if necessary. The row must include its field groups."""
         found: R = self.record(row.row_key, row.values) if row.record is None else row.record
         return found
 
     def needs_groups(self, row: StoredRow, names: Sequence[str]) -> bool:
-        """Tell whether `field` needs more than a row's main value, as for an upgrade or a field of a former group."""
+        """Return True if the field groups of `row` must be fetched before `field` can decode the fields `names`.
+
+        That is so before an upgrade, and for a field that was formerly in a group.
+        """
         if not self._schema.groups or len(row.values) > 1:
             return False
         return not self.has_exact_fields or self.is_old(row.values[0]) or self.lacks_fields(row, names)
 
     def field(self, row: StoredRow, name: str) -> Any:
-        """Return a field as a record has it, even if other fields do not fit the class. Raises RowError.
+        """Return the field `name` of `row`, even if other fields are invalid for the class. Raises RowError.
 
-        It is None if the row lacks it and it has no default.
+        Return None if the row lacks the field and it has no default.
         """
         if row.record is not None or not self.has_exact_fields:
             with contextlib.suppress(RowError):
@@ -143,28 +148,28 @@ class StoredRows(Generic[R]):
         return found[name] if found else self.codec.missing_value(name)
 
     def untyped(self, values: Sequence[bytes]) -> dict[str, Any]:
-        """Return the stored fields without their declared types, or none for protobuf. Raises RowError."""
+        """Return the stored fields as plain JSON or MessagePack values, or `{}` for protobuf. Raises RowError."""
         self.codec.stored_fields(values, ())
         return plain_fields(self.codec, self.records, values, by_field=True)
 
     def is_old(self, value: bytes) -> bool:
-        """Tell whether a value needs an upgrade."""
+        """Return True if a value needs an upgrade."""
         return self.upgrades is not None and self.upgrades.is_due(value)
 
     def upgraded(self, values: Sequence[bytes]) -> Sequence[bytes]:
-        """Return the values of a row as they are, or a single upgraded one. Raises RowError."""
+        """Return `values` unchanged if the row is current, and otherwise the upgraded row as one value."""
         upgrades = self.upgrades
         return (upgrades.applied(values),) if upgrades is not None and upgrades.is_due(values[0]) else values
 
     def named(self, error: RowError, row_key: bytes) -> RowError:
-        """Return an error about a stored row, with the row's key."""
+        """Return `error` with the primary key of the row at `row_key` added, unless it already has a key."""
         if error.key is not None:
             return error
         key = self.key_to_show(row_key)
         return RowError(f"{error} (the row with the key {shown(key)})", table=error.table, field=error.field, key=key)
 
     def note_row(self, error: Exception, row_key: bytes) -> None:
-        """Add the key of a row to the error that the program's own function has raised for it."""
+        """Add a note with the row's primary key to an `error` that a function of the application has raised."""
         error.add_note(
             f"Raised for the row with the key {shown(self.key_to_show(row_key))} of table {self._schema.name!r}."
         )
@@ -177,7 +182,7 @@ class StoredRows(Generic[R]):
             return row_key
 
     def lacks_fields(self, row: StoredRow, names: Sequence[str]) -> bool:
-        """Tell whether a row lacks one of some fields. Its default can differ from read to read."""
+        """Return True if `row` does not store one of the fields `names`, whose default may differ between reads."""
         try:
             return bool(names) and len(self.codec.stored_fields(row.values, names)) < len(names)
         except RowError:
@@ -188,8 +193,11 @@ class StoredRows(Generic[R]):
     async def held(
         self, read: Read, layout: Layout, rows: Sequence[StoredRow], names: Sequence[str] | None = None
     ) -> list[Held]:
-        """Return the entries of rows in some or all indexes of a layout. Groups are read only if needed."""
-        # The code of a class may change an indexed field, and only runs on the whole record.
+        """Return the existing entries of each row in the indexes `names` (default: all) of `layout`.
+
+        Field groups are fetched with `read` only if an index needs them.
+        """
+        # A validator may change an indexed field, and runs only on the whole record.
         if self._schema.groups and self.records.runs_code and any(row.record is None for row in rows):
             rows = await self.whole(read, rows)
             return [self.entries_of(layout, row, names, is_whole=True) for row in rows]
@@ -203,7 +211,7 @@ class StoredRows(Generic[R]):
     def entries_of(
         self, layout: Layout, row: StoredRow, names: Sequence[str] | None = None, *, is_whole: bool = False
     ) -> Held:
-        """Return the entries of a row, as far as they can be computed from the given values."""
+        """Return the entries of `row`, and list as unknown the indexes that its fetched values do not suffice for."""
         is_whole = is_whole or len(row.values) > 1 or not self._schema.groups
         if not is_whole and self.records.kind == "protobuf" and layout is not self._layout:
             # A message has defaults for the fields of its groups, which an undeclared index may contain.
@@ -225,17 +233,17 @@ class StoredRows(Generic[R]):
         return Held(entries, unknown, True)
 
     def is_in_main(self, index: IndexSchema) -> bool:
-        """Tell whether the main value of a row surely has all that an index needs."""
+        """Return True if all fields that `index` reads are in the main value, and none in a field group."""
         return set(self._schema.main_fields).issuperset(index.read_fields)
 
     def _as_stored(self, values: Sequence[bytes], is_whole: bool) -> Any:
-        """Return a record that is not upgraded, or an object with the main fields."""
+        """Decode `values` without an upgrade. Unless `is_whole`, the result may have only the main value's fields."""
         if is_whole or self.records.kind == "protobuf":
             return self.codec.decode_one(values[0]) if len(values) == 1 else self.codec.decode(values)
         return types.SimpleNamespace(**self.codec.decode_fields(values, self._schema.main_fields))
 
     def _loose(self, values: Sequence[bytes], names: Iterable[str]) -> Loose:
-        """Decode the fields one by one. See `_unfit` for a value that does not fit its type."""
+        """Decode the fields `names` one by one, so that an invalid field does not affect the others."""
         fields: dict[str, Any] = {}
         unfit = []
         for name in names:
@@ -250,7 +258,7 @@ class StoredRows(Generic[R]):
         return Loose(self.records.view, fields)
 
     def _unfit(self, name: str, stored: Any) -> Any:
-        """Return a value that does not fit its type. Its nested records become objects that an index can read."""
+        """Convert the invalid value `stored` so that an index can read it: nested dicts become objects."""
         # A covered value is encoded again, so it must keep its stored form.
         if not any(name in index.covering for index in self._schema.indexes.values()):
             with contextlib.suppress(ValueError):

@@ -60,16 +60,16 @@ _field_of: Final = operator.attrgetter("field")
 
 
 class ColumnLike(Protocol):
-    """A `Column`. A table replaces it with a name before this module checks the index."""
+    """A `Column` in an index declaration. `Table` replaces it with a name before this module checks the index."""
 
     def _subjects(self) -> object: ...
 
 
 class ConditionLike(Protocol):
-    """A `Condition`. A table replaces it with an `Expression` likewise."""
+    """A `Condition` in an index declaration. `Table` replaces it with an `Expression` before it is checked."""
 
     def subjects(self) -> object:
-        """Return the fields that it reads."""
+        """Return the fields that the condition reads."""
 
 
 class Index:
@@ -116,7 +116,7 @@ class Index:
 
 
 def verdict(where: Callable[[Any], object], record: object) -> bool:
-    """Call the `where` of an index or a query. Raises WrongType for a result that says nothing about the record."""
+    """Return `bool(where(record))`. Raises WrongType if the result is an awaitable, a method or an SQL expression."""
     result = where(record)
     if type(result) is bool:
         return result
@@ -133,7 +133,7 @@ def verdict(where: Callable[[Any], object], record: object) -> bool:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class IndexSchema:
-    """A checked index."""
+    """A validated index declaration."""
 
     name: str
     parts: tuple[Part, ...]
@@ -144,17 +144,17 @@ class IndexSchema:
 
     @property
     def fields(self) -> tuple[str, ...]:
-        """The names of its fields."""
+        """The name of the field or term in each part of the index."""
         return tuple(map(_field_of, self.parts))
 
     @property
     def condition(self) -> Expression | None:
-        """Its `where`, unless that is a function."""
+        """The `where` of a partial index if it is an expression. None if it is a function or absent."""
         return self.where if isinstance(self.where, Expression) else None
 
     @property
     def terms(self) -> frozenset[Term]:
-        """The terms in its parts and its `condition`."""
+        """The fields, nested values and computed values that the parts and the `condition` of the index use."""
         terms = frozenset(map(Term.parse, self.fields))
         if self.condition is None:
             return terms
@@ -162,20 +162,20 @@ class IndexSchema:
 
     @property
     def read_fields(self) -> frozenset[str]:
-        """The fields and properties that its entries depend on. A function in `where` may read any others."""
+        """The fields and properties that the entries depend on, except those that a function in `where` reads."""
         return frozenset(term.field for term in self.terms).union(self.covering)
 
     @property
     def has_expressions(self) -> bool:
-        """Whether it has a `condition`, or a part that is nested or computed from a field."""
+        """Whether the index has a `condition`, or a part that is nested or computed from a field."""
         return self.condition is not None or not all(term.is_field for term in self.terms)
 
     def runs_code(self, fields: Collection[str]) -> bool:
-        """Tell whether it has a function in `where` or a property, given the fields of the class."""
+        """Return True if the index has a function in `where`, or reads a property, that is, a name not in `fields`."""
         return callable(self.where) or not self.read_fields.issubset(fields)
 
     def with_terms(self, replace: Callable[[Term], Term]) -> IndexSchema:
-        """Return the index with each term replaced, and with the same name."""
+        """Return a copy of the index with `replace` applied to each term. The index keeps its name."""
 
         def replaced(name: str) -> str:
             return replace(Term.parse(name)).text
@@ -186,7 +186,7 @@ class IndexSchema:
         return IndexSchema(self.name, parts, self.is_unique, covering, where, self.each and replaced(self.each))
 
     def renamed(self, names: Mapping[str, str]) -> IndexSchema:
-        """Return the index after some fields have got new names."""
+        """Return a copy of the index whose fields are renamed according to `names`."""
         return self.with_terms(lambda term: term.renamed(names))
 
 
@@ -198,7 +198,7 @@ def index_name(parts: Iterable[str]) -> str:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class DeclaredTable:
-    """A checked table."""
+    """A validated table declaration: its key, indexes, field groups and checks."""
 
     name: str
     key: tuple[Part, ...]
@@ -212,7 +212,7 @@ class DeclaredTable:
     expires: str | None = None
     """The field with the time at which a row expires (`rows.expiry`). It is in the main value."""
     expiry_index: str | None = None
-    """The name of the index over that field."""
+    """The name of the index over the field `expires`."""
     checks: Mapping[str, Expression] = dataclasses.field(default_factory=dict[str, Expression])
 
     @property
@@ -221,7 +221,7 @@ class DeclaredTable:
         return TableLocation(self.name, self.prefix, self.is_text)
 
     def is_entry(self, key: bytes) -> bool:
-        """Tell whether a stored key belongs to one of the indexes."""
+        """Return True if `key` is an entry of one of the declared indexes."""
         return key.startswith(tuple(map(self.place.index_head, self.indexes)))
 
     @property
@@ -243,7 +243,7 @@ class DeclaredTable:
 
     @property
     def row_layout(self) -> str:
-        """A text that identifies the layout of the rows' keys, whatever indexes the table has."""
+        """A string that identifies the layout of the row keys, whatever indexes the table has."""
         return repr((self.name, self.key, self.shards, self.is_text, self.prefix))
 
     @property
@@ -271,7 +271,7 @@ def table_schema(
     expires: str | None = None,
     checks: Mapping[str, Expression] | None = None,
 ) -> DeclaredTable:
-    """Check a declaration. Raises SchemaError."""
+    """Validate the arguments of `Table`, and return them as a `DeclaredTable`. Raises SchemaError."""
     check_name(name)
     checker = _Checker(name, records)
     if keys not in ("tuple", "text"):
@@ -293,20 +293,20 @@ def table_schema(
 
 
 def check_name(name: object) -> None:
-    """Raise SchemaError unless a table can have this name."""
+    """Raise SchemaError unless `name` is a valid table name."""
     if not isinstance(name, str) or not NAME.fullmatch(name):
         raise SchemaError(f"{name!r} is not a valid name for a table: {_NAME_RULE}")
 
 
 def index_list(specs: Iterable[Any]) -> list[Any]:
-    """Return a list of indexes. A single index need not be in a list."""
+    """Return the argument `index` or `unique` as a list. A single index need not be given in a list."""
     if isinstance(specs, (str, Desc, Index)):
         return [specs]
     return list(specs)
 
 
 def refuse_tuple(table: str, option: str, specs: object) -> None:
-    """Raise SchemaError if the indexes are a tuple of fields, which can mean one index or several."""
+    """Raise SchemaError if `specs` is a tuple of fields, which could mean one composite index or several indexes."""
     if not isinstance(specs, tuple) or len(specs) < 2 or any(isinstance(one, (tuple, Index)) for one in specs):
         return
     raise SchemaError(
@@ -316,7 +316,7 @@ def refuse_tuple(table: str, option: str, specs: object) -> None:
 
 
 class _Checker:
-    """Checks the parts of one declaration."""
+    """Validates the key, indexes, checks and field groups of one declaration."""
 
     def __init__(self, table: str, records: Records[Any]) -> None:
         self._table = table
@@ -326,7 +326,7 @@ class _Checker:
         return SchemaError(f"table {self._table!r}: {text}")
 
     def parts(self, spec: Any, what: str, each: str | None = None, *, is_key: bool = False) -> tuple[Part, ...]:
-        """Return the parts of a key or an index."""
+        """Validate the key or index `spec`, and return its parts. `what` names it in errors."""
         listed = self._listed(spec, what)
         if not listed:
             raise self.error(f"{what} needs at least one field")
@@ -342,7 +342,7 @@ class _Checker:
         return found
 
     def _own_part(self, spec: Any) -> Part:
-        """Return a part. A field of the class goes before a term with the same text."""
+        """Return the `Part` for `spec`. A field of the class takes precedence over a term with the same spelling."""
         part = _part(spec)
         if isinstance(part.field, str) and part.field in self._records.fields:
             return part._replace(field=as_field(part.field))
@@ -371,7 +371,7 @@ class _Checker:
             self._check_owner(Term(term.field, term.members[:depth]), what)
 
     def _check_owner(self, owner: Term, what: str) -> None:
-        """Refuse a record whose fields a program without the class could not find."""
+        """Raise SchemaError if the nested record `owner` is stored without field names, as a named tuple is."""
         field = self._records.part(owner.text)
         assert field is not None
         for view in filter(None, map(view_of, arms(field.hint))):
@@ -440,7 +440,7 @@ class _Checker:
             raise self.error(f"{what}: where= must be a function of a record or a condition, not {shown(where)}")
 
     def expiry_index(self, field: str, indexes: dict[str, IndexSchema], *, is_text: bool) -> str:
-        """Return the name of the index that has all rows in the order of their times. Add it if none is declared."""
+        """Return the name of a plain index over the expiry `field`. Add one to `indexes` if none is declared."""
         if not isinstance(field, str):
             raise self.error(f"expires must be the name of a datetime field, not {field!r}")
         self.field(field, "expires")

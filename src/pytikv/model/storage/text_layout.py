@@ -1,11 +1,11 @@
-"""Plain text keys, as programs without pytikv's tables write them. `TextLayout` replaces `Layout`.
+"""Plain text keys, as applications without pytikv's tables write them. `TextLayout` replaces `Layout`.
 
     row               {table}_{key}                   user_1001
     unique entry      idx_{index}_{values}            idx_email_a@b         value: the row's key, 1001
     other entry       idx_{index}_{values}_{key}      idx_age_30_1001       value: the row's key, 1001
 
 Keys are UTF-8, after the table's `prefix`, with parts joined by `_`. Values of rows are `plain` (see `codecs`). Two
-variants of other programs can also be read: unique entries that hold the whole row key (`user_1001`), unless the key is
+variants of other software can also be read: unique entries that hold the whole row key (`user_1001`), unless the key is
 a str, and other entries with any value, because their key ends with the row's key.
 
 Text of a part: int in decimal, str as it is, bool `true` or `false`, UUID and date as usual (`2026-01-31`), datetime
@@ -53,9 +53,9 @@ TYPE_NAMES: Final = ", ".join(cls.__name__ for cls in _FORMS)
 
 
 def text_class(records: Records[Any], field: str, *, is_each: bool = False) -> type | None:
-    """Return the one class of a field's values, ignoring None. None if there are several, or if it has no text form.
+    """Return the class of a field's values, ignoring None. Return None unless it is one class that text keys support.
 
-    With `is_each`, the elements of the field are meant, which are str.
+    With `is_each`, return the class that list elements have in keys, which is always `str`.
     """
     if is_each:
         return str
@@ -74,14 +74,14 @@ def text_class(records: Records[Any], field: str, *, is_each: bool = False) -> t
 
 
 def _has_int_elements(records: Records[Any], field: str) -> bool:
-    """Tell whether the type of a field declares elements that are ints, or members of an Enum with such values."""
+    """Return True if the list `field` is declared with elements that are ints, or an Enum with int values."""
     classes = records.type_of(field).element(is_computed=field not in records.fields).classes or ()
     members = [member for one in classes if issubclass(one, enum.Enum) for member in one]
     return int in classes or any(type(member.value) is int for member in members)
 
 
 class TextEncoding(KeyEncoding):
-    """Joins the texts of values with `_`."""
+    """Encodes values and ranges for a table with text keys, by joining the values' strings with `_`."""
 
     def encode(self, index: IndexSchema | None, values: Sequence[Any]) -> bytes:
         """Implements `KeyEncoding.encode`."""
@@ -92,7 +92,7 @@ class TextEncoding(KeyEncoding):
         return [self.encode(index, values) for values in rows]
 
     def joined(self, index: IndexSchema | None, values: Sequence[Any], *, is_end: bool) -> bytes:
-        """Return the text of values. `is_end`: no other part follows."""
+        """Return `values` as strings joined by `_`. With `is_end`, nothing follows, so the last may contain `_`."""
         parts, what = self.parts_of(index), path_name(index)
         texts = [self._text(part, value, what) for part, value in zip(parts, values, strict=False)]
         followed = texts
@@ -122,7 +122,7 @@ class TextEncoding(KeyEncoding):
         raise self._records.error(f"cannot be {shown(value)} in {what}: it has no text form", part.field)
 
     def values_of(self, parts: tuple[Part, ...], texts: Sequence[str], each: str | None = None) -> tuple[Any, ...]:
-        """Parse the texts of some parts. Raises RowError."""
+        """Parse the strings `texts` into the values of `parts`. Raises RowError."""
         if len(texts) != len(parts):
             raise self._records.error(f"has the key {shown('_'.join(texts))}, which should have {len(parts)} parts")
         return tuple(self._value_of(part, text, part.field == each) for part, text in zip(parts, texts, strict=True))
@@ -144,7 +144,7 @@ class TextEncoding(KeyEncoding):
         return value
 
     def split(self, data: bytes, count: int) -> list[str]:
-        """Return the texts of up to `count` parts. Raises RowError."""
+        """Split a text key into at most `count` strings. Raises RowError."""
         try:
             return data.decode().split("_", count - 1)
         except UnicodeDecodeError:
@@ -181,7 +181,7 @@ class TextEncoding(KeyEncoding):
         return text_class(self._records, part.field, is_each=index is not None and part.field == index.each) is str
 
     def _is_last(self, index: IndexSchema | None, part: Part) -> bool:
-        """Tell whether no other part follows."""
+        """Return True if `part` is the last component of the keys of `index`."""
         if index is None:
             return part == self._schema.key[-1]
         # In other indexes, the row's key follows.
@@ -230,12 +230,12 @@ class TextEncoding(KeyEncoding):
 
 
 def overlap(one: str, other: str) -> bool:
-    """Tell whether entries of two indexes could be confused."""
+    """Return True if the text keys of indexes with these two names could collide, as for `age` and `age_city`."""
     return f"{one}_".startswith(f"{other}_") or f"{other}_".startswith(f"{one}_")
 
 
 def check_text(schema: DeclaredTable, records: Records[Any]) -> None:
-    """Raise SchemaError if the keys of a table would be ambiguous."""
+    """Raise SchemaError if the table cannot use text keys, because they would be ambiguous or lack a feature."""
 
     def error(text: str) -> SchemaError:
         return SchemaError(f"table {schema.name!r}: {text}")
@@ -329,7 +329,7 @@ class TextLayout(Layout):
         if not index.is_unique:
             text = self._entry_texts(index, key)[-1]
             return self._key_of_text(text.encode()), None
-        # Other programs store the whole key of the row. A key that is a str could begin like that itself.
+        # Other software stores the whole row key here. A primary key that is a str could begin with that head itself.
         if text_class(self._records, self.schema.key[0].field) is not str:
             value = value.removeprefix(self._rows_head)
         return self._key_of_text(value), None
@@ -347,7 +347,7 @@ class TextLayout(Layout):
 
 
 def declared_layout(schema: DeclaredTable, records: Records[Any], codec: RowCodec[Any]) -> Layout:
-    """Return the layout of a declared table. Raises SchemaError if it has text keys and does not suit them."""
+    """Return the layout of a declared table. Raises SchemaError if it asks for text keys and cannot use them."""
     if not schema.is_text:
         return Layout(schema, records, codec)
     check_text(schema, records)

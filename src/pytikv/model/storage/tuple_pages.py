@@ -15,7 +15,7 @@ from pytikv.codec.tuples import PART_SIZES, Desc, decode, part_ends
 from pytikv.errors import InvalidArgument
 
 Pieces = tuple[tuple[int, int], ...]
-"""Half-open ranges of the parts of a tuple. They ascend and do not overlap."""
+"""Half-open ranges of part numbers, such as `((0, 1), (2, 4))`. They ascend and do not overlap."""
 
 _END: Final = b"\x7f"
 """Follows each tuple of a page. No part begins with this byte."""
@@ -36,9 +36,9 @@ _body: Final = operator.itemgetter(slice(1, None))
 
 
 def cut(tuples: Sequence[bytes], start: int, count: int, pieces: Pieces) -> list[Sequence[bytes]]:
-    """Return a column for each piece of some tuples, which begin at `start` and have `count` parts.
+    """Split encoded `tuples` into one column of bytes for each of `pieces`. Raises InvalidArgument.
 
-    Raises InvalidArgument.
+    Each tuple begins at the byte offset `start`, and has `count` parts.
     """
     # For each tuple, `split` returns the gap before it, its pieces, and None as the rest of the page.
     found, step = _pattern(start, count, pieces).split(_END.join(tuples) + _END), len(pieces) + 2
@@ -68,7 +68,7 @@ def _pattern(start: int, count: int, pieces: Pieces) -> re.Pattern[bytes]:
 
 
 def _any_part() -> bytes:
-    """Return a pattern of one part. The usual kinds come first."""
+    """Return a regular expression that matches one encoded part of a tuple. The common types come first."""
     codes: dict[int, bytes] = dict.fromkeys((2, 3, 4, 5, 9), b"")
     for code, size in PART_SIZES.items():
         codes[size] = codes.get(size, b"") + b"\\x%02x" % code

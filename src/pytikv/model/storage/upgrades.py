@@ -27,9 +27,10 @@ UpgradeFunction = Callable[[Any], Any]
 
 
 class Upgrades:
-    """The upgrade functions of one table. Immutable. Raises SchemaError.
+    """The upgrade functions of one table. Immutable. The constructor raises SchemaError for invalid ones.
 
-    `lost` is the highest version whose function an earlier release had, but `functions` lacks. Its rows are refused.
+    `lost` is the highest version for which an earlier release had a function that `functions` lacks. Rows of that
+    version and older ones are refused.
     """
 
     def __init__(
@@ -59,7 +60,7 @@ class Upgrades:
         """The version of an upgraded row. Later versions need no function."""
 
     def is_due(self, value: bytes) -> bool:
-        """Tell whether a stored value needs an upgrade."""
+        """Return True if a stored value needs an upgrade."""
         try:
             version = self._codec.version_of(value)
         except RowError:
@@ -67,7 +68,9 @@ class Upgrades:
         return version < self.version or version <= self._lost
 
     def applied(self, values: Sequence[bytes]) -> bytes:
-        """Return an upgraded row as a single value, from all its values, the main one first. Raises RowError."""
+        """Apply the pending upgrades to a row, given its main value and field groups. Return one value. Raises
+        RowError.
+        """
         from pytikv.model.records.plain import to_plain
 
         codec, is_message = self._codec, self._records.kind == "protobuf"
@@ -90,7 +93,7 @@ class Upgrades:
         return codec.closed(body, self.version)
 
     def _called(self, version: int, function: UpgradeFunction, row: Any) -> Any:
-        """Return the checked result of one function."""
+        """Call one upgrade function, and raise RowError if it fails, returns another type or changes the key."""
         # A tuple in a key is stored as a list, which the function could change in place.
         kind, key = type(row), [copy.deepcopy(part) if type(part) is list else part for part in self._key(row)]
         try:
@@ -106,9 +109,9 @@ class Upgrades:
         return row
 
     def _called_with_all_names(self, version: int, function: UpgradeFunction, stored: dict[str, Any]) -> Any:
-        """Like `_called`. In the result, each renamed field has the value of the name that the function has changed.
+        """Like `_called`, but pass each renamed field under all its names, and keep the value that was changed.
 
-        The field is removed if all its names are.
+        The field is removed if the function removes all its names.
         """
         before = resolved(dict(stored), self._renames)
         # Each name gets a copy, since the function may change a list in place.

@@ -1,7 +1,7 @@
-"""The steps of a walk over the rows of a table: their pace, their size and their transactions. `jobs` runs them.
+"""Run the steps of a walk: choose their batch size, and retry their transactions. `jobs` drives them.
 
-If a commit is undetermined, the step is repeated, unless it must run `exactly_once`. A step that only looks at rows
-calls `lock_keys`, so that it conflicts with concurrent changes of these rows.
+If a commit is undetermined, the step is repeated, unless it must run `exactly_once`. A step that only reads rows calls
+`lock_keys`, so that it conflicts with concurrent changes of these rows.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Pace:
     rate: float | None = None
     executor: Executor | None = None
     isolation: TxnIsolation = "SI"
-    """That of the steps. It is `serializable` if they rely on rows that they cannot lock."""
+    """The isolation level of the steps. It is `serializable` if they rely on rows that they cannot lock."""
 
     def __post_init__(self) -> None:
         check_count("batch", self.batch, low=1, high=10_240)
@@ -61,22 +61,22 @@ class Pace:
 
     @property
     def step_rows(self) -> int:
-        """The rows of a step. With a low rate they are fewer than `batch`, so that the load is even."""
+        """The number of rows in a step. With a low rate it is less than `batch`, so that the load is even."""
         return self.batch if self.rate is None else max(1, min(self.batch, int(self.rate // self.jobs)))
 
 
 def behind(spans: StepSpans, after: bytes | None) -> Spans:
-    """Return the parts of the spans that come after a key. None is before all keys."""
+    """Return `spans` without the keys up to and including `after`. With None, return all of them."""
     start = b"" if after is None else after + b"\0"
     return [(max(low, start), high) for low, high in spans if start < high]
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Progress:
-    """The progress of a walk."""
+    """The progress of a job that works through a table in batches, such as a backfill or an index build."""
 
     rows: int
-    """Rows seen. A resumed walk counts from where it was resumed."""
+    """The number of rows seen. A resumed job counts from where it was resumed."""
     changed: int
     """Rows or entries written. If a step was repeated after an undetermined commit, only its last run counts."""
     position: bytes | None
@@ -128,15 +128,15 @@ WalkStep = Callable[[AsyncTransaction, Sequence[Found], bytes | None], Awaitable
 them, or None at the end of a part."""
 
 ReadStep = Callable[[AsyncTransaction, StepSpans, int], Awaitable[tuple[list[Found], bytes | None]]]
-"""Returns so many first pairs of some ranges, and the position after them. None: the ranges have no more."""
+"""Reads up to a given number of pairs from some ranges. Returns them with the last key, or None at the end."""
 
 
 class Steps:
     """Runs the transactions of one job. Each takes up to `batch` rows, and fewer if they are large (`step_size`).
 
-    A step that has conflicts is retried with half as many rows, so that one busy row does not hold up the others. A
+    A step that has conflicts is retried with half as many rows, so that one hot row does not hold up the others. A
     single row gets a pessimistic transaction, in which the step must lock it and use its newest value. Such a step
-    succeeds however busy the row is. `causal` is passed to the transactions, and `small` to `check_step`. Without
+    succeeds however hot the row is. `causal` is passed to the transactions, and `small` to `check_step`. Without
     `may_repeat`, each step commits `exactly_once`.
     """
 
@@ -155,7 +155,7 @@ class Steps:
         self._db = db
         self._batch = check_count("batch", batch, low=1, high=10_240)
         self._fitting = batch
-        """How many rows like the last ones fit into a step."""
+        """The number of rows that fit into a step, estimated from the size of the last step."""
 
     async def run(
         self,
@@ -163,7 +163,7 @@ class Steps:
         most: int | None = None,
         isolation: TxnIsolation = "SI",
     ) -> T:
-        """Commit `work(txn, size)`, which processes up to `size` rows and may be repeated. `most`: the rows left."""
+        """Commit `work(txn, size)`, which processes up to `size` rows and may be retried. `most` caps the size."""
         size = min(self._fitting, self._batch, most or self._batch)
         while True:
             options = {"attempts": _ATTEMPTS, "pessimistic": True} if size == 1 else {"attempts": 2}
@@ -198,7 +198,7 @@ class Steps:
 
 
 async def rows_of_step(txn: AsyncTransaction, spans: StepSpans, size: int) -> tuple[list[Found], bytes | None]:
-    """The usual `ReadStep`. A pessimistic transaction gets locked pairs."""
+    """The default `ReadStep`: scan the next `size` pairs. A pessimistic transaction locks and rereads them."""
     found = await read_batch(txn, spans, None, size)
     position = found[-1][0] if len(found) == size else None
     if txn.is_pessimistic and found:  # the scan read the versions of the transaction's start
@@ -219,7 +219,7 @@ async def repeatable(
 async def exactly_once(
     db: AsyncTransactionClient, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts, **options: Any
 ) -> T:
-    """Like `db.run`, but ask the store about an undetermined commit, and retry only if it was not applied."""
+    """Like `db.run`, but look up the outcome of an undetermined commit, and retry only if it was not applied."""
     committing: list[tuple[AsyncTransaction, T]] = []
 
     async def attempt(txn: AsyncTransaction) -> T:
@@ -245,7 +245,7 @@ async def exactly_once(
 
 
 async def until_determined(run: Callable[[], Awaitable[T]]) -> T:
-    """Run a transaction again while the outcome of its commit is unknown, up to a limit."""
+    """Await `run()`, and repeat it a limited number of times while it raises CommitUndetermined."""
     for _ in range(_LOST_COMMITS):
         with contextlib.suppress(CommitUndetermined):
             return await run()

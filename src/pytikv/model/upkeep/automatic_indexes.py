@@ -47,7 +47,7 @@ async def drop_index(
     has_schema = bool(CatalogRow.decode(await snapshot.get(place.catalog_key)).schema)
     stored = await read_schema(snapshot, place) if has_schema else None
     if stored is None:
-        # This stores no schema, because the index may be what keeps the table from getting one.
+        # This stores no schema, because the index may be what prevents the table from getting one.
         return await Maintenance(db, declared, pace, on_progress).remove_index(name)
 
     try:

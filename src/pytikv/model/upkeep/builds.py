@@ -1,11 +1,11 @@
-"""Build an index of a table in use.
+"""Build an index while the table is in use.
 
 A build first waits until all writers maintain the index (`transitions`), and deletes stale entries: those of an earlier
 declaration, and those of rows that were changed while the index was missing. Then each step writes the entries of some
-rows and locks the rows, so a concurrent change conflicts with the step, which is retried with the new row. Steps of
-different parts that find the same unique value conflict too, because both write the key of its entry.
+rows and locks the rows, so a concurrent change conflicts with the step, which is retried with the new row. Concurrent
+steps that find the same unique value conflict too, because both write the key of its entry.
 
-* An interrupted build continues at the positions of its parts, unless the index was taken out of use meanwhile.
+* An interrupted build resumes from its checkpoints, unless the index was taken out of use meanwhile.
 * A build *fails* if the index cannot hold a row (RowError), or if two rows have the same unique value
   (UniqueViolation); an expired row that shares one is deleted instead. A failed build takes the index out of use, or
   the index would refuse the writes of releases that do not declare it. The next build begins at the first row.
@@ -45,7 +45,7 @@ from pytikv.model.upkeep.claims import Claims
 from pytikv.model.upkeep.table_job import TableJob, require
 
 _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
-"""The errors of a row that does not fit the index (RowError is an InvalidArgument), or the limits of the store."""
+"""The errors for a row that the index cannot hold (RowError is an InvalidArgument), or that exceeds a size limit."""
 
 
 def build_label(place: TableLocation, index: str) -> Label:
@@ -54,7 +54,7 @@ def build_label(place: TableLocation, index: str) -> Label:
 
 
 class Build(TableJob):
-    """One build of an index of a stored schema."""
+    """A job that builds one index of a stored schema."""
 
     def __init__(
         self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None, name: str
@@ -68,7 +68,7 @@ class Build(TableJob):
         """Whether an earlier build has left entries, which the steps then need not write again."""
 
     async def run(self) -> Progress | None:
-        """Build the index, or return None if it is ready. Raises RowError, UniqueViolation, SchemaError."""
+        """Build the index. Return None if it was already ready. Raises RowError, UniqueViolation, SchemaError."""
         await self._check_workers()
         row = (await self._catalog.load(self._backend)).row
         if row.indexes.get(self._name) != BUILDING:
@@ -121,7 +121,7 @@ class Build(TableJob):
         return await walk.run_passes(ledger, passes, after=after, finish=finish)
 
     async def _end_if_unwanted(self) -> None:
-        """Raise SchemaError if the index was taken out of use. The stored job is then obsolete."""
+        """If the index was taken out of use during the build, delete the obsolete job and raise SchemaError."""
         row = await self._db.run(self._catalog.read)
         if self._is_wanted(row):
             return
@@ -170,7 +170,7 @@ class Build(TableJob):
         return count
 
     async def _step_again(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        """Like `_step`, for rows that were done before. It writes and locks nothing if they have their entries."""
+        """Like `_step`, for rows that were already indexed. It skips the rows whose entries are correct."""
         rows = [self._stored.at(*pair) for pair in found]
         held = await self._stored.held(txn.batch_get, self._layout, rows, [self._name])
         keys = [one.key for of_row in held for one in of_row.entries if len(one.key) <= MAX_KEY]
@@ -183,7 +183,7 @@ class Build(TableJob):
         return await self._step(txn, changed, None) if changed else 0
 
     async def _end_step(self, txn: AsyncTransaction) -> None:
-        """Let a step commit only while the index is wanted. Raises SchemaError."""
+        """Raise SchemaError if the build was reset, and make the step's commit fail if that happens later."""
         row = await self._catalog.read(txn)
         if not self._is_wanted(row):
             raise self._interrupted(row)
@@ -224,7 +224,7 @@ class Build(TableJob):
         return len(pairs)
 
     def _single_entries(self, rows: Sequence[StoredRow]) -> dict[bytes, bytes]:
-        """Return the entries of rows that have their records, or none if the index may not have one for each row."""
+        """Return the one entry of each decoded row, or `{}` if the index may have none or several for a row."""
         layout, index = self._layout, self._schema.indexes[self._name]
         if not rows or index.where is not None or index.each is not None or self._schema.is_text:
             return {}
@@ -252,7 +252,7 @@ class Build(TableJob):
     async def _end_duplicates(
         self, txn: AsyncTransaction, wanted: dict[bytes, dict[bytes, Entry]], there: dict[bytes, bytes]
     ) -> set[bytes]:
-        """Delete the expired rows that share a unique value, and return them. Raises UniqueViolation for live ones."""
+        """Delete the expired rows that duplicate a unique value, and return their keys. Raises UniqueViolation."""
         claims = Claims(self._rows, txn, self._name)
         shared: list[tuple[Entry, set[bytes]]] = []
         for key, of_rows in wanted.items() if self._schema.indexes[self._name].is_unique else ():
@@ -271,7 +271,7 @@ class Build(TableJob):
         return deleted
 
     async def _entries_of_record(self, read: Read, row: StoredRow) -> list[Entry]:
-        """Return the entries of a row by its whole record. Raises RowError if the row does not fit."""
+        """Decode the whole record of `row`, and return its entries. Raises RowError if the row is invalid."""
         (row,) = await self._stored.whole(read, [row])
         record = self._stored.record(row.row_key, row.values)
         return self._layout.entries(record, row.encoded_key, row.key, [self._name])

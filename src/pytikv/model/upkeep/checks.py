@@ -1,17 +1,17 @@
 """Compare the rows of a table with its ready indexes in both directions, and repair the entries.
 
-The pass over the rows also lists those whose parent is missing (`orphans`). Only their owner can decide about them.
+The pass over the rows also lists those whose parent is missing (`orphans`). Only the user can decide about them.
 
 Each batch is compared at one snapshot. Before a repair, a problem is checked again in a transaction, since it may be
-gone. If two rows claim a unique entry, its current owner keeps it.
+gone. If two rows need the same unique entry, its current owner keeps it.
 
-The pass over the rows finds the entries that are missing or wrong, and sums up the others (`_Balance`). The pass over
-an index subtracts all its entries. An entry can be dangling only where a difference remains, so only the rows of such
-entries are read again.
+The pass over the rows finds the entries that are missing or wrong, and adds the hashes of the correct ones to buckets
+(`_EntryChecksums`). The pass over an index subtracts the hashes of all its entries. An entry can be dangling only if
+its bucket has a remainder, so only the rows of such entries are read again.
 
-Only a check with a name stores positions. Otherwise the next check would skip rows in silence,
-although its caller expects a whole check. That caller can pass on the reported position instead, which never moves past
-a problem that is left. A continued check lacks the sums, so it reads the row of each entry.
+Only a check with a name stores its progress. Otherwise the next check would silently skip rows, although its caller
+expects a whole check. That caller can pass on the reported position instead, which never moves past an unrepaired
+problem. A resumed check lacks the sums, so it reads the row of each entry.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class Problem:
 
 @dataclasses.dataclass(slots=True)
 class CheckReport:
-    """The result of a check. `problems` holds the first 100, `skipped` the indexes that are not built."""
+    """The result of a check. `problems` holds the first 100 problems, and `skipped` the indexes that are not built."""
 
     rows: int = 0
     entries: int = 0
@@ -106,7 +106,7 @@ class CheckReport:
 
 
 def _digest(entry: Found) -> int:
-    """Return a hash of 64 bits that is the same in every process."""
+    """Return a 64-bit hash of an index entry that is the same in every process."""
     key, value = entry
     return int.from_bytes(hashlib.blake2b(b"%d %b%b" % (len(key), key, value), digest_size=8).digest())
 
@@ -129,13 +129,13 @@ class _Balance:
 
     @property
     def uneven(self) -> frozenset[int]:
-        """The buckets in which the sets differ."""
+        """The numbers of the buckets in which the two sets of entries differ."""
         return frozenset(bucket for bucket, total in self._sums.items() if total)
 
 
 @dataclasses.dataclass(slots=True)
 class Findings:
-    """What a step tells the caller."""
+    """The counts and problems that one step of a check has found."""
 
     rows: int = 0
     entries: int = 0
@@ -147,7 +147,7 @@ class Findings:
 
 
 async def under_one_schema(table: str, run: Callable[[], Awaitable[CheckReport]]) -> CheckReport:
-    """Run a new check whenever a migration has made the findings of the last one doubtful, up to a limit."""
+    """Return the report of `run()`, and restart it a limited number of times if the schema changes meanwhile."""
     for _ in range(_ATTEMPTS):
         with contextlib.suppress(SchemaChanged):
             return await run()
@@ -158,7 +158,7 @@ async def under_one_schema(table: str, run: Callable[[], Awaitable[CheckReport]]
 
 
 class Check(TableJob):
-    """One check of a table."""
+    """A job that checks one table's rows against its indexes and foreign keys, and optionally repairs them."""
 
     _OF_CALLER = ("_report", "_balances")
 
@@ -169,7 +169,7 @@ class Check(TableJob):
         self._repairs = repair
         self._report = CheckReport()
         self._of_class: Rows[Any] | None = None
-        """In a managed table, the rows of the caller's class, which may refuse or change what is stored."""
+        """With a stored schema, the `Rows` of the caller's class, which may reject or alter what is stored."""
         self._known: set[bytes] = set()  # the first wrong entries, so that they do not count as dangling too
         self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
         self._may_misplace = not rows.schema.is_text and any(map(rows.records.may_misfit, rows.schema.key_fields))
@@ -190,7 +190,7 @@ class Check(TableJob):
         return self._report
 
     async def _prepare(self, finds_orphans: bool) -> dict[str, int]:
-        """Return the indexes to check, each with the timestamp from which on it is complete."""
+        """Return the ready indexes, which are to be checked, each with the timestamp since which it is complete."""
         declared = self._rows
         await self._follow_schema(needs_all_fields=True, writes=self._repairs)
         if declared is not self._rows:
@@ -226,7 +226,10 @@ class Check(TableJob):
             strictness.report(strictness.Hazard.SHARED_TEXT_KEYS, error, strict=self._db.config.strict, text=text)
 
     def _passes(self, after: bytes | None) -> dict[str | None, Spans]:
-        """Return the keys to read of the rows (None) and of each index. Raises InvalidArgument for a foreign key."""
+        """Return the key ranges left after the position `after`, for the rows (None) and for each index.
+
+        Raises InvalidArgument if `after` is not a key of this table.
+        """
         if not isinstance(after, bytes | None):
             raise WrongType(f"after must be bytes, not {type(after).__name__}")
         passes = [(name, self._layout.ranges(name)) for name in (None, *self._schema.indexes)]
@@ -259,7 +262,7 @@ class Check(TableJob):
 
         doubted = None
         if not self._doubts_all:
-            # Counting proves nothing before its end, so the position stays at the start of the index.
+            # The sums prove nothing until the pass ends, so the position stays at the start of the index.
             await walk.look(spans, _digests, subtract, lambda _: self._tell(spans[0][0]))
             doubted = balance.uneven
         if doubted is None or doubted:
@@ -305,7 +308,7 @@ class Check(TableJob):
         snapshot: AsyncSnapshot,
         found: list[Found],
     ) -> Findings:
-        """Find the dangling entries among those in some buckets. If `buckets` is None, check and count all entries."""
+        """Find the dangling entries of `found` that hash to `buckets`. With None, check and count all entries."""
         doubted = found if buckets is None else [entry for entry in found if _digest(entry) % _BUCKETS in buckets]
         keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
         problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
@@ -313,7 +316,7 @@ class Check(TableJob):
         return await self._confirmed(snapshot, findings)
 
     async def _confirmed(self, snapshot: AsyncSnapshot, findings: Findings) -> Findings:
-        """Return the findings of a step. Raises SchemaChanged if its problems may be the work of a migration."""
+        """Return `findings` without problems of indexes being dropped. Raises SchemaChanged after a migration."""
         if findings.problems and self._follows_schema:
             row = CatalogRow.decode(await snapshot.get(self._catalog.key))
             require_own_schema(self._declaration, row)
@@ -356,7 +359,7 @@ class Check(TableJob):
         await self._find_wrong_entries(txn, wanted, findings)
 
     def _require_fit_to_class(self, row: StoredRow) -> None:
-        """Raise RowError if the caller's class cannot use a row that fits the stored schema."""
+        """Raise RowError if the caller's class cannot decode `row`, or its validators change an indexed value."""
         own = self._of_class
         if own is None:
             return
@@ -376,7 +379,7 @@ class Check(TableJob):
                 findings.digests.setdefault(entry.index_name, []).append(_digest((entry.key, there)))
 
     async def _fault(self, txn: Reader, entry: Entry, there: bytes) -> str:
-        """Return the kind of problem of an entry that is stored with other bytes, or an empty text if it has none."""
+        """Classify the stored value `there` that differs from `entry`: "duplicate", "wrong", or "" if equivalent."""
         claims = Claims(self._rows, txn, entry.index_name)
         if claims.covers_the_same(entry.key, there, entry.value):
             return ""
@@ -385,7 +388,7 @@ class Check(TableJob):
         return "wrong"
 
     async def _repair_all(self, db: AsyncTransactionClient, lease: FenceLease, findings: Findings) -> None:
-        """Implements `Repair`."""
+        """Repair each repairable problem of `findings` in its own transaction, and count the repairs."""
 
         async def repair(txn: AsyncTransaction, problem: Problem) -> bool:
             await lease.cover(txn)
@@ -396,7 +399,7 @@ class Check(TableJob):
                 findings.repaired += await repeatable(db, repair, problem, pessimistic=True, attempts=_ATTEMPTS)
 
     async def _move(self, txn: AsyncTransaction, problem: Problem) -> bool:
-        """Move a misplaced row. Return False if its proper key or one of its unique values belongs to another row."""
+        """Move a misplaced row to its proper key. Return False if another row has that key or a unique value."""
         # The move deletes the row first, which would free a unique entry whoever owns it.
         for name in self._schema.indexes:
             if await Claims(self._rows, txn, name).is_duplicate(problem.key):
@@ -408,7 +411,7 @@ class Check(TableJob):
             return False
 
     async def _repair(self, txn: AsyncTransaction, problem: Problem) -> bool:
-        """Correct one entry according to the current rows. Return False if two rows claim it, or the index is gone."""
+        """Correct one entry according to the current rows. Return False if two rows need it or the index is gone."""
         claims = Claims(self._rows, txn, problem.index)
         there = (await read_to_write(txn, [problem.key])).get(problem.key)
         if there is not None and problem.index in self._shared:
@@ -437,7 +440,7 @@ _LIST_BYTES: Final = 512 << 10
 """The limit for the stored list of problems. Only the values of covering indexes can be large enough to reach it."""
 
 _Listed = Mapping[str, Any]
-"""A problem as values of JSON."""
+"""A `Problem` as a JSON object."""
 
 
 def _listed(problem: Problem) -> _Listed:
@@ -447,7 +450,7 @@ def _listed(problem: Problem) -> _Listed:
 
 
 def _extended(listed: Sequence[_Listed], problems: Sequence[Problem]) -> list[_Listed]:
-    """Return a list of problems with those of some further ones that fit into it."""
+    """Return `listed` plus as many of `problems` as the limits on the stored list allow."""
     extended, size_bytes = list(listed), len(json.dumps(listed))
     for one in map(_listed, problems[: KEPT_PROBLEMS - len(listed)]):
         own_bytes = len(json.dumps(one))
@@ -458,7 +461,7 @@ def _extended(listed: Sequence[_Listed], problems: Sequence[Problem]) -> list[_L
 
 
 class NamedCheck(Check):
-    """One call of a check with a name."""
+    """A check that stores its progress and findings under a name, so that a later call can resume it."""
 
     _has_finished = False
 
@@ -474,7 +477,7 @@ class NamedCheck(Check):
 
         place = self._schema.place
         label = label_of(place, "check", f".{name}", f"table {place.name}")
-        # If any of this has changed, the earlier findings answer another question, so the check starts again.
+        # If any of this has changed, the earlier findings no longer apply, so the check starts again.
         links = [(link.fields, link.target.place) for link in self._links]
         # Many classes fit one schema, and each may refuse other rows.
         shape = "" if self._of_class is None else fields_digest(self._of_class.records.cls)

@@ -16,7 +16,10 @@ from pytikv.model.storage.walk import Found
 
 
 class Claims:
-    """Finds out which rows claim the entries of a declared index. A transaction reads the rows to write."""
+    """Looks up the rows that the entries of one index point to, and the entries that these rows should have.
+
+    In a transaction, the rows are read for update.
+    """
 
     def __init__(self, rows: Rows[Any], txn: Reader, name: str) -> None:
         self._layout = rows.layout
@@ -26,7 +29,7 @@ class Claims:
         self._read: Read = functools.partial(read_to_write, txn) if isinstance(txn, AsyncTransaction) else txn.batch_get
 
     def owner(self, key: bytes, value: bytes) -> bytes | None:
-        """Return the stored key of an entry's row, or None if the entry cannot be read."""
+        """Return the row key that the entry (`key`, `value`) points to, or None if the entry is unreadable."""
         try:
             row_key, _ = self._layout.read_entry(self.index, key, value)
             return self._layout.row_key(self._layout.encoded_key(row_key))
@@ -34,7 +37,7 @@ class Claims:
             return None
 
     def covers_the_same(self, key: bytes, there: bytes, wanted: bytes) -> bool:
-        """Tell whether two values of a covering entry belong to one row, and are read as the same fields.
+        """Return True if two values of a covering entry point to the same row, and decode to the same fields.
 
         Their bytes can differ after a field was renamed or a nested class was changed.
         """
@@ -54,33 +57,33 @@ class Claims:
         return [self._stored.at(*pair) for pair in found.items()]
 
     async def of_rows(self, row_keys: Iterable[bytes | None]) -> dict[bytes, Held]:
-        """Like `rows_at`, but return the entries that each row should have."""
+        """Read the rows at `row_keys`, and map the key of each existing row to the entries that it should have."""
         rows = await self.rows_at(row_keys)
         held = await self._stored.held(self._read, self._layout, rows, [self.index.name])
         return {row.row_key: of_row for row, of_row in zip(rows, held, strict=True)}
 
     async def is_claimed(self, entry: Entry, row_key: bytes | None) -> bool:
-        """Tell whether the row with this stored key should have an entry with the key of `entry`."""
+        """Return True if the row with this stored key should have an entry with the key of `entry`."""
         return any(one.key == entry.key for held in (await self.of_rows([row_key])).values() for one in held.entries)
 
     async def is_taken(self, entry: Entry, there: bytes) -> bool:
-        """Tell whether the existing value `there` of a unique entry rightly belongs to another row."""
+        """Return True if the stored value `there` of the unique `entry` points to another row that needs it."""
         owner = self.owner(entry.key, there)
         if owner == self.owner(entry.key, entry.value):
             return False
         return await self.is_claimed(entry, owner)
 
     async def is_duplicate(self, row_key: bytes) -> bool:
-        """Tell whether a unique entry that this row should have rightly belongs to another row."""
+        """Return True if the row at `row_key` needs a unique entry that another row validly owns."""
         held = await self.of_rows([row_key])
         wanted = {one.key: one for of_row in held.values() for one in of_row.entries if one.is_exclusive}
         there = await self._read(list(wanted))
         return any([await self.is_taken(wanted[key], value) for key, value in there.items()])
 
     async def dangling(self, found: Sequence[Found], *, trusts_unknown: bool) -> list[bytes]:
-        """Return the keys of the entries that belong to no row.
+        """Return the keys of the entries in `found` that no row should have.
 
-        `trusts_unknown`: whether a row whose entries cannot be computed keeps those that name it.
+        With `trusts_unknown`, an entry is kept if its row exists but the row's entries cannot be computed.
         """
         owners = [self.owner(key, value) for key, value in found]
         held = await self.of_rows(owners)

@@ -1,6 +1,6 @@
-"""Find the tables that a store has, without their declarations.
+"""Find the tables in a database, without their declarations.
 
-The search walks over the keys. It jumps over each table that it recognizes, so its cost depends on the number of
+The search scans the keys, and skips the rest of each table that it recognizes. So its cost depends on the number of
 tables and of other keys, not on the number of rows.
 """
 
@@ -22,7 +22,7 @@ MAX_OTHER_KEYS: Final = 100_000
 
 
 class StoredTable(NamedTuple):
-    """A table as the store knows it. `key` and `indexes` (their states by name) are empty without a catalog row."""
+    """A table that was found in the database. Without a catalog row, `key` and the states in `indexes` are empty."""
 
     name: str
     prefix: bytes
@@ -32,7 +32,7 @@ class StoredTable(NamedTuple):
 
     @property
     def place(self) -> TableLocation:
-        """Where its keys are."""
+        """The table's name, prefix and key style."""
         return TableLocation(self.name, self.prefix, self.keys == "text")
 
 
@@ -91,7 +91,7 @@ async def _first_table(snapshot: AsyncSnapshot, places: Sequence[TableLocation])
 
 
 async def _table(snapshot: AsyncSnapshot, place: TableLocation) -> StoredTable | None:
-    """Return the table that a key seems to belong to, if the store has its catalog row or one of its rows."""
+    """Return the table at the candidate location `place` if it has a catalog row or a row, and otherwise None."""
     value = await snapshot.get(place.catalog_key)
     if value is not None and value.startswith(b'{"indexes"'):
         row = CatalogRow.decode(value)

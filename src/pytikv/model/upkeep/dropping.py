@@ -1,16 +1,16 @@
-"""Delete all rows of a table, or the table as a whole with its description and catalog row.
+"""Truncate a table, or drop it with its schema and catalog row.
 
-It works on stored keys, so the declaration need not fit the rows any more. The order keeps every step safe for programs
-that still run, and after an interruption:
+A drop works on stored keys, so the declaration need not match the rows any more. Its order keeps every step safe for
+applications that still run, and after an interruption:
 
 1. Remove the links from and to the table. Take all indexes out of use, so that no query trusts entries whose rows are
-   gone.
+gone.
 2. Delete the rows in ordinary transactions. Watches and older snapshots see them as any other deletes.
-3. Delete groups, entries and notes. Each transaction first checks that there is no row that could own them.
-4. Delete the description or schema and the catalog row, and wait until no program trusts its copy of that row.
+3. Delete field groups, entries and notes. Each transaction first checks that there is no row that could own them.
+4. Delete the description or schema and the catalog row, and wait until all cached copies of that row have expired.
 
-A table is created by its first use, so a program that goes on using it creates it again. That is reported. The
-drop of a migration stops such programs instead; see `catalog.closed_tables`.
+A table is created by its first use, so an application that keeps using it creates it again. The drop then raises
+SchemaError. A drop by a migration stops such applications instead; see `catalog.closed_tables`.
 """
 
 from __future__ import annotations
@@ -45,10 +45,11 @@ LastChange = Callable[[AsyncTransaction], Awaitable[object]]
 async def drop_table(
     db: AsyncTransactionClient, rows: Rows[Any], on_progress: OnProgress | None = None, last: LastChange | None = None
 ) -> int | None:
-    """Drop a table. Return the number of its rows, or None if the store has no such table.
+    """Drop a table. Return the number of deleted rows, or None if the database has no such table.
 
-    Raises SchemaError if rows of another table refer to it, or if a program uses it meanwhile. The sequence of its ids
-    stays, since others may share it. A migration passes `last`, which replaces the catalog row by a tombstone.
+    Raises SchemaError if rows of another table refer to it, or if an application uses it meanwhile. The sequence of its
+    ids stays, since other tables may share it. A migration passes `last`, which replaces the catalog row by a
+    tombstone.
     """
     place, snapshot = rows.schema.place, await db.snapshot()
     if last is None and await has_stored_schema(snapshot, place):
@@ -100,13 +101,13 @@ class _Drop(TableJob):
         return deleted.rows
 
     async def _stop_programs(self) -> None:
-        """Wait until all programs refuse the table, so that none reads a part of its rows, or adds to them."""
+        """Close the table and wait until all processes refuse it, so that none reads or adds rows during the drop."""
 
         async def mark(txn: AsyncTransaction, row: CatalogRow) -> None:
             row.closed = DROPPING
 
         leases = Leases.of(self._backend, self._catalog.key)
-        # Until they know that the links are gone, the deletes of parents still come here.
+        # Until they know that the links are gone, the deletes of parent rows still read this table.
         await leases.outwait(self._backend)
         await self._transitions.change(mark)
         await leases.outwait(self._backend)
@@ -121,7 +122,7 @@ class _Drop(TableJob):
         return await is_empty(await self._db.snapshot(), [*stored.data, *stored.notes])
 
     async def _refuse_shared_entries(self) -> None:
-        """Raise SchemaError if the entries of a table with text keys lie among those of another table."""
+        """Raise SchemaError if an index of this table shares its text keys with an index of another table."""
         if not self._place.is_text:
             return
         catalog = (await self._footprint()).catalog
@@ -154,7 +155,7 @@ class _Drop(TableJob):
         await txn.batch_delete([key for key in self._last_keys if last is None or key != self._catalog.key])
 
     async def _restore_catalog(self, txn: AsyncTransaction, removed: dict[bytes, bytes]) -> None:
-        """Give rows that were written under a lease on the deleted catalog row that row back."""
+        """Write the `removed` metadata back, because a process has written rows under its cached catalog row."""
         if await txn.get(self._catalog.key) in (None, TOMBSTONE):
             await txn.batch_put(removed)
 
@@ -174,10 +175,10 @@ class _Drop(TableJob):
 
 
 class Truncation(TableJob):
-    """One truncation of a table."""
+    """A job that deletes all rows of a table, with their index entries."""
 
     async def run(self) -> Progress:
-        """Raises SchemaError, before any change, if the declaration does not fit or rows still need the table."""
+        """Delete all rows. Raises SchemaError, before any change, if child rows need them or the key has changed."""
         declared = self._declaration
         await self._follow_schema()
         if not self._declaration.digest and self._declaration.moved(await self._db.run(self._catalog.read)):
@@ -206,7 +207,7 @@ class Truncation(TableJob):
         return nullable_fields(self._rows, link.fields) if has_fields else []
 
     async def _clear(self, link: Link) -> None:
-        """Set a reference within the table to None in all rows, since a parent may come before its children."""
+        """Set the self-referencing foreign key `link` to None in all rows, so they can be deleted in any order."""
         pick = self._rows.records.key_picker(link.fields)
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
@@ -221,7 +222,10 @@ class Truncation(TableJob):
         await self._walker().run(self._layout.ranges(None), step)
 
     async def _detach(self, txn: AsyncTransaction, link: Link, keys: Sequence[bytes]) -> int:
-        """Set the reference of some rows to None, or else to their own keys. If rules refuse both, change nothing."""
+        """Set `link` to None in the rows with `keys`, or else to each row's own key. Return how many changed.
+
+        If constraints forbid both, nothing changes.
+        """
         writer, records, key_fields = self._rows.writer, self._rows.records, self._schema.key_fields
         with contextlib.suppress(RowError, UniqueViolation):
             return len(await writer.update_rows(txn, keys, dict.fromkeys(self._nullable(link))))
@@ -230,7 +234,7 @@ class Truncation(TableJob):
             pairs = zip(link.fields, key_fields, strict=True)
             return {field: records.get(record, part) for field, part in pairs if field not in key_fields}
 
-        # A rule may allow None only for roots.
+        # A check may allow None only for the roots of a tree.
         with contextlib.suppress(RowError, UniqueViolation, ReferenceViolation):
             return len(await writer.update_rows(txn, keys, {}, compute=own_key))
         return 0

@@ -40,7 +40,7 @@ _KEYS_BEFORE_LOOKUP: Final = 16
 
 
 class Footprint(NamedTuple):
-    """The keys of a table, besides its catalog row."""
+    """The key ranges that a table occupies, and the value of its catalog row."""
 
     place: TableLocation
     catalog: bytes | None
@@ -48,15 +48,15 @@ class Footprint(NamedTuple):
     data: list[Range]
     """Rows, field groups and index entries, with all their shards. All keys that begin with `place.head` come first."""
     notes: list[Range]
-    """The description, and what migrations and sweeps note about rows. A table without rows may have them too."""
+    """The metadata: the schema or description, and the records of migrations, jobs and sweeps."""
     sequences: list[Range]
-    """Where the sequence of its ids is. The catalog does not name it, so these ranges hold all that it may be."""
+    """The ranges that may contain the sequence of the table's ids. The catalog row does not name the sequence."""
     has_jobs: bool = False
-    """Whether the notes are known to include jobs with `once`."""
+    """Whether `notes` is known to include the records of jobs with `once=True`."""
 
     @property
     def has_stored_schema(self) -> bool:
-        """Whether the notes include a schema."""
+        """Whether the table has a stored schema."""
         return bool(CatalogRow.decode(self.catalog).schema)
 
     @property
@@ -66,7 +66,7 @@ class Footprint(NamedTuple):
 
 
 def footprint(place: TableLocation, catalog: bytes | None) -> Footprint:
-    """Return the keys of a table that has this catalog row."""
+    """Return the footprint of the table at `place`, given the value of its `catalog` row, if any."""
     head = place.head
     sequences = [prefix_range(prefix + encode(("~sequence",))) for prefix in sorted({place.prefix, b""})]
     if place.is_text:
@@ -79,11 +79,11 @@ def footprint(place: TableLocation, catalog: bytes | None) -> Footprint:
 
 
 def renamed(table: Footprint, name: str) -> Footprint:
-    """Return the footprint of a copy under another name. Raises InvalidArgument for a name that it cannot have.
+    """Return the footprint of a copy of `table` under `name`. Raises InvalidArgument for an invalid name.
 
     Only the keys that begin with `place.head`, the description or schema and the jobs can be copied. Other notes
     contain keys. So a table with text keys loses its indexes: their keys do not name the table, and belong to the
-    original. The copy has no references, neither from nor to it.
+    original. The copy has no foreign keys, neither from nor to it.
     """
     if not NAME.fullmatch(name):
         raise InvalidArgument(
@@ -107,9 +107,10 @@ def renamed(table: Footprint, name: str) -> Footprint:
 
 
 def places_of(key: bytes) -> list[TableLocation]:
-    """Return the tables that a key may belong to, the likeliest first. Of text keys, only catalog rows show that.
+    """Return the locations of the tables that `key` may belong to, the likeliest first.
 
-    There may be several, because a prefix that is a packed tuple looks like the name of a table.
+    There may be several, because a prefix that is a packed tuple looks like the name of a table. A table with text keys
+    is recognized only by the key of its catalog row.
     """
     matches = [*_TUPLE_KEY.finditer(key), *_TEXT_CATALOG.finditer(key)]
     return [TableLocation(match[1].decode(), key[: match.start()], match.re is _TEXT_CATALOG) for match in matches]
@@ -121,7 +122,7 @@ def place_of_catalog(key: bytes) -> TableLocation | None:
 
 
 def is_row(place: TableLocation, key: bytes, value: bytes) -> bool:
-    """Tell whether a pair that begins with `place.rows_head` is a row, and not a plain key that only looks like one."""
+    """Return True if a pair under `place.rows_head` is a table's row, and not other data with a similar key."""
     frame = _FRAME.match(value)
     if frame is None or key == place.rows_head:
         return False
@@ -141,10 +142,10 @@ def is_row(place: TableLocation, key: bytes, value: bytes) -> bool:
 
 
 class Walk:
-    """Chooses the places that a walk over sorted keys looks up, and counts the keys that belong to no table.
+    """Decides which candidate tables a scan of sorted keys looks up, and counts the keys outside of tables.
 
-    Plain keys may suggest a new place with each key. So only a key's likeliest place is looked up at once, and the
-    others at their catalog row or after several keys.
+    An application's own keys may each suggest a new table. So only a key's likeliest location is looked up at once, and
+    the others at their catalog row or after several keys.
     """
 
     def __init__(self) -> None:
@@ -152,7 +153,7 @@ class Walk:
         self._seen: dict[TableLocation, int] = {}
 
     def visit(self, key: bytes) -> list[TableLocation]:
-        """Count a key as one of no table, and return the places to look up."""
+        """Count `key` as outside of any table for now, and return the candidate locations to look up."""
         self.other_keys += 1
         places = places_of(key)
         if not places:
@@ -162,12 +163,12 @@ class Walk:
         return due + [one for one in places[1:] if seen[one] == _KEYS_BEFORE_LOOKUP or one.catalog_key == key]
 
     def found(self, place: TableLocation) -> None:
-        """Note that a place of the last key has a table."""
+        """Record that a table exists at the candidate `place`, so that its keys no longer count as other keys."""
         self.other_keys -= self._seen.pop(place)
 
 
 def sequence_name(place: TableLocation, description: bytes | None, schema: bytes | None = None) -> str | None:
-    """Return the name of the sequence of a table's ids, if its stored schema or description is readable and has one."""
+    """Return the name of the table's id sequence from its encoded `schema` or `description`, or None."""
     try:
         if schema is not None:
             return decode_schema(schema, place).ids
@@ -182,5 +183,5 @@ def sequence_key(name: str, prefix: bytes) -> bytes:
 
 
 def later_sequence(one: bytes | None, other: bytes) -> bytes:
-    """Return that of two values of a sequence which has handed out more ids."""
+    """Of two stored values of a sequence, return the one that has issued more ids."""
     return other if one is None or decode(one)[0] < decode(other)[0] else one

@@ -1,8 +1,7 @@
-"""Drop the indexes of tables in use. `builds` builds them, and `checks` compares and repairs.
+"""Drop an index while the table is in use. `builds` builds indexes, and `checks` verifies and repairs them.
 
-A drop walks over the entries in batches (`storage.jobs`), and can be interrupted and continued.
-
-Each step of a drop also locks the catalog row, so it conflicts with any change of state.
+A drop deletes the entries in batches (`storage.jobs`), and can be interrupted and repeated. Each step also locks the
+catalog row, so it conflicts with any change of an index's state.
 """
 
 from __future__ import annotations
@@ -22,12 +21,12 @@ __all__ = ["CheckReport", "Maintenance", "Problem"]
 
 
 class Maintenance(TableJob):
-    """Maintenance of one table."""
+    """A job that drops an index of one table."""
 
     async def remove_index(self, name: str) -> Progress:
         """Take an index out of use, and delete its entries. Raises SchemaError."""
         table, entries = self._schema.name, self._layout.index_range(name)
-        # Text keys of entries do not name their table. A restored copy, for one, has the original's index names.
+        # Text keys of entries do not name their table. A restored copy, for example, has the original's index names.
         if shared := await sharers(await self._db.snapshot(), self._schema, [name]):
             raise SchemaError(
                 f"index {name!r} of table {table!r} was not dropped: its text keys are those of an index of table "

@@ -37,7 +37,7 @@ _ORPHANS_SHOWN: Final = 5
 
 
 class Orphan(NamedTuple):
-    """A row that refers to the missing row with the key values `parent`."""
+    """A row whose foreign key `link` refers to a missing parent with the primary key `parent`."""
 
     row: StoredRow
     link: Link
@@ -53,7 +53,7 @@ class Orphan(NamedTuple):
 async def orphans_among(
     snapshot: AsyncSnapshot, rows: Rows[Any], links: Sequence[Link], records: Sequence[tuple[StoredRow, Any]]
 ) -> list[Orphan]:
-    """Return the orphans among some rows of a snapshot, given with their records. Expired rows need no parent."""
+    """Return those of `records`, pairs of a row and its record, whose parent is missing. Expired rows are skipped."""
     if links and (field := rows.schema.expires) is not None:
         now = await time_of(snapshot)
         records = [(row, record) for row, record in records if not is_expired(rows.records.get(record, field), now)]
@@ -73,17 +73,17 @@ def link_label(place: TableLocation) -> Label:
 
 
 class LinkCheck(TableJob):
-    """Stores the declared links of a table, and checks those that are not ready.
+    """A job that stores a table's foreign keys, scans for orphans, and marks the links as ready.
 
-    Each batch has a snapshot of its own, since no writer makes orphans any more.
+    Each batch has its own snapshot. That is enough, because writers already enforce the links.
     """
 
     _links: Sequence[Link] = ()
 
     async def run(self, links: Sequence[Link] | None = None) -> Progress:
-        """Raises SchemaError if a row has no parent, and RowError. The links then stay unchecked.
+        """Check `links` (default: the declared ones), and mark them as ready.
 
-        A migration passes the `links` of its schema.
+        Raises SchemaError if a row has no parent, and RowError for an unreadable row. The links then stay unchecked.
         """
         await self._check_workers()
         place, linking = self._schema.place, Linking(self._declaration, self._backend)
@@ -139,9 +139,9 @@ class LinkCheck(TableJob):
         return len(orphans), list(map(str, orphans[:_ORPHANS_SHOWN]))
 
     async def _refusal(self, parts: Sequence[JobPart]) -> SchemaError | None:
-        """Return the error for the orphans in some parts, or None.
+        """Scan the job `parts` that had orphans again, and return an error with examples, or None if none remain.
 
-        The parts are searched again, because their orphans may have been corrected during an interruption.
+        The orphans may have been corrected while the job was interrupted.
         """
         count, examples = 0, list[str]()
 
@@ -156,7 +156,7 @@ class LinkCheck(TableJob):
             return None
         text = f"table {self._schema.name!r} lacks the parents of {count:,} of its references, for example: "
         if self._declaration.digest:
-            # A migration takes its link back, so no later check would list the rows.
+            # A failed migration removes its link, so no later check would list the rows.
             return SchemaError(text + "; ".join(examples))
         return SchemaError(
             f"{text}{examples[0]}. Correct or delete the rows that table.check(db) lists, and apply again"
@@ -168,9 +168,9 @@ class LinkCheck(TableJob):
 
 
 async def links_in_use(snapshot: AsyncSnapshot, parent: Declaration, key: Sequence[Any] = ()) -> dict[Link, bool]:
-    """Return the links by which some row refers to a table, or to its row with these key values.
+    """Return the foreign keys through which some row refers to `parent`, or with `key` to that one row.
 
-    The result says for each link whether it is declared. Raises RestoreUnfinished for a half-restored child.
+    True marks a link that this process declares. Raises RestoreUnfinished for a half-restored child table.
     """
     own = CatalogRow.decode(await snapshot.get(parent.layout.catalog_key))
     found: dict[Link, bool] = {}

@@ -11,7 +11,7 @@ from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.storage.location import TableLocation
 
 _PAIRS_IN_SNAPSHOT: Final = 20_000
-"""Then the count goes on in a new snapshot, so that garbage collection cannot end it."""
+"""After this many pairs, the count takes a new snapshot, so that garbage collection cannot invalidate it."""
 
 
 class Size(NamedTuple):
@@ -22,7 +22,7 @@ class Size(NamedTuple):
 
 
 class TableSizes(NamedTuple):
-    """The bytes of `rows` include their field groups. Expired rows count until they are swept."""
+    """The sizes of a table's rows, with their field groups, and of each index. Expired rows count until swept."""
 
     rows: Size
     indexes: dict[str, Size]

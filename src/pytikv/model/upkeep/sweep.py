@@ -69,15 +69,15 @@ _HOUR: Final = Timestamp.compose(3_600_000)
 
 
 class Position(NamedTuple):
-    """The timestamps at which two finished sweeps began: the last one, and the first since the index was built."""
+    """The start timestamps of two finished sweeps: the last one, and the first since the index was built."""
 
     swept: int = 0
     first: int = 0
 
     def advanced(self, now: int, built: int) -> tuple[int, Position]:
-        """Return the timestamp after which a sweep at `now` reads (0: the beginning), and the position after it.
+        """Return the timestamp from which a sweep at `now` scans (0: the beginning), and the position after it.
 
-        `built` is the timestamp from which on the index is complete.
+        `built` is the timestamp since which the index is complete.
         """
         if not built < self.first <= self.swept <= now:
             return 0, Position(now, now)
@@ -88,14 +88,14 @@ class Position(NamedTuple):
 
 
 class Positions(NamedTuple):
-    """The positions in one expiry index, while its position key has the value `stored`."""
+    """Reads and saves the sweep position of one expiry index. `stored` is the value of its position key."""
 
     place: TableLocation
     index_name: str
     stored: bytes | None
 
     async def last(self, reader: Reader) -> Position:
-        """Return the position of the last finished sweep that has left one in the store."""
+        """Return the latest saved position, from the table's note or else from its position key."""
         noted = list((await read_note(reader, table_label(self.place))).swept)
         if noted[:2] == self._subject() and not await self.is_outdated(reader, Position(*noted[2:])):
             return Position(*noted[2:])
@@ -103,12 +103,12 @@ class Positions(NamedTuple):
         return Position(held.get("swept", 0), held.get("first", 0))
 
     async def note(self, db: AsyncTransactionClient, position: Position) -> None:
-        """Keep a position without a change of the table's keys. It holds until a sweep stores another one."""
+        """Save `position` in the table's note, outside its keys. It is valid until the position key changes."""
         noted = [*self._subject(), *position]
         await change_note(db, table_label(self.place), lambda note, _: note._replace(swept=noted))
 
     async def is_outdated(self, reader: Reader, position: Position) -> bool:
-        """Tell whether a restore may have brought back entries that a position has already passed."""
+        """Return True if a restore may have brought back entries that a position has already passed."""
         return position.swept <= await last_restore(reader, self.place.ranges([self.index_name]))
 
     def _subject(self) -> list[str]:
@@ -129,10 +129,10 @@ _ATTEMPTS: Final = 20
 
 @dataclasses.dataclass(slots=True)
 class Unattended:
-    """The state of periodic sweeps that run outside the table's own programs, as in `pytikv maintain`.
+    """The state of periodic sweeps that run outside the application, as in `pytikv maintain`.
 
     A sweep that deletes nothing keeps its `position` here, and once an hour in the table's note. That position is valid
-    as long as the position key in the store has the value `stored`.
+    as long as the position key in the database has the value `stored`.
     """
 
     stored: bytes | None = None
@@ -140,7 +140,7 @@ class Unattended:
 
 
 def expiry_index(rows: Rows[Any]) -> str:
-    """Return the name of the index on the time. Raises InvalidArgument if the table has no expiry."""
+    """Return the name of the table's expiry index. Raises InvalidArgument if the table has no `expires`."""
     if rows.schema.expiry_index is None:
         raise InvalidArgument(f"table {rows.schema.name!r} has no rows that expire: declare it with expires='field'")
     return rows.schema.expiry_index
@@ -160,7 +160,7 @@ async def _delete_first(keys: list[bytes], txn: AsyncTransaction, size: int) -> 
 
 
 class Sweep(TableJob):
-    """One sweep of a table."""
+    """A job that deletes the expired rows of one table."""
 
     pause: Callable[[], Awaitable[None]] | None = None
     """If set, it is awaited after each transaction."""
@@ -186,7 +186,7 @@ class Sweep(TableJob):
         await self._guard.check(await self._db.snapshot())
         await self._follow_schema()
         if self._schema.expiry_index is None:
-            # The class declares an expiry that only `finish` will bring.
+            # The class declares an expiry that takes effect only with `finish`.
             return self._report(None)
         self._name = self._schema.expiry_index
         catalog, key = self._catalog, self._layout.sweep_key(self._name)
@@ -228,13 +228,15 @@ class Sweep(TableJob):
             await write_all(txn, {self._layout.sweep_key(self._name): json.dumps(position._asdict()).encode()})
 
     def _spans(self, after: int, upto: int) -> list[Span]:
-        """Return the ranges of the entries whose times are after one timestamp (0: any) and not after another."""
+        """Return the spans of the entries that expire after the timestamp `after` (0: any), up to `upto`."""
         index = self._schema.indexes[self._name]
         low, high = time_at(after) + _MICROSECOND if after else None, time_at(upto) + _MICROSECOND
         return self._layout.spans(self._name, *self._layout.encoding.between(index, (), low, high))
 
     async def _follow_notes(self, after: int, upto: int) -> None:
-        """Settle the noted entries that are due, and delete the notes. Newer notes wait for the next sweep."""
+        """Delete the expired rows that late notes list, and then these notes. Notes after `upto` wait for a later
+        sweep.
+        """
         recent = self._layout.late_ranges(self._name, max(0, after - Timestamp.compose(LATE_S * 1000)))
         later = self._layout.late_ranges(self._name, upto + 1)
         ranges = [(start, end) for (start, _), (end, _) in zip(recent, later, strict=True)]
@@ -256,7 +258,7 @@ class Sweep(TableJob):
             return ()
 
     async def _settle(self, entries: Sequence[bytes], *, are_noted: bool = False) -> None:
-        """Run `_step` until all entries are done."""
+        """Delete the expired rows that `entries` point to, in as many transactions as necessary."""
         done = 0
         while done < len(entries):
             some = entries[done : done + self._pace.batch]
@@ -282,7 +284,7 @@ class Sweep(TableJob):
         return size, len(deleted)
 
     async def _correct(self, txn: AsyncTransaction, rows: Rows[Any], owners: dict[bytes, bytes]) -> None:
-        """Replace entries by those that their rows have now.
+        """Replace the outdated expiry entries in `owners` by the entries that their rows should have now.
 
         A release that does not maintain the index leaves the old entry when it extends or deletes a row.
         """
@@ -317,7 +319,7 @@ class Sweep(TableJob):
 
 
 class Backlog(NamedTuple):
-    """`rows` counts the overdue rows. `swept` is the timestamp at which the last finished sweep began, or 0."""
+    """The number of overdue expired `rows`, and the start timestamp of the last finished sweep (`swept`) or 0."""
 
     rows: int = 0
     swept: int = 0
@@ -370,7 +372,7 @@ def _ranges(layout: Layout, index: IndexSchema, after: int, upto: int) -> list[t
 async def _noted(
     snapshot: AsyncSnapshot, layout: Layout, index: IndexSchema, swept: int, upto: int, limit: int
 ) -> list[bytes]:
-    """Return up to `limit` entries that were written since the last sweep, with a time before `upto`."""
+    """Return existing entries that expired before `upto` and are listed in late notes since the sweep at `swept`."""
     since = max(0, swept - Timestamp.compose(LATE_S * 1000))
     notes = await read_batch(snapshot, layout.late_ranges(index.name, since), None, limit)
     overdue = _ranges(layout, index, 0, upto)

@@ -1,7 +1,7 @@
-"""Keeps a sweep from writing to a range that is being restored, or with a class that no longer fits the schema.
+"""Keep a sweep from writing to a range that is being restored, or with a class that no longer fits the schema.
 
-A restore or a copy fails if another program writes to its range. One can begin while a sweep runs, so each transaction
-checks for it.
+A restore or a copy fails if another process writes to its range. It can begin while a sweep runs, so each transaction
+of the sweep checks for it.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ Ts = TypeVarTuple("Ts")
 
 
 class SweepRefused(SchemaError):
-    """A sweep has not begun or has stopped, because of `reason`. Its earlier deletions stay."""
+    """A sweep did not start or was stopped, because of `reason`. The rows that it has already deleted stay deleted."""
 
     reason = ""
     _quotes_values = False
 
 
 class SweepGuard:
-    """The checks of the sweeps of one declared table."""
+    """Checks that a table may be swept: it is not being restored, and the class fits its schema."""
 
     def __init__(self, rows: Rows[Any]) -> None:
         self._rows = rows
@@ -52,7 +52,7 @@ class SweepGuard:
             raise self._refusal(f"the store has {run}", "finish that first")
 
     async def run(self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts) -> T:
-        """Do the work of a transaction between two checks."""
+        """Run `work(txn, *args)`, and check before and after it that the table may be swept."""
         # On a half-restored table, the work itself could fail or store a schema.
         await self.check(txn)
         result = await work(txn, *args)

@@ -1,8 +1,8 @@
-"""What all jobs on a whole table have in common, and what their steps check and store in the catalog row.
+"""The base class of jobs on a whole table, and the conditions that their steps put on the catalog row.
 
-A step that changes the row conflicts with every other change of it. The steps of different parts must not conflict
-with each other, so they leave the row as it is. Like a writer's transaction, such a step commits only while a lease
-shows that its work is still wanted.
+A step that changes the catalog row conflicts with every other change of it. Concurrent steps must not conflict with
+each other, so they leave the row as it is. Like a writer's transaction, such a step commits only while a cached catalog
+row shows that its work is still wanted.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _DERIVED: Final = ("_schema", "_layout", "_stored", "_catalog", "_declaration")
 
 
 class TableJob:
-    """Base of a build, a check, a sweep and the like. An object serves one call of a table.
+    """Base class of index builds, checks, sweeps and similar jobs. An instance serves one call.
 
     The workers of an executor get a copy without the client, so a step may use only its own transaction or snapshot.
     """
@@ -36,7 +36,7 @@ class TableJob:
     _OF_CALLER: ClassVar[tuple[str, ...]] = ()
     """The attributes of a subclass that workers do not get."""
     _follows_schema = False
-    """Whether the job has replaced the rows of a class by those of the stored schema."""
+    """Whether the job works with `Rows` generated from the stored schema, instead of those of the class."""
 
     def __init__(self, db: AsyncTransactionClient, rows: Rows[Any], pace: Pace, on_progress: OnProgress | None) -> None:
         self._db = db
@@ -56,7 +56,10 @@ class TableJob:
         self._declaration = rows.catalog.declaration
 
     async def _follow_schema(self, *, needs_all_fields: bool = False, writes: bool = True) -> None:
-        """Work with all indexes of the stored schema, whatever the class declares. A job that `writes` stores it."""
+        """Switch to `Rows` with all indexes of the stored schema, whatever the class declares.
+
+        With `writes`, first store the class's schema if the table has none.
+        """
         if self._declaration.digest:
             return
         snapshot = self._db.snapshot()
@@ -72,7 +75,7 @@ class TableJob:
         self._derive()
 
     async def _rows_to_delete(self, txn: AsyncTransaction) -> Rows[Any]:
-        """Return the rows for a step that deletes. In a managed table, a migration may have changed them."""
+        """Return the `Rows` for a step that deletes, updated for any migration that has run since the job began."""
         if not self._follows_schema:
             return self._rows
         from pytikv.model.binding.binding import indexed_rows
@@ -92,7 +95,7 @@ class TableJob:
         return Walk(self._db, self._pace, on_progress, place=place, related=related, calls_program=calls_program)
 
     async def _require_schema(self, txn: AsyncTransaction) -> None:
-        """In a managed table, let a step that deletes commit only under the job's schema. Raises SchemaError."""
+        """Let `txn` commit only under the stored schema with which the job began, if any. Raises SchemaError."""
         if digest := self._declaration.digest:
             require_own_schema(self._declaration, CatalogRow.decode(await txn.get(self._catalog.key)))
             await require(self._catalog, txn, lambda row: row.schema == digest)
@@ -103,7 +106,7 @@ class TableJob:
 
 
 async def delete_pairs(catalog: Catalog, txn: AsyncTransaction, found: Sequence[Found]) -> int:
-    """Delete some pairs in a step that conflicts with any change of the catalog row. Return their number."""
+    """Delete the keys of `found`, and lock the catalog row so that its changes conflict. Return their number."""
     if found:
         await txn.batch_delete([key for key, _ in found])
         await txn.lock_keys([catalog.key])
@@ -111,7 +114,7 @@ async def delete_pairs(catalog: Catalog, txn: AsyncTransaction, found: Sequence[
 
 
 async def require(catalog: Catalog, txn: AsyncTransaction, test: Callable[[CatalogRow], bool]) -> None:
-    """Let a transaction commit only if the catalog row passes a test. Raises TransactionAborted, now or then."""
+    """Let `txn` commit only while the catalog row passes `test`. Raises TransactionAborted, now or at the commit."""
     failure = "the indexes of a table changed while a step of a build ran: build again"
     condition = RowCondition(backend_of(txn), catalog.key, lambda view: test(view.row), failure)
     await condition.look(txn.start_ts)

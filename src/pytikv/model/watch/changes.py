@@ -36,7 +36,7 @@ class WatchOptions(TypedDict, total=False):
 
 
 def _as_declared(part: Any, classes: tuple[type, ...] | None) -> Any:
-    """Return the enum member whose value a stored key has. Other parts and unknown values stay as they are."""
+    """Return the key value `part` as a member of its field's Enum if it is one, and otherwise unchanged."""
     for cls in () if classes is None or type(part) in classes else classes:
         if issubclass(cls, enum.Enum):
             with contextlib.suppress(ValueError):
@@ -76,10 +76,10 @@ class RecordChange(Generic[R]):
         self._places: Sequence[bytes] = (row_key,)
         """The stored keys of the row's values, the main one first."""
         self._new: dict[bytes, bytes | None] = {}
-        """The values that are known so far. None: there is no value at that place."""
+        """The values after the commit that are known so far, by key. None means that the key has no value."""
         self._old: dict[bytes, bytes | None] = {}
         self._is_whole = False
-        """Whether the values of all changes of this commit are known."""
+        """Whether all values of this change, and of the other changes of its commit, are known."""
 
     def __repr__(self) -> str:
         return f"RecordChange({self._rows.schema.name!r}, {format_key(self._row_key)}, commit_ts={int(self.commit_ts)})"
@@ -110,7 +110,7 @@ class RecordChange(Generic[R]):
         stored = [value for place in self._places if (value := values[place]) is not None]
         try:
             record = self._rows.stored.record(self._row_key, stored)
-            # The backfill that repairs a row has the unrepaired one as its old record, which no query can miss.
+            # The backfill that repairs a row has the unrepaired row as its old record, so only new records are checked.
             if self._backend is not None and values is self._new:
                 self._rows.check_record(self._backend, self._row_key, stored, record)
         except RowError as error:
@@ -118,7 +118,7 @@ class RecordChange(Generic[R]):
         return record
 
     def _located(self, error: InvalidArgument, name: str) -> RowError:
-        """Return an error that also says where the change is."""
+        """Return `error` as a RowError that names the attribute `name` and the commit timestamp of this change."""
         return RowError(
             f"{error}. This is the {name} of a change that was committed at {int(self.commit_ts)}: catch the error to "
             f"go on, or watch with start_ts={self.commit_ts - 1} to get the change again",

@@ -1,9 +1,9 @@
-"""A watch that returns records. It is the watch of the client, with another kind of change.
+"""Convert the key-value changes of the client's watch to changes of records.
 
-The range has only rows and field groups. An ordered watch joins the values that one transaction wrote for a row. An
-unordered watch cannot join them, because they come from different regions at different times. It follows only the rows,
-which are written with every change of a group (see the table format). Values that the feed did not bring are read from
-snapshots at the commit timestamp and just before it.
+The watched range has only rows and field groups. An ordered watch joins the values that one transaction wrote for a
+row. An unordered watch cannot join them, because they come from different regions at different times. It follows only
+the main values, which are written with every change of a group (see the table format). Values that the feed did not
+deliver are read from snapshots at the commit timestamp and just before it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ R = TypeVar("R")
 
 
 def watch_rows(db: Any, rows: Rows[Any], options: WatchOptions) -> Any:
-    """Return the watch of `Table.watch` for a client of either kind."""
+    """Return the blocking or asyncio watch that `Table.watch` provides, depending on the client `db`."""
     if unknown := options.keys() - WatchOptions.__optional_keys__:
         raise WrongType(f"the watch of a table has no option {min(unknown)!r}")
     if isinstance(db, TransactionClient):
@@ -89,14 +89,14 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
         return [row_key, *(group_key + end for end in self._group_ends)]
 
     def _row_of(self, place: bytes) -> bytes | None:
-        """Return the stored key of a value's row. None: the value is a group that only another release declares."""
+        """Return the row key for the changed key `place`, or None if it is a field group that is not declared."""
         if place.startswith(self._rows_head):
             return place
         end = next((end for end in self._group_ends if place.endswith(end)), None)
         return None if end is None else self._rows_head + place[len(self._groups_head) : -len(end)]
 
     def _delivered(self, changes: Iterable[RecordChange[R]]) -> deque[RecordChange[R]]:
-        """Leave out the rows that exist neither before nor after, and let the last change of a commit move there."""
+        """Drop the changes of rows that exist neither before nor after, and set `resume_ts` in an ordered watch."""
         kept = deque(change for change in changes if not _is_void(change))
         if self._plan.ordered and kept:
             for change, following in pairwise(kept):
@@ -109,7 +109,7 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
         return super()._has_ready() and self._ready[0]._is_whole and self._fits(self._ready[0].commit_ts)
 
     def _fits(self, commit_ts: int) -> bool:
-        """Tell whether the declaration is known to fit the rows of a commit. Another release may change the table."""
+        """Return True if cached state proves that the class still fits the table's rows at `commit_ts`."""
         if commit_ts > self._checked_ts:
             rows, then = self._rows, snapshot_at(self._backend, commit_ts)
             if rows.catalog.may_read(then) and (not rows.bindings.has_schemas or rows.bindings.probable(then) is rows):
@@ -141,7 +141,7 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
         return False
 
     async def _complete(self) -> None:
-        """Read what the changes of the next commit lack. After an error or a cancellation, this can run again."""
+        """Read the missing values of the next commit's changes. It can be repeated after an error or a cancellation."""
         commit_ts = self._ready[0].commit_ts
         changes = list(takewhile(lambda change: change.commit_ts == commit_ts, self._ready))
         await self._read(commit_ts, [(change._places, change._new) for change in changes])
@@ -152,7 +152,7 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
             change._is_whole = True
 
     async def _read(self, ts: int, rows: Sequence[tuple[Sequence[bytes], dict[bytes, bytes | None]]]) -> None:
-        """Add the unknown values of rows, as they were at `ts`. A row that does not exist needs no groups."""
+        """Fill in the unknown values of `rows` as of `ts`. Each row is its list of keys and its known values."""
         unknown = [
             (place, values)
             for places, values in rows
@@ -167,7 +167,7 @@ class _RecordWatch(AsyncWatch[RecordChange[R]]):
 
 
 def _is_void(change: RecordChange[Any]) -> bool:
-    """Tell whether the row is known to exist neither before nor after, as when a transaction adds and deletes it."""
+    """Return True if the row is known to exist neither before nor after, as when a transaction adds and deletes it."""
     return change._new.get(change._row_key, b"") is None and change._old.get(change._row_key, b"") is None
 
 

@@ -19,7 +19,7 @@ from pytikv.model.schema.definition.types import Type, is_record, map_records
 def extended(
     stored: StoredSchema, declared: StoredSchema, earlier_names: Mapping[str, Collection[str]]
 ) -> StoredSchema:
-    """Return a stored schema with the additions of a class. Raises SchemaError if the class needs a migration.
+    """Return `stored` with the new fields and indexes of `declared`. Raises SchemaError if a migration is needed.
 
     `earlier_names` has the names of removed fields for each record. Old rows may still have values under them.
     """
@@ -45,7 +45,7 @@ def extended(
 
 
 def changed_fields(stored: StoredSchema, schema: StoredSchema) -> list[str]:
-    """Return the stored names of the fields that `extended` has added, or in whose records it has added a field."""
+    """Return the stored names of the top-level fields that are new in `schema`, or have gained a nested field."""
     return [field.stored_name for name, field in schema.fields.items() if field != stored.fields.get(name)]
 
 
@@ -59,7 +59,7 @@ def _added_fields(stored: StoredSchema, declared: StoredSchema) -> dict[str, lis
         return {}
     try:
         # A renamed field looks like one that is omitted and one that is added, and would read its default. So only a
-        # class with all stored fields may add any: the stored schema must fit as a view of that class.
+        # class with all stored fields may add any: the stored schema must be a subset of that class.
         view = fit(without_rules(stored), declared)
     except SchemaError:
         raise misfit from None

@@ -1,10 +1,10 @@
-"""Compare a class with what an earlier version of pytikv has recorded about a table without a schema. No I/O.
+"""Compare a class with the metadata that pytikv 0.6 or earlier has stored for a table without a schema. No I/O.
 
-The evidence is the catalog row and the description, and never the rows. Where it leaves a doubt about the rows, a
-migration must adopt the table, because an adoption reads them all. docs/reference/table-format.md describes the members
-`memory`, `facts`, `versions`, `noted` and `renamed` of the catalog row.
+Only the catalog row and the description are examined, never the rows. If they cannot prove that the class is compatible
+with the rows, a migration must adopt the table, because an adoption reads all rows. docs/reference/table-format.md
+describes the members `memory`, `facts`, `versions`, `noted` and `renamed` of the catalog row.
 
-Each function yields the text of an error: what differs, and then what to do.
+The checks yield error messages, which say what differs and then what to do.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from pytikv.model.storage.location import TableLocation
 from pytikv.types import MAX_TIMESTAMP
 
 MIGRATE_POSITION: Final = "migrate "
-"""The start of the name under which the catalog row has the position of a `migrate`. The version follows."""
+"""The prefix of the name under which the catalog row has the progress of a legacy `migrate`. A version follows."""
 
 ADOPT: Final = "run pytikv schema make initial and pytikv schema apply"
 _ADOPT_AS_STORED: Final = (
@@ -43,7 +43,7 @@ FieldName = tuple[str, str]
 
 
 class Past(NamedTuple):
-    """What the store has recorded about a table that no migration owns."""
+    """The catalog row and the legacy description of a table that no migration owns."""
 
     row: CatalogRow
     description: Description | None
@@ -52,7 +52,7 @@ class Past(NamedTuple):
 
 
 def convert_advice(version: int) -> str:
-    """Return the advice for a table whose rows may not have reached a version."""
+    """Return advice on how to convert a table whose rows may not all have reached `version`."""
     return (
         f"run pytikv schema make initial, give its CreateTable the conversion as upgrade={{{version - 1}: function}}, "
         "and run pytikv schema apply --stopped"
@@ -63,7 +63,10 @@ def convert_advice(version: int) -> str:
 
 
 def misreads(declaration: Declaration, own: StoredSchema | None, past: Past) -> Iterator[str]:
-    """Yield why a class would get wrong values from the rows. `own` is None if no schema can express its fields."""
+    """Yield a message for each reason why the class would read wrong values from the existing rows.
+
+    `own` is the schema of the class, or None if no schema can express its fields.
+    """
     target = upgraded_version(past.row, past.description)
     if past.row.oldest_version(MAX_TIMESTAMP) < target <= declaration.version and declaration.upgrades_to < target:
         yield _awaits_upgrade(target)
@@ -79,7 +82,7 @@ def misreads(declaration: Declaration, own: StoredSchema | None, past: Past) -> 
 
 
 def type_conflicts(schema: StoredSchema, past: Past, described: Description) -> Iterator[str]:
-    """Name the described fields whose stored values a schema would read as something else.
+    """Yield a message for each field of `described` whose stored values `schema` would misinterpret.
 
     Only `table apply` replaced a description. So a type that a later class has used on the table is accepted too.
     """
@@ -110,7 +113,7 @@ def _of_names(own: StoredSchema, past: Past, described: Description) -> Iterator
 
 
 def _changed_defaults(own: StoredSchema, past: Past) -> Iterator[str]:
-    """Name the fields that rows may lack, and for which the class has another constant default than they had."""
+    """Yield a message for each field that some rows may lack, and whose constant default has changed."""
     for _, field, old in _fields_that_rows_may_lack(own, past):
         if old.default and _has_constant_default(field) and old.default != field.missing:
             yield (
@@ -124,7 +127,7 @@ def _has_constant_default(field: Field) -> bool:
 
 
 def _fields_that_rows_may_lack(own: StoredSchema, past: Past) -> Iterator[tuple[str, Field, FieldDescription]]:
-    """Yield each such field between the name of its record and its earlier description."""
+    """Yield the record name, the field and the legacy description of each field that some rows may not store."""
     # A message has protobuf's own defaults.
     if own.codec == "protobuf" or past.description is None:
         return
@@ -137,12 +140,12 @@ def _fields_that_rows_may_lack(own: StoredSchema, past: Past) -> Iterator[tuple[
 
 
 def has_computed_default(field: Field) -> bool:
-    """Return True if a schema would give None to the rows that lack a field, and its class the result of a function."""
+    """Return True if the class computes the default of `field` with a function, while its stored default is None."""
     return field.default == "factory" and field.missing == (None,)
 
 
 def _may_lack(row: CatalogRow, described: Description, name: FieldName) -> bool:
-    """Return True unless the facts prove that each row or nested record stores a field."""
+    """Return True unless the legacy metadata proves that every row or nested record stores the field `name`."""
     lacking = row.stored_facts.get("lacking")
     if lacking is None or name not in dict(described_fields(described)):
         return True
@@ -154,7 +157,10 @@ def _may_lack(row: CatalogRow, described: Description, name: FieldName) -> bool:
 
 
 def unfinished_conversions(past: Past, place: TableLocation) -> Iterator[str]:
-    """Yield why some rows may await a conversion. A schema ignores the versions of rows, so it would hide them."""
+    """Yield a message if some rows may still await an upgrade or a legacy `migrate`.
+
+    A stored schema ignores the versions of rows, so such rows would never be converted.
+    """
     complete = past.row.oldest_version(MAX_TIMESTAMP)
     if (version := upgraded_version(past.row, past.description)) > complete:
         yield _awaits_upgrade(version)
@@ -171,7 +177,7 @@ def _awaits_upgrade(version: int) -> str:
 
 
 def with_earlier_defaults(own: StoredSchema, past: Past) -> StoredSchema:
-    """Return a schema that allows the rows which lack a field, although the class has no constant default for it.
+    """Return `own` adjusted for old rows that lack a field for which the class has no constant default.
 
     Such rows keep the recorded default. If there is none, the field may be absent, and the class computes its value.
     """
@@ -199,7 +205,7 @@ def with_earlier_defaults(own: StoredSchema, past: Past) -> StoredSchema:
 
 
 def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> Iterator[str]:
-    """Yield why the schema of a class cannot become that of the table, although the class can read it."""
+    """Yield a message for each reason why `own` cannot become the table's schema, although the class can read it."""
     yield from _of_indexes(declaration, past.row)
     yield from _of_links(declaration, past.row)
     for name in _omitted_fields(own, past):
@@ -245,7 +251,7 @@ def _of_options(own: StoredSchema, classes: list[Description]) -> Iterator[str]:
 
 
 def _ambiguous_defaults(own: StoredSchema, past: Past) -> Iterator[str]:
-    """Name the fields that rows may lack, and that had several defaults. Only the user knows which one is meant."""
+    """Yield a message for each field that rows may lack, and for which earlier classes had different defaults."""
     recorded = [dict(described_fields(cls)) for cls in _recorded_classes(past, own.place)]
     for record, field, old in _fields_that_rows_may_lack(own, past):
         others = [fields.get((record, old.identity), old).default for fields in recorded]
@@ -257,7 +263,7 @@ def _ambiguous_defaults(own: StoredSchema, past: Past) -> Iterator[str]:
 
 
 def omitted_options(schema: StoredSchema, described: Description) -> Iterator[str]:
-    """Yield the described options that a schema lacks, as a declaration spells them."""
+    """Yield each option of `described` that `schema` lacks, as source code such as `revision='rev'`."""
     fields = fields_for(schema, described)
     if described.ids not in (None, schema.ids):
         yield f"ids={described.ids!r}"
@@ -288,7 +294,7 @@ def _of_indexes(declaration: Declaration, row: CatalogRow) -> Iterator[str]:
 
 
 def is_coded(form: object) -> bool:
-    """Return True if the form of an index has a condition or a computed part."""
+    """Return True if the catalog `form` of an index has a condition or a computed part."""
     return isinstance(form, dict) and bool(form.get("partial") or form.get("computed"))
 
 
@@ -302,14 +308,14 @@ def _of_links(declaration: Declaration, row: CatalogRow) -> Iterator[str]:
 
 
 def unchecked_references(declaration: Declaration, row: CatalogRow) -> Iterator[str]:
-    """Yield the declared references that the catalog lacks. A table with rows may have orphans for them."""
+    """Yield a message for each declared foreign key that the catalog lacks, because old rows may violate it."""
     for link in declaration.parents:
         if not link.among(row.links_of(declaration.schema.place)):
             yield f"the reference of {link.name!r} is new, so stored rows may lack their parents: {ADOPT}"
 
 
 def added_names(own: StoredSchema, past: Past) -> list[str]:
-    """Return the stored names of the fields that the table's earlier writers have not had."""
+    """Return the stored names of the top-level fields that are new to the table, or contain a new nested field."""
     fields = own.fields.values() if past.description else ()
     new = _new_fields(own, past) if fields else []
     return [one.stored_name for one in fields if any(field in new for _, field in _fields_in(one))]
@@ -319,7 +325,7 @@ def added_names(own: StoredSchema, past: Past) -> list[str]:
 
 
 def described_fields(description: Description) -> Iterator[tuple[FieldName, FieldDescription]]:
-    """Yield the fields at any depth."""
+    """Yield each field of a legacy description, including nested ones, with its record name and stored name."""
     yield from (((TOP, field.identity), field) for field in description.fields.values())
     for name, definition in description.definitions.items():
         if is_record(definition):
@@ -327,7 +333,7 @@ def described_fields(description: Description) -> Iterator[tuple[FieldName, Fiel
 
 
 def schema_fields(schema: StoredSchema) -> Iterator[tuple[str, Field]]:
-    """Yield the fields at any depth, each after the name of its record."""
+    """Yield each field of `schema`, including nested ones, with the name of the record that contains it."""
     for field in schema.fields.values():
         yield from _fields_in(field)
 
@@ -339,7 +345,10 @@ def _fields_in(field: Field) -> Iterator[tuple[str, Field]]:
 
 
 def noted_classes(row: CatalogRow, place: TableLocation, *, only_newer: bool = False) -> list[Description]:
-    """Return the classes that have used a table and differ from its description, in the order of their first use."""
+    """Decode the other classes that the catalog row lists as users of the table, in the order of their first use.
+
+    With `only_newer`, omit the classes that were replaced by a later description.
+    """
     # A class has a state once a later description has been stored.
     noted = [one for one in row.stored_facts.get("classes", ()) if not (only_newer and one.get("state"))]
     forms = filter(None, (one.get("description") for one in noted))
@@ -347,9 +356,9 @@ def noted_classes(row: CatalogRow, place: TableLocation, *, only_newer: bool = F
 
 
 def earlier_fields(past: Past, own: StoredSchema) -> dict[FieldName, FieldDescription]:
-    """Return the fields of all classes that have used a table, with the defaults that its rows rely on.
+    """Return the fields of all classes that have used the table, each with the default that old rows rely on.
 
-    If the classes since the description had several defaults for a field, that of `own` is preferred.
+    If the classes since the description had several defaults for a field, the default of `own` is preferred.
     """
     # A class that was never applied may have added a field.
     unapplied = noted_classes(past.row, own.place)
@@ -366,7 +375,7 @@ def earlier_fields(past: Past, own: StoredSchema) -> dict[FieldName, FieldDescri
 
 
 def fields_for(schema: StoredSchema, described: Description) -> dict[str, Field]:
-    """Return the fields of a schema by their names in a description."""
+    """Map each field name in `described` to the field of `schema` with the same stored name, if there is one."""
     own = {name: field for field in schema.fields.values() for name in field.stored_names}
     return {name: own[field.identity] for name, field in described.fields.items() if field.identity in own}
 
@@ -387,7 +396,7 @@ def _written_fields(past: Past) -> set[FieldName]:
 
 
 def _new_fields(own: StoredSchema, past: Past) -> list[Field]:
-    """Return the fields of a class that no writer has had. Those of a record that is new itself do not count."""
+    """Return the fields of `own` that no earlier writer had, except those inside a nested record that is new too."""
     written = _written_fields(past)
     records = {record for record, _ in written}
     names = earlier_types.described_names(own, past.description) if past.description else {}
@@ -397,7 +406,7 @@ def _new_fields(own: StoredSchema, past: Past) -> list[Field]:
 
 
 def _omitted_fields(own: StoredSchema, past: Past) -> list[str]:
-    """Return the fields that writers have had and a class lacks."""
+    """Return the paths of the fields that earlier writers had and `own` lacks."""
     known: dict[str, set[str]] = {TOP: set(own.tag)}
     for record, field in schema_fields(own):
         known.setdefault(record, set()).update(field.stored_names)
@@ -417,8 +426,8 @@ def upgraded_version(row: CatalogRow, described: Description | None) -> int:
 
 def migrated_version(row: CatalogRow) -> int:
     """Return the highest version to which a `migrate` has begun, and may not have brought all rows, or 0."""
-    # A write of an older release withdraws a mark, whether its `migrate` had finished or was interrupted. Once the
-    # table has a schema, such a mark is harmless: no conversion was found behind it.
+    # A write of an older release resets a version mark, whether its `migrate` had finished or was interrupted. Once the
+    # table has a schema, such a mark is harmless: no pending conversion was found when the schema was stored.
     marks = [name for name, state in row.indexes.items() if state == BUILDING or (state != READY and not row.schema)]
     # pytikv 0.1.0 has no marks.
     positions = [int(name.removeprefix(MIGRATE_POSITION)) for name in row.work if name.startswith(MIGRATE_POSITION)]

@@ -1,4 +1,4 @@
-"""Compare the schema that adopts a protobuf table with the table's description and its rows. No I/O."""
+"""Compare the schema of a protobuf table with its legacy description and with its rows. No I/O."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from pytikv.model.schema.definition.text import type_text
 
 
 def message_differences(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
-    """Yield why a schema would read the message of the first class in another way, unless a later class does so too.
+    """Yield a message for each field of `classes[0]` that `schema` would misread, unless a later class matches it.
 
-    A number may have another name. Earlier versions let a class rename a field, and kept the old name in the
+    A field number may have another name. Earlier versions let a class rename a field, and kept the old name in the
     description.
     """
     described, *later = (_differences(schema, one) for one in classes)
@@ -31,7 +31,7 @@ def message_differences(schema: StoredSchema, classes: Sequence[Description]) ->
 
 
 def narrower_message_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
-    """Name the fields for which a schema allows fewer values than the message of one of the classes."""
+    """Yield a message for each field for which `schema` allows fewer values than one of `classes` did."""
     for described in classes:
         if described.descriptor and schema.codec == described.codec:
             yield from _narrower_in(_record_of(described), schema.record, "")
@@ -54,7 +54,7 @@ def _record_of(described: Description) -> Record:
 
 
 def _differences(schema: StoredSchema, described: Description) -> dict[str, str]:
-    """Return what differs for each subject that was compared, or an empty string."""
+    """Map each compared field, number and oneof to a message about its difference, or to "" if it matches."""
     if not described.descriptor or schema.codec != described.codec:
         return {}
     return dict(_of_record(_record_of(described), schema.record, ""))
@@ -79,7 +79,10 @@ def _of_record(earlier: Record, record: Record, prefix: str) -> Iterator[tuple[s
 
 
 def check_numbers(known: Container[str], bodies: Iterable[bytes]) -> None:
-    """Raise RowError if a row has a field whose stored name is not `known`. A later field could get its values."""
+    """Raise RowError if `bodies` contain a field number whose stored name, such as `#3`, is not in `known`.
+
+    A field that later reuses the number would read those values.
+    """
     try:
         numbers = sorted(number for body in bodies for number in wire.split(body))
     except ValueError as error:

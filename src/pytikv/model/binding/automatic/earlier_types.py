@@ -34,7 +34,7 @@ ANY_RECORD: Final[Type] = {"$ref": ""}
 
 
 class _Pair(NamedTuple):
-    """A record of a schema, and the described record that it reads. `prefix` begins the paths of its fields."""
+    """A record of a schema, paired with its legacy description. `prefix` is the path to its fields."""
 
     prefix: str
     record: Record
@@ -43,7 +43,7 @@ class _Pair(NamedTuple):
 
 
 class _FieldTypes(NamedTuple):
-    """The flattened types of one field in a schema and in a description, and the latter as Python writes it."""
+    """The flattened types of one field in the schema and in the description. `stored_text` is for messages."""
 
     own: Type
     stored: Type
@@ -51,7 +51,7 @@ class _FieldTypes(NamedTuple):
 
 
 def conflicts(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
-    """Name the fields of the first class whose values a schema would misread, unless a later class has its type."""
+    """Yield a message for each field of `classes[0]` that `schema` would misread, unless a later class matches it."""
     described, *later = (_field_types(schema, one) for one in classes)
     for path, types in described.items():
         reason = conflict(types.stored, types.own)
@@ -60,7 +60,7 @@ def conflicts(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[
 
 
 def narrower_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
-    """Name the fields for which a schema allows fewer values than one of the classes."""
+    """Yield a message for each field for which `schema` allows fewer values than one of `classes` did."""
     for described in classes:
         for path, types in _field_types(schema, described).items():
             # A class may allow None in a key, to ask for a generated id.
@@ -80,7 +80,7 @@ def _with_readable_limits(type_: Type) -> Type:
 
 
 def described_names(schema: StoredSchema, described: Description) -> dict[str, str]:
-    """Return the name that a description has for each record of a schema. A nested class may have been renamed."""
+    """Map each record name of `schema` to its name in `described`. They differ if a nested class was renamed."""
     return {pair.record.name or TOP: pair.described_name for pair in _paired_records(schema, described)}
 
 
@@ -90,7 +90,7 @@ def without_records(type_: Type) -> Type:
 
 
 def comparable(described: Type) -> Type:
-    """Return a described type in the form of a schema, without the alternatives whose values only a class knows."""
+    """Convert a type from a legacy description to the notation of schemas, dropping flags and custom classes."""
     arms: list[Type] = []
     for arm in arms_of(described):
         is_flag = MEMBERS in arm and arm.get("type") == "integer"
@@ -136,7 +136,10 @@ def _paired_records(schema: StoredSchema, described: Description) -> list[_Pair]
 
 
 def _records_in(own: Type, stored: Type, definitions: Mapping[str, Type]) -> Iterator[tuple[Record, str]]:
-    """Yield the records of a field, each with the name of the definition at its place. Unions are paired by name."""
+    """Yield each nested record in the type `own`, with the name of the matching definition in the type `stored`.
+
+    The records of a union are paired by name.
+    """
     own_records = [arm for arm in arms_of(own) if kind_of(arm) == "record"]
     names = [name for name in map(field_types.record_name, arms_of(stored)) if is_record(definitions.get(name, ANY))]
     for record in map(Record.of, filter(is_record, own_records)):
@@ -152,7 +155,7 @@ def _records_in(own: Type, stored: Type, definitions: Mapping[str, Type]) -> Ite
 
 
 def _flattened(stored: Type, definitions: Mapping[str, Type]) -> Type:
-    """Return a described type without references. A class that is stored as an array also has a definition."""
+    """Return the legacy type `stored` with records replaced by `ANY_RECORD`, and other definitions inlined."""
     name = field_types.record_name(stored)
     if "anyOf" in stored:
         return field_types.union([_flattened(arm, definitions) for arm in stored["anyOf"]])

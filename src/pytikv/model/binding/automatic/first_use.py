@@ -42,7 +42,10 @@ _AS_STORED: Final = "Declare the table as it is stored"
 
 
 class FirstUse:
-    """The automatic schemas of one declared table, for all stores. `options` are the arguments of its `Table`."""
+    """Stores, extends and binds the automatic schema of one declared table, in any database.
+
+    `options` are the arguments of its `Table`.
+    """
 
     def __init__(self, relations: Relations, options: Mapping[str, Any]) -> None:
         self._relations = relations
@@ -54,7 +57,10 @@ class FirstUse:
     # --- binding ------------------------------------------------------------------------------------------------------
 
     def bind(self, stored: StoredSchema, row: CatalogRow) -> Rows[Any]:
-        """Return the rows of the class under an automatic schema, or under a provisional one. Raises SchemaError."""
+        """Bind the class to the automatic schema `stored`, provisionally extended by its new fields and indexes.
+
+        Raises SchemaError if the class needs a migration.
+        """
         table, records = self._rows.schema, self._rows.records
         options = dict(self._options)
         if self._declaration.upgrades_to <= stored.version:
@@ -73,7 +79,7 @@ class FirstUse:
         return rows
 
     def check_validators(self) -> None:
-        """Give the declared rows the read checks that they would have under their own schema."""
+        """Make reads of a table without a schema check that validators change no indexed value, as bound reads do."""
         # An upgrade function changes stored values on purpose.
         if not self._options["upgrade"]:
             with contextlib.suppress(SchemaError):
@@ -106,7 +112,7 @@ class FirstUse:
     # --- storing ------------------------------------------------------------------------------------------------------
 
     async def store(self, backend: TxnBackend, builds: str | None) -> None:
-        """Store the schema of the class, or its additions, unless another program has changed the table meanwhile.
+        """Store the class's schema, or its new fields and indexes, unless another process changes the schema first.
 
         `builds` names the index that the caller is about to build. Raises SchemaError.
         """
@@ -123,7 +129,7 @@ class FirstUse:
                 await self._store_additions(backend, stored, row, builds)
 
     async def check_first_write(self, reader: Reader, row: CatalogRow) -> None:
-        """Raise the SchemaError that a write would get from a table without a schema. Writes nothing."""
+        """Raise SchemaError if the first write could not store the class's schema. Writes nothing."""
         await self._first_schema(reader, row)
 
     async def _store_first(self, backend: TxnBackend, snapshot: Reader, row: CatalogRow) -> None:
@@ -151,7 +157,7 @@ class FirstUse:
         await write_schema(txn, row, schema)
 
     async def _first_schema(self, reader: Reader, row: CatalogRow) -> tuple[StoredSchema, Past | None]:
-        """Return the schema to store, and the past of the table unless it is new. Raises SchemaError."""
+        """Return the first schema to store, and the legacy metadata (None for a new table). Raises SchemaError."""
         if self._rows.schema.expires is not None and row.children:
             for stored in await read_links_to(reader, self._place):
                 raise link_refusals.expiring_parent(stored.link)
@@ -180,7 +186,8 @@ class FirstUse:
             earlier.unchecked_references(declaration, row) if first_rows else (),
         ):
             raise self._refusal(reason)
-        # The schema keeps the indexes of other programs. Nobody has read the rows, so they may have unknown members.
+        # The schema keeps the indexes of other applications. Nobody has read the rows, so they may have unknown
+        # members.
         indexes = dict(declaration.write_plan(row).indexes)
         schema = own.replace(indexes=indexes, has_extras=own.has_extras or bool(first_rows))
         check_schema(schema)
@@ -226,7 +233,7 @@ def _with_advice(error: SchemaError) -> SchemaError:
 
 
 def _start_anew(row: CatalogRow, declaration: Declaration) -> None:
-    """Give a new table the indexes and references of a class. Other classes may have noted theirs without writing."""
+    """Reset the catalog row of an empty table to this class's indexes and foreign keys, dropping those of others."""
     for name in row.indexes.keys() - declaration.forms.keys():
         row.forget(name)
     for name in declaration.forms:
@@ -237,17 +244,17 @@ def _start_anew(row: CatalogRow, declaration: Declaration) -> None:
 
 
 def _note_groups(row: CatalogRow, declaration: Declaration) -> None:
-    """Note the groups of a new table, or those of new fields. The writers of such fields wait anyway."""
+    """Record new field groups without a wait of their own. The table is new, or their writers wait for `new_fields`."""
     if unsettled := groups.unsettled(row.rows, declaration.groups):
         row.rows = groups.settled(groups.announced(row.rows, declaration.groups), unsettled)
 
 
 class _Overtaken(Exception):
-    """Another program has stored a schema first. The class must be compared with that one."""
+    """Another process has stored a schema first, so the class must be compared with that schema."""
 
 
 class _Unchanged(Transitions):
-    """Changes the catalog row only while the table has the schema with a given digest, or with "" none."""
+    """Changes the catalog row only while its schema digest equals `digest`. "" stands for no schema."""
 
     def __init__(self, declaration: Declaration, backend: TxnBackend, digest: str) -> None:
         super().__init__(declaration, backend)

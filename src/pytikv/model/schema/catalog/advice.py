@@ -1,4 +1,4 @@
-"""Advice for a table that no migration owns. No I/O."""
+"""Parts of error messages that tell the user how to put a table under migrations. No I/O."""
 
 from __future__ import annotations
 

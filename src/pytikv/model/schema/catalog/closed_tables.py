@@ -1,4 +1,4 @@
-"""The states in which migrations keep all programs out of a table. No I/O."""
+"""The states in which a migration closes a table to all applications: being created, or dropped. No I/O."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from pytikv.model.errors import SchemaError
 from pytikv.model.schema.catalog.row import CatalogRow
 
 CREATING: Final = "creating"
-"""The first `apply` of a new store is unfinished. The table stays empty, so its steps need no scans and no waits."""
+"""The first `apply` on a new database is unfinished. The table stays empty, so its steps need no scans or waits."""
 DROPPING: Final = "dropping"
-"""A step is deleting the rows."""
+"""A migration is dropping the table, and is still deleting its rows."""
 TOMBSTONE: Final = b'{"dropped": true}'
-"""Replaces the catalog row after that step, or a forgotten program would find the table empty and create it again.
+"""Replaces the catalog row of a dropped table, so that an outdated application cannot create the table again.
 
-It is no catalog row, so searches for tables pass over it.
+It does not count as a catalog row, so listings of tables skip it.
 """
 LET_COMPLETE: Final = "let pytikv schema apply complete. "
 
 
 def refuse_closed(table: str, value: bytes | None, row: CatalogRow) -> None:
-    """Raise SchemaError if a catalog row, stored and decoded, is in one of these states."""
+    """Raise SchemaError if the table is being created or was dropped. `row` is the decoded `value`."""
     if row.closed == CREATING:
         raise SchemaError(
             f"table {table!r} is still being created: {LET_COMPLETE}A Run step must name all tables that its function "

@@ -1,7 +1,8 @@
-"""Tables in the target of a copy that follows its source.
+"""Protect the catalog of a replica, that is, of a database that `pytikv copy --follow` keeps up to date.
 
-Their writers use the source, and never see what a program stores in the copy's catalog row. So only the follower may
-change that row. `docs/reference/backup-format.md` describes the markers that show such a range.
+Applications write to the source database, and would never see a change to the replica's catalog row. So only the
+copying process, the *follower*, may change that row. `docs/reference/backup-format.md` describes the markers that
+identify the replicated key ranges.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ from pytikv.model.errors import SchemaError
 
 
 class Followed(SchemaError):
-    """A table was not changed, because a follower copies it from another store."""
+    """The catalog of a table was not changed, because the table is being replicated from another database."""
 
 
 async def is_followed(backend: TxnBackend, key: bytes, moment: int) -> bool:
-    """Tell whether a follower writes to the range of this key, as of a timestamp."""
+    """Return True if `key` is in a range that is being replicated into this database at the timestamp `moment`."""
     markers = snapshot_at(backend, moment).scan(RESERVED_PREFIX, RECORD_PREFIX)
     return any([_follows_into(value, key) async for _, value in markers])
 
@@ -38,7 +39,7 @@ def _follows_into(value: bytes, key: bytes) -> bool:
 
 
 async def refuse_followed(txn: AsyncTransaction, table: str, catalog_key: bytes) -> None:
-    """Raise Followed if a transaction must not change the catalog row or the description of a table."""
+    """Raise Followed if the table is being replicated from another database, so its catalog must not change."""
     if await is_followed(backend_of(txn), catalog_key, txn.start_ts):
         raise Followed(
             f"table {table!r} is in a copy that follows another store, whose writers would not see this change: make "

@@ -1,4 +1,4 @@
-"""Compare the SQL rules of a class with the declaration of its table, and report those that it ignores. No I/O."""
+"""Report SQL constraints and defaults of a class, such as a SQLModel, that its table does not enforce. No I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _ON_DELETE: Final = {"CASCADE": "cascade", "SET NULL": "set_null", "RESTRICT": "
 
 
 class IgnoredRules:
-    """The rules of one table's class that have no effect. `options` are the arguments of the table."""
+    """Finds the SQL constraints of a class that its table does not enforce. `options` are the arguments of `Table`."""
 
     def __init__(self, declaration: Declaration, rules: Sequence[Rule], options: Mapping[str, Any]) -> None:
         self._declaration = declaration
@@ -29,7 +29,7 @@ class IgnoredRules:
 
     @property
     def remedies(self) -> list[str]:
-        """For each ignored rule, what it is and what to write."""
+        """One line for each constraint that is not enforced, which says how to declare it."""
         # A parent may be declared after its child. The declaration then gets a new map of parents.
         parents = self._declaration.parents
         if self._judged[0] is not parents:
@@ -37,7 +37,7 @@ class IgnoredRules:
         return self._judged[1]
 
     def report(self, *, strict: bool) -> None:
-        """Raise SchemaError at each use. With `strict=False`, warn at the first use instead."""
+        """Raise SchemaError if a constraint is not enforced. With `strict=False`, warn once instead."""
         if not self.remedies or (self._has_warned and not strict):
             return
         self._has_warned = self._has_warned or not strict
@@ -50,7 +50,7 @@ class IgnoredRules:
         report(Hazard.IGNORED_DECLARATION, error, strict=strict, text=f"{table} ignores rules of class {cls}:{lines}")
 
     def _remedy(self, rule: Rule) -> str:
-        """Return what to write so that a rule holds. Empty if the table keeps it."""
+        """Return advice on how to declare `rule` in the table, or "" if the table already enforces it."""
         match rule.kind:
             case "primary_key":
                 return self._of_primary_key(rule)
@@ -85,7 +85,7 @@ class IgnoredRules:
         return f"the check {rule.detail!r}: add checks={{{rule.name!r}: ...}} to the table"
 
     def _of_primary_key(self, rule: Rule) -> str:
-        # A sequence gives out each id once, whatever else the key has.
+        # A sequence issues each id once, so the id is unique even if the key has further fields.
         is_numbered = self._options["ids"] is not None and self._schema.key_fields[-1] in rule.fields
         if is_numbered or self._is_unique(rule):
             return ""
@@ -105,7 +105,7 @@ class IgnoredRules:
         return f"the unique constraint on {spec}: add unique=[{line}] to the table"
 
     def _is_unique(self, rule: Rule) -> bool:
-        """Tell whether the key or a unique index consists of the fields of a rule, or of some of them."""
+        """Return True if the key or a unique index already makes the fields of `rule` unique."""
 
         def counts(index: IndexSchema) -> bool:
             return index.is_unique and index.each is None and (index.where is None or rule.is_partial)
@@ -131,7 +131,7 @@ class IgnoredRules:
         return f"the foreign key {spec}: declare the table with {line}"
 
     def _of_parent(self, rule: Rule, fields: tuple[str, ...]) -> str:
-        """Compare a foreign key with the parent of the reference over `fields`."""
+        """Return advice if the `Ref` over `fields` points to another table or key than the SQL foreign key, or ""."""
         parent = next((one for link, one in self._declaration.parents.items() if link.fields == fields), None)
         if parent is None:
             return ""  # no row can be written until the parent is declared
@@ -178,5 +178,5 @@ class IgnoredRules:
 
 
 def _spec(fields: tuple[str, ...]) -> str:
-    """Return fields as a declaration has them."""
+    """Format `fields` as the source code for an argument of `Table`."""
     return repr(fields[0] if len(fields) == 1 else fields)

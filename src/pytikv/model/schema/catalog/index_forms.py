@@ -1,12 +1,13 @@
-"""What the stored keys of a table depend on, as the catalog notes it. No I/O.
+"""Compute and compare forms: the catalog's record of how the keys of rows and indexes are built. No I/O.
 
-Entries of an index fit only the declaration that they were written for. If a field becomes unique or a float becomes a
-Decimal, the index keeps its name, but queries would not find the old entries. So the catalog stores the *form* of the
-rows and of each index, to compare them with later declarations.
+Index entries match only the definition that they were written for. If a field becomes unique or a float becomes a
+Decimal, the index keeps its name, but queries would not find the old entries. So the catalog stores a form for the rows
+and for each index, and compares later declarations with it. `Index("city", Desc("age"))` has this one:
 
-A field of another name is taken for the same one if the class does not have the old name any more, and if the two have
-a stored name or a protobuf number in common where these are known: it was renamed. A function in `where` is
-unknown here, so only `plan` notices a change of it.
+    {"fields": ["city", "-age"], "types": ["text", "integer"], "names": [["city"], ["age"]]}
+
+A field counts as renamed if the class no longer has the old name, and both names share a stored name or a protobuf
+number, as far as these are known. A function in `where` cannot be compared, so a change of it goes unnoticed here.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 from pytikv.model.storage.text_layout import check_text
 
 IndexForm = Mapping[str, Any]
-"""JSON values by name. Those of the default are left out: false, 0 and empty lists."""
+"""A JSON object. Members with a default value (false, 0 or an empty list) are omitted."""
 
 _TYPES: Final = {scalar.cls: scalar.key_name for scalar in SCALARS} | {tuple: "tuple"}
-"""The types of a tuple's parts. A class comes before its base class."""
+"""Maps a Python class to the name of its type in keys. Subclasses come before their base classes."""
 
 
 def row_form(schema: DeclaredTable, records: Records[Any], renamed: Mapping[str, str]) -> IndexForm:
-    """Return the form of a table's rows. Writers add their groups to it (`groups`)."""
+    """Return the form of a table's row keys. The module `groups` adds the field groups later."""
     names = [names_of(field, records, renamed) for field in schema.key_fields]
     return without_empty({**_parts(schema, schema.key, records), "shards": schema.shards, "names": names})
 
@@ -69,7 +70,7 @@ def index_form(
 
 
 def _names_of_parts(index: IndexSchema, records: Records[Any], renamed: Mapping[str, str]) -> list[list[str]]:
-    """Return each part under all names of its field, or nothing if one is a property."""
+    """Return all known names for each part of `index`, or an empty list if a part is a property."""
     found = []
     for term in map(Term.parse, index.fields):
         if term.field not in records.fields:
@@ -88,14 +89,14 @@ def _expression_members(index: IndexSchema, records: Records[Any], renamed: Mapp
 
 
 def _input_types(name: str, records: Records[Any]) -> str:
-    """Return the types of a value that an expression reads, or of its elements as in `[text]`. Empty: unknown."""
+    """Return the key types of the field or nested value `name`: `text`, `[text]` for a list, or "" if unknown."""
     if types := key_types(records.classes_of(name)):
         return "|".join(types)
     return "|".join(f"[{one}]" for one in key_types(records.type_of(name).element(is_computed=False).classes))
 
 
 def names_of(field: str, records: Records[Any], renamed: Mapping[str, str]) -> list[str]:
-    """Return all names by which a declaration knows a field. For protobuf, one is its number, such as `#3`."""
+    """Return the current, former and serialized names of `field`. For protobuf, add its number, such as `#3`."""
     names = {records.wire_names.get(field, field), *names_for(field, renamed)}
     if records.kind == "protobuf":
         names.add(f"#{records.cls.DESCRIPTOR.fields_by_name[field].number}")
@@ -103,7 +104,7 @@ def names_of(field: str, records: Records[Any], renamed: Mapping[str, str]) -> l
 
 
 def _element_classes(schema: DeclaredTable, each: str | None, records: Records[Any]) -> list[type]:
-    """Return the classes of the elements of a list. `object` stands for an unknown one."""
+    """Return the classes of the elements of the list field `each`. `object` stands for an unknown class."""
     field = None if each is None or schema.is_text else records.part(each)
     if field is None:
         return [object]
@@ -120,7 +121,7 @@ def _element_classes(schema: DeclaredTable, each: str | None, records: Records[A
 def described_index(
     name: str, form: IndexForm | None, schema: DeclaredTable, records: Records[Any], renamed: Mapping[str, str]
 ) -> IndexSchema | str:
-    """Return the index that a stored form describes, or the reason why a class cannot compute its entries."""
+    """Rebuild an undeclared index from its stored `form`, or return why the class cannot compute its entries."""
     if not form:
         return "the catalog does not describe it"
     definition = _definition(form, records, renamed)
@@ -154,7 +155,7 @@ def described_index(
 def _definition(
     form: IndexForm, records: Records[Any], renamed: Mapping[str, str]
 ) -> tuple[tuple[Part, ...], Expression | None] | str:
-    """Return the parts and the condition of a form with the names of a class, or why the class cannot compute them."""
+    """Return the parts and the condition of `form` in the class's field names, or why it cannot compute them."""
     if "expressions" not in form:
         if form.get("partial") or form.get("computed"):
             return "it has a condition or a property"
@@ -177,7 +178,7 @@ def _definition(
 
 
 def _elements_fit(stored: str, classes: Sequence[type]) -> bool:
-    """Tell whether elements may have the stored types. Those of a class that no key can hold do not."""
+    """Return True if elements of `classes` may have one of the `stored` key types, or if either side is unknown."""
     if not stored or object in classes:
         return True
     return not set(stored.split("|")).isdisjoint(key_types(classes))
@@ -191,7 +192,7 @@ def _parts(schema: DeclaredTable, parts: Sequence[Part], records: Records[Any]) 
 
 
 def key_types(classes: Iterable[type] | None) -> list[str]:
-    """Return the types that values of these classes have in keys. Empty: unknown."""
+    """Return the names of the key types for values of `classes`, or an empty list if a type is unknown."""
     found: set[str] = set()
     for cls in classes or ():
         if issubclass(cls, enum.Enum):
@@ -206,10 +207,10 @@ def key_types(classes: Iterable[type] | None) -> list[str]:
 def difference(
     stored: IndexForm, declared: IndexForm, has_field: Callable[[str], bool], renamed: Mapping[str, str]
 ) -> str:
-    """Describe how a declaration differs from a stored form. Empty: not at all.
+    """Describe how the form `declared` differs from the form `stored`. Return "" if they are compatible.
 
-    `has_field` tells whether the class has a field or property of some name. `renamed` has the renames that any release
-    has declared.
+    `has_field` returns True if the class has a field or property of the given name. `renamed` has the renames that any
+    release has declared.
     """
     if "expressions" in stored or "expressions" in declared:
         if change := expression_difference(stored, declared, renamed):
@@ -235,7 +236,7 @@ def _changed(name: str, stored: IndexForm, declared: IndexForm) -> str:
 
 
 def _covers_the_same(stored: IndexForm, declared: IndexForm, renamed: Mapping[str, str]) -> bool:
-    """Tell whether the stored entries hold each field that a declaration covers, under one of its names."""
+    """Return True if the stored entries contain every covered field of `declared`, under any of its names."""
     wanted = declared.get("cover_names", ())
     if "cover_names" not in stored and any(name.startswith("#") for names in wanted for name in names):
         return True  # earlier versions noted no protobuf numbers
@@ -250,7 +251,7 @@ def _cover_names(stored: IndexForm) -> list[list[str]]:
 
 
 def widened(stored: IndexForm, declared: IndexForm) -> IndexForm:
-    """Return a stored form with the types of a declaration that fits it, and the members that older releases omit."""
+    """Return `stored` extended with the types, field names and newer members of the compatible form `declared`."""
     form = {**stored, **{name: declared[name] for name in ("elements", "computed") if name in declared}}
     if "names" in declared:
         known = stored.get("names") or [[field.lstrip("-")] for field in stored["fields"]]
@@ -282,7 +283,7 @@ def _have_no_common_type(one: str, other: str) -> bool:
 
 
 def _fits(name: str, old: Any, new: Any, has_field: Callable[[str], bool]) -> bool:
-    """Tell whether different lists of a form have the same meaning."""
+    """Return True if `old` and `new`, two different values of the form's member `name`, are compatible."""
     if name not in ("fields", "types", "covers") or len(old) != len(new):
         return False
     if name == "covers":
@@ -307,17 +308,18 @@ def _shown(value: Any) -> str:
 
 _Form = Mapping[str, Any]
 _Names = Mapping[str, Collection[str]]
-"""All names by which a declaration knows each of some fields."""
+"""Maps each field to its current, former and serialized names."""
 
 _FOR_EARLIER_VERSIONS: Final = {"shards": "expressions of a later pytikv"}
-"""Makes the index differ from every declaration of pytikv 0.2 to 0.4, which compare this member and never set it.
+"""Makes the index differ from every declaration of pytikv 0.2 to 0.4, which compare this member but never set it.
 
-They would otherwise take `email.lower()` for the old name of `email`, and any function for the stored condition.
+These versions would otherwise treat `email.lower()` as the old name of `email`, and any function as the stored
+condition.
 """
 
 
 class Definition(NamedTuple):
-    """A stored index with expressions. `types` has the types of the fields and nested values that these read."""
+    """An expression index, decoded from its form. `types` has the key types of the values that it reads."""
 
     parts: tuple[Part, ...]
     condition: Expression | None
@@ -325,13 +327,13 @@ class Definition(NamedTuple):
     runs_code: bool
 
     def term_texts(self) -> list[str]:
-        """Return all terms that a class must be able to compute."""
+        """Return the fields, nested values and function calls that a class must provide to maintain the index."""
         of_condition = self.condition.terms if self.condition else ()
         return sorted({*self.types, *(part.field for part in self.parts), *(term.text for term in of_condition)})
 
 
 def members(condition: Expression | None, names: _Names, types: Mapping[str, str], *, runs_code: bool) -> _Form:
-    """Return the further members of the form of an index that has expressions."""
+    """Return the additional JSON members for the form of an index with a condition or computed parts."""
     expressions = {
         "format": FORMAT,
         "where": condition and to_json(condition),
@@ -343,7 +345,7 @@ def members(condition: Expression | None, names: _Names, types: Mapping[str, str
 
 
 def translated(form: _Form, own: _Names, renamed: Mapping[str, str]) -> Definition | str:
-    """Return the definition in a form with a class's `own` fields, or the reason why there is none."""
+    """Decode the expression index in `form`, using the class's `own` field names. On failure, return the reason."""
     stored = form["expressions"]
     if stored.get("format") != FORMAT:
         return f"its expressions have the format {stored.get('format')!r}, which needs a later pytikv"
@@ -375,12 +377,12 @@ def _own_field(field: str, names: set[str], own: _Names, renamed: Mapping[str, s
 
 
 def types_agree(one: str, other: str) -> bool:
-    """Tell whether two classes read a stored value alike: both know no type, or they have a common one."""
+    """Return True if two `|`-separated lists of key types share a type, or are both empty (unknown)."""
     return not set(one.split("|")).isdisjoint(other.split("|"))
 
 
 def expression_difference(stored: _Form, declared: _Form, renamed: Mapping[str, str]) -> str:
-    """Describe how the parts or conditions of two forms differ, of which one or both have expressions."""
+    """Describe how the parts or conditions of two forms differ, or return "". At least one has expressions."""
     if "expressions" in stored and "expressions" in declared:
         own = declared["expressions"].get("names", {})
         old, new = translated(stored, own, renamed), translated(declared, own, {})
@@ -399,7 +401,7 @@ def _changed_type(old: Definition, new: Definition) -> str:
 
 
 def spelled(form: _Form) -> str:
-    """Return the parts and the condition of any form, for messages."""
+    """Format the parts and the condition of an index for a message."""
     parts = ", ".join(form["fields"])
     if not form.get("partial"):
         return parts
@@ -407,7 +409,7 @@ def spelled(form: _Form) -> str:
 
 
 def has_rows_with_values(form: _Form, count: int) -> bool:
-    """Tell whether an index has an entry for each row in which none of its first `count` parts is None."""
+    """Return True if the index has an entry for every row in which its first `count` parts are not None."""
     if not form.get("partial"):
         return True
     stored = form.get("expressions", {})
@@ -421,7 +423,7 @@ def has_rows_with_values(form: _Form, count: int) -> bool:
 
 
 def condition_text(form: _Form) -> str:
-    """Return the stored condition of any form as Python source, or an empty text."""
+    """Return the condition of a partial index as Python source, or "" if `form` stores none."""
     stored = form.get("expressions", {}).get("where")
     if stored is None:
         return ""

@@ -1,15 +1,16 @@
-"""Cached copies of a catalog row, and how long they may be trusted.
+"""Cache catalog rows, and limit how long a cached copy may be used.
 
-A `View` is the row as of one timestamp. Readers use it for snapshots, and writers for commits, up to `LEASE_S` later.
-Whoever changes the state of an index calls `outwait` before the next step, which returns when all older views have run
-out. Both sides measure with PD's timestamps, so their own clocks do not matter. Source: Rae et al., "Online,
-Asynchronous Schema Change in F1" (2013).
+A `View` is a catalog row as of one timestamp. It is valid for reads and commits up to `LEASE_S` later. A process that
+changes the state of an index calls `wait_for_expiry` before its next step, which returns when all older views have
+expired. Both sides use PD's timestamps, so their own clocks do not matter. Source: Rae et al., "Online, Asynchronous
+Schema Change in F1" (2013).
 
-Nothing renews a view in the background. A call that finds it run out, or about to, reads the row beside its own first
-read (`renewing`), and at its own timestamp if PD has just given that. So a pause costs no round trip.
+Nothing renews a view in the background. A call that finds the view expired, or nearly so, reads the catalog row
+concurrently with its own first read (`renewing`), and reuses its own timestamp if that is fresh. So the first call
+after an idle period needs no additional round trip.
 
-All clients of an embedded store are in one process and share one `Leases`. There `outwait` revokes the views at once,
-and waits only for commits that are already running.
+All clients of an embedded store are in one process and share one `Leases`. There, `wait_for_expiry` revokes the views
+at once, and waits only for commits that are already running.
 """
 
 # ruff: noqa: SLF001 (the functions of this module renew several `Leases` at once)
@@ -45,13 +46,14 @@ from pytikv.types import Timestamp
 T = TypeVar("T")
 
 LEASE_S = 2.0
-"""Part of the table format: all programs that use a table must agree on it."""
+"""How long a view is valid. It is part of the table format, so all processes must use the same value."""
 
 _POLL_S: Final = 0.001
 _SHORT_SHARE: Final = 0.25
-"""The share of a lease that an ordinary transaction takes at most.
+"""The fraction of a lease that an ordinary transaction is assumed to take at most.
 
-A view is renewed this early, so that the commit need not do it. A timestamp counts as just given for as long.
+A view is renewed this long before it expires, so that the commit need not renew it. A timestamp from PD counts as fresh
+for the same time.
 """
 
 
@@ -61,7 +63,7 @@ def lease() -> int:
 
 
 class View(NamedTuple):
-    """A catalog row, stored (None: there is none) and decoded, that may be trusted below the timestamp `until`."""
+    """A cached catalog row, valid for timestamps below `until`. `value` is its stored bytes, or None if absent."""
 
     value: bytes | None
     row: CatalogRow
@@ -70,20 +72,20 @@ class View(NamedTuple):
 
     @property
     def due(self) -> int:
-        """The timestamp from which calls renew the view beside their reads."""
+        """The timestamp, shortly before expiry, from which calls renew the view concurrently with their reads."""
         return self.until - int(lease() * _SHORT_SHARE)
 
 
 class _Connection:
-    """What the tables of one connection share."""
+    """The catalog caches of all tables on one connection."""
 
     def __init__(self, backend: TxnBackend) -> None:
         store = own_store(backend)
         self.is_alone = store is not None
         self.tables: dict[bytes, Leases] = {} if store is None else _of_stores.setdefault(store, {})
-        """By the wire key of the catalog row. The connections to one embedded store share it."""
+        """The caches by the wire key of the catalog row. All connections to one embedded store share this dict."""
         self.by_key: dict[bytes, Leases] = {}
-        """The same by the row's key, which saves encoding it for each transaction."""
+        """The same caches by the unencoded key, so that a transaction need not encode it."""
         self.loads = SharedLoads(backend.rt, "reading a table's catalog")
 
 
@@ -91,20 +93,20 @@ _of_stores: Final[weakref.WeakKeyDictionary[object, dict[bytes, Leases]]] = weak
 
 
 def is_alone(backend: TxnBackend) -> bool:
-    """Tell whether no other process can use the store."""
+    """Return True if the database is an embedded store, which no other process can use."""
     return shared_service(backend, _Connection, _Connection).is_alone
 
 
 def has_ending_cascades(backend: TxnBackend) -> bool:
-    """Return True if any table has `Leases.ending_cascades` on this connection."""
+    """Return True if a running data migration forbids the `on_delete` action of any foreign key."""
     tables = list(shared_service(backend, _Connection, _Connection).tables.values())
     return any(one.ending_cascades for one in tables)
 
 
 async def share(backend: TxnBackend, key: Hashable, load: Callable[[], Coroutine[Any, Any, T]], calls: int = 1) -> T:
-    """Return the result of `load`. Concurrent callers with the same key share one run of it.
+    """Return the result of `load`. Concurrent callers with the same `key` share one run of it.
 
-    `load` may take as long as this number of `calls` may.
+    The timeout is that of one client call, multiplied by `calls`.
     """
     loads = shared_service(backend, _Connection, _Connection).loads
     more_s = (calls - 1) * seconds_of_call(backend.config)
@@ -112,43 +114,43 @@ async def share(backend: TxnBackend, key: Hashable, load: Callable[[], Coroutine
 
 
 class Leases:
-    """The view of one catalog row. Threads and tasks may share it."""
+    """The cache of one table's catalog row, with its lease. Threads and tasks may share it."""
 
     def __init__(self, key: bytes) -> None:
         self._key = key
         self.latest = View(None, CatalogRow({}, {}), 0, 0)
-        """The view that was read last. This first one never holds."""
+        """The most recently read view. The initial value is already expired."""
         self._read_at_s = -math.inf
         self._lock = mutex()
         self._waited: tuple[Hashable, int] | None = None
         self.last_value: bytes | None = None
-        """The stored row when it was last found."""
+        """The bytes of the catalog row when it last existed."""
         self.generation = 0
-        """Views of other generations are revoked."""
+        """Incremented by `revoke`. A view with another generation is invalid."""
         self.committing: set[object] = set()
         """The commits that are running and rely on a view."""
         self.introduced: set[str] = set()
-        """The declarations that were compared with the row."""
+        """The identities of the declarations that have already been checked against the catalog row."""
         self.doubted: set[str] = set()
-        """The indexes with a wrong entry of which a client has warned."""
+        """The indexes for which a warning about a wrong entry has already been issued."""
         self.read_beside: Sequence[bytes] = ()
-        """Further keys for the first read of the row, which saves a new process a round trip; see `value_at`."""
+        """Keys to fetch with the first read of the row, which saves a new process a round trip; see `value_at`."""
         self._beside: tuple[int, Mapping[bytes, bytes | None]] = (0, {})
-        """`until` of the view with which these keys were read, and their values."""
+        """The `until` of the view with which `read_beside` was fetched, and the fetched values."""
         self.last_schema: tuple[str, object] = ("", None)
-        """The digest and the value of the stored schema that was read last. Other classes and cascades need it too."""
+        """The digest and the decoded value of the last stored schema read, shared by all classes and cascades."""
         self.bindings: Any = None
-        """The rows of a stored schema for those who have no class; see `binding.binding`."""
+        """Cached access to the rows by the stored schema alone, for callers without a class; see `binding.binding`."""
         self.ending_cascades: list[tuple[str, ...]] = []
-        """The fields of the references whose `on_delete` must not change rows, once for each running `Run` step."""
+        """The fields of the foreign keys whose `on_delete` must not change rows, once for each running `Run` step."""
         self.around_wait: Callable[[], contextlib.AbstractContextManager[object]] = contextlib.nullcontext
         """Encloses each wait for other processes, so that a migration can report it."""
         self.waits_for_others = True
-        """False while a migration works on a new store's table, which it checks after one wait at its end."""
+        """False while a migration creates the table in a new database. The migration then waits once, at its end."""
 
     @staticmethod
     def of(backend: TxnBackend, key: bytes) -> Leases:
-        """Return the leases on the catalog row at `key`."""
+        """Return the connection's cache for the catalog row at `key`, and create it if necessary."""
         connection = shared_service(backend, _Connection, _Connection)
         found = connection.by_key.get(key)
         if found is None:
@@ -157,31 +159,31 @@ class Leases:
         return found
 
     def cached(self, moment: int) -> View | None:
-        """Return the view if it holds at a timestamp."""
+        """Return the cached view if it is valid at the timestamp `moment`, and otherwise None."""
         view = self.latest
         return view if moment < view.until and view.generation == self.generation else None
 
     def recent(self, backend: TxnBackend) -> View | None:
-        """Return the view if it is younger than a lease by the program's own clock."""
+        """Return the cached view if it was read less than a lease ago by this process's clock, and otherwise None."""
         return self.cached(0) if 0 <= backend.rt.now() - self._read_at_s < LEASE_S else None
 
     async def view(self, backend: TxnBackend, moment: int, own: tuple[int, float] | None = None) -> View:
-        """Return a view that holds at a timestamp of the past. Concurrent callers share one read.
+        """Return a view that is valid at the past timestamp `moment`. Concurrent callers share one read.
 
-        `own` is the caller's `timestamp_from_pd`, at which the row may be read.
+        `own` is the caller's `timestamp_from_pd`. If it is fresh, the row is read at that timestamp.
         """
         if (view := self.cached(moment)) is not None:
             return view
         await share(backend, (self._key,), lambda: _read(backend, [self], own))
-        # A read that was joined may have begun too early.
+        # The shared read may have begun before `moment`, so that its view has already expired.
         return self.cached(moment) or await self.read(backend)
 
     async def read(self, backend: TxnBackend) -> View:
-        """Read the row as it is now."""
+        """Read the current catalog row from the database, cache it, and return it as a view."""
         return (await _read(backend, [self], None))[0]
 
     async def view_for(self, txn: Reader) -> View:
-        """Like `view`, for the timestamp of a transaction or snapshot, which may also serve to read the row."""
+        """Return a view that is valid at the timestamp of the transaction or snapshot `txn`."""
         backend = backend_of(txn)
         # A reader of the newest data needs no timestamp, so it is not made to fetch one for each read.
         if reads_newest(txn) and (view := self.recent(backend)) is not None:
@@ -190,7 +192,7 @@ class Leases:
         return self.cached(moment) or await self.view(backend, moment, timestamp_from_pd(txn))
 
     async def value_at(self, backend: TxnBackend, view: View, key: bytes) -> bytes | None:
-        """Return the value that a key had when a view was read. Concurrent callers share one read."""
+        """Return the value that `key` had when `view` was read. Concurrent callers share one read."""
         until, values = self._beside
         if until == view.until and key in values:
             return values[key]
@@ -198,20 +200,20 @@ class Leases:
         return await share(backend, (key, view.value), lambda: snapshot.get(key))
 
     def is_due(self, moment: int) -> bool:
-        """Tell whether a call with this timestamp should renew the view."""
+        """Return True if the view is revoked, or is expired or about to expire at the timestamp `moment`."""
         view = self.latest
         return moment >= view.due or view.generation != self.generation
 
     def _has_aged(self, ts: int) -> bool:
-        """Tell whether the view is due at `ts` because of its age, and was not revoked.
+        """Return True if the view needs renewal at `ts` only because of its age, and was not revoked.
 
-        PD has then issued `ts` after the last `revoke`, so a read at `ts` sees the change behind that call.
+        PD has then issued `ts` after the last `revoke`, so a read at `ts` sees the change that caused that call.
         """
         view = self.latest
         return 0 < view.due <= ts and view.generation == self.generation
 
     def _note(self, view: View, began_s: float, replaced: View) -> View:
-        """Keep a view whose read began when `replaced` was the latest, unless another read has found a newer one."""
+        """Cache and return `view`, unless a concurrent read has replaced the view `replaced` with a newer one."""
         with self._lock:
             latest = self.latest
             if latest is not replaced and (latest.generation, latest.until) >= (view.generation, view.until):
@@ -221,21 +223,21 @@ class Leases:
         return view
 
     def wiped_row(self) -> CatalogRow | None:
-        """Return the last known catalog row. Call this for a table that has data but no catalog row.
+        """Return the last catalog row that this process saw, for a table that has rows but no catalog row.
 
         That happens if a test suite deletes all keys, and the client writes new rows before its lease ends.
         """
         return None if self.last_value is None else CatalogRow.decode(self.last_value)
 
     def revoke(self) -> None:
-        """Distrust the views that were read so far."""
+        """Invalidate all views of this table that were read through this cache."""
         self.generation += 1
 
     async def outwait(self, backend: TxnBackend, step: Hashable = None) -> None:
-        """Return when no program trusts a view that is older than this call. Raises DeadlineExceeded.
+        """Wait until all views read before this call have expired in every process. Raises DeadlineExceeded.
 
-        A call that names the same `step` as the previous one continues its wait, so callers with short deadlines get
-        through in the end.
+        A call with the same `step` as the previous call continues that call's wait, so that a caller with a short
+        deadline succeeds after some retries.
         """
         self.revoke()
         rt = backend.rt
@@ -265,21 +267,21 @@ class Leases:
 
 
 class _FoundNothing(Exception):
-    """Ends the renewal of views that only the rows of a read would have needed."""
+    """Cancels the renewal of views that turned out to be unnecessary, because the read found no rows."""
 
 
 def due_among(tables: Iterable[Leases], moment: int) -> list[Leases]:
-    """Return those tables whose views a call with this timestamp should renew, each once."""
+    """Return the caches in `tables` whose views need renewal at the timestamp `moment`, without duplicates."""
     return [leases for leases in dict.fromkeys(tables) if leases.is_due(moment)]
 
 
 async def renewing(
     txn: Reader, tables: Sequence[Leases], read: Coroutine[Any, Any, object], if_found: Sequence[Leases] = ()
 ) -> None:
-    """Await a read, and renew the views of some tables at the same time.
+    """Await `read`, and concurrently renew the views of `tables` and `if_found`.
 
-    The read is a guess from the earlier views, so ask the catalog before using its result. If that result is empty,
-    this does not wait for the tables in `if_found`.
+    The read was planned with the old views, so check the catalog before using its result. If the read finds nothing,
+    this does not wait for the views of `if_found`.
     """
     rt = backend_of(txn).rt
 
@@ -309,7 +311,7 @@ async def _error_of_renewal(txn: Reader, tables: Sequence[Leases]) -> TikvError 
 
 
 async def renew(txn: Reader, tables: Sequence[Leases]) -> None:
-    """Read the catalog rows of some tables together. Concurrent callers with the same tables share one read."""
+    """Renew the views of `tables` in one request. Concurrent callers with the same tables share it."""
     if tables:
         backend, keys = backend_of(txn), tuple(leases._key for leases in tables)
         await share(backend, keys, lambda: _read(backend, tables, timestamp_from_pd(txn)))
@@ -336,7 +338,10 @@ async def _read(backend: TxnBackend, tables: Sequence[Leases], own: tuple[int, f
 
 
 class LeasedCondition:
-    """A commit's condition (`client.txn.state.conditions`) that holds while a view does. A subclass adds `renew`."""
+    """Base class of commit conditions (`client.txn.state.conditions`) that hold while a view is valid.
+
+    A subclass adds `renew`, which checks a newer view.
+    """
 
     __slots__ = ("_leases", "_view")
 
@@ -344,17 +349,17 @@ class LeasedCondition:
     _view: View
 
     def begin_commit(self) -> bool:
-        """Note that the commit begins. Return False if the view is revoked."""
-        # In this order, a concurrent `outwait` either sees this commit or has already revoked the view.
+        """Register a commit that relies on the view. Return False if the view is revoked."""
+        # Register first, so that a concurrent `wait_for_expiry` sees this commit or has already revoked the view.
         self._leases.committing.add(self)
         return self._view.generation == self._leases.generation
 
     def holds_until(self) -> int:
-        """Return the timestamp below which the view holds."""
+        """Return the timestamp at which the view expires, or 0 if it is revoked."""
         return self._view.until if self._view.generation == self._leases.generation else 0
 
     def end_commit(self) -> None:
-        """Note that the commit has ended."""
+        """Unregister the commit, so that `wait_for_expiry` no longer waits for it."""
         self._leases.committing.discard(self)
 
 
@@ -373,11 +378,11 @@ class RowCondition(LeasedCondition):
         self._failure = failure
 
     def trust(self, view: View) -> None:
-        """Use a view that the caller has already tested, until its lease ends."""
+        """Rely on `view` until it expires. The caller has already checked that it passes the test."""
         self._view = view
 
     async def look(self, moment: int) -> None:
-        """Test a view that holds at a timestamp."""
+        """Apply the test to a view that is valid at `moment`. Raise TransactionAborted if the current row fails too."""
         view = await self._leases.view(self._backend, moment)
         if not self._test(view):
             # The cached view may be older than the change that the test asks for.
@@ -387,5 +392,5 @@ class RowCondition(LeasedCondition):
         self.trust(view)
 
     async def renew(self) -> None:
-        """Test a later view."""
+        """Apply the test to a newer view, after the current one has expired."""
         await self.look(self.holds_until())

@@ -1,6 +1,6 @@
-"""What is refused because of a stored link. `references.declaration` has what is refused in a declaration. No I/O.
+"""The errors for operations that a stored foreign key forbids. No I/O.
 
-docs/reference/queries.md has both in one list.
+`references.declaration` has the errors for invalid declarations, and docs/reference/queries.md lists both.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ def _reference(link: Link) -> str:
 
 
 def expiring_parent(link: Link) -> SchemaError:
-    """A table with `expires` is a parent."""
+    """Return the error for a table that has `expires` and is the parent of `link`."""
     return SchemaError(
         f"the rows of table {link.target.place.name!r} cannot expire, because {_reference(link)} needs them: remove "
         "expires, or remove the reference with a migration"
@@ -22,7 +22,7 @@ def expiring_parent(link: Link) -> SchemaError:
 
 
 def no_index(link: Link) -> SchemaError:
-    """A parent row is deleted, and its children cannot be found."""
+    """Return the error for deleting a parent row while the child table has no ready index for `link`."""
     return SchemaError(
         f"rows of table {link.target.place.name!r} cannot be deleted, because {_reference(link)} has no index that "
         "is ready: build one with pytikv table build-index, or with pytikv schema apply if the table has migrations"
@@ -30,7 +30,7 @@ def no_index(link: Link) -> SchemaError:
 
 
 def needed_index(link: Link, index: str) -> SchemaError:
-    """The only index of a link is dropped."""
+    """Return the error for dropping the only index that finds the child rows of `link`."""
     return SchemaError(
         f"index {index!r} was not dropped, because {_reference(link)} needs it: first build another index that "
         "begins with its fields, or remove the reference with a migration"
@@ -38,13 +38,13 @@ def needed_index(link: Link, index: str) -> SchemaError:
 
 
 class ParentInUse(SchemaError):
-    """The stored rows forbid a job, and not the declaration. Commands have another exit code for that."""
+    """Existing child rows prevent a truncate or drop. The command line has a separate exit code for this."""
 
     code = SchemaError.code
 
 
 def parent_in_use(link: Link, done: str) -> SchemaError:
-    """A table is truncated or dropped, and rows refer to it. `done` is the participle."""
+    """Return the error for emptying a table that child rows refer to. `done` is "truncated" or "dropped"."""
     child, parent = link.child.name, link.target.place.name
     first = "delete the children" if link.child == link.target.place else f"empty table {child!r}"
     return ParentInUse(

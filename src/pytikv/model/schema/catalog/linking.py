@@ -1,7 +1,8 @@
-"""The steps that add, confirm and remove the links of a child table. `links` shows the states.
+"""Add, validate and remove the stored foreign keys of a child table. `links` shows their states.
 
-One transaction stores a link and lists the child in the parent's catalog row. Writers of both tables notice that within
-a lease, so a second transaction dates the link a lease ahead. A search for orphans proves nothing before then.
+One transaction stores a link, and lists the child in the parent's catalog row. Writers of both tables notice that
+within a lease, so a second transaction sets `Link.known` to one lease ahead. A scan for orphans before that timestamp
+proves nothing.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from pytikv.model.storage.location import TableLocation
 
 
 class Linking:
-    """Changes the links of one declared table, in transactions of its own."""
+    """Changes the stored foreign keys of one declared table, in its own transactions."""
 
     def __init__(self, declaration: Declaration, backend: TxnBackend, transitions: Transitions | None = None) -> None:
         self._declaration = declaration
@@ -32,7 +33,11 @@ class Linking:
         self._transitions = transitions or Transitions(declaration, backend)
 
     async def introduce(self) -> None:
-        """Before a first write, make the declared links ready if the table is empty. Otherwise a migration must."""
+        """Before the first write, store the declared foreign keys as ready if the table is empty.
+
+        On a table with rows, only finish storing links whose announcement is incomplete. A migration must add the
+        others.
+        """
         snapshot = snapshot_at(self._backend, None)
         stored = await read_links(snapshot, self._place)
         found = {link: stored_like(link, stored) for link in self._declaration.parents}
@@ -48,7 +53,7 @@ class Linking:
                 await self.announce(lost)
 
     async def announce(self, links: Sequence[Link]) -> list[Link]:
-        """Store links, or bring the stored ones up to date. Return those that are unchecked, as they are stored."""
+        """Store or update `links` in the catalog. Return the stored versions of those that are still unchecked."""
         parents = {link.target.place for link in links}
         await self._create(parents)
 
@@ -73,14 +78,14 @@ class Linking:
         return await self._transitions.change(date)
 
     async def _create(self, parents: set[TableLocation]) -> None:
-        """Give the declared parents their first catalog rows, if they have none."""
+        """Create the catalog row of each declared table in `parents` that has none yet."""
         for link, parent in self._declaration.parents.items():
             key = link.target.place.catalog_key
             if link.target.place in parents and await snapshot_at(self._backend, None).get(key) is None:
                 await Transitions(parent, self._backend).introduce()
 
     async def _list(self, txn: AsyncTransaction, own: CatalogRow, parent: TableLocation, *, is_child: bool) -> bool:
-        """Add the table to the children of a parent, or remove it. Return whether that is a change."""
+        """Add this table to the children of `parent`, or remove it. Return True if the list has changed."""
         row = own if parent == self._place else await _read(txn, parent)
         if (self._place in row.children) == is_child:
             return False
@@ -90,7 +95,7 @@ class Linking:
         return True
 
     async def _revoke(self, others: Iterable[TableLocation]) -> None:
-        """Distrust this program's views of the table and some others. An embedded store has no further views."""
+        """Invalidate this process's views of the table and of `others`. On an embedded store, also await commits."""
         for place in {self._place, *others}:
             leases = Leases.of(self._backend, place.catalog_key)
             leases.revoke()
@@ -98,14 +103,14 @@ class Linking:
                 await leases.outwait(self._backend)
 
     async def outwait(self, links: Sequence[Link], step: str = "known") -> None:
-        """Wait for a lease, if there are links to wait for. After `announce`, all writers then know them."""
+        """Wait for one lease, unless `links` is empty. After `announce`, all writers then enforce the links."""
         if links:
             await Leases.of(self._backend, self._place.catalog_key).outwait(self._backend, (step, *links))
 
     async def finish(self, links: Sequence[Link], since: int | None) -> bool:
-        """Make links ready, unless a new unchecked period has begun. Return whether all are ready.
+        """Mark `links` as ready, unless they were reset to unchecked meanwhile. Return True if all are ready.
 
-        `since` is when a search began that found no orphan. Without it, the table must be empty.
+        `since` is the start timestamp of a scan that found no orphan. If it is None, the table must be empty.
         """
 
         async def end(txn: AsyncTransaction, row: CatalogRow) -> bool:
@@ -121,7 +126,7 @@ class Linking:
         return await self._transitions.change(end)
 
     async def keep_only(self, kept: Sequence[Link]) -> None:
-        """Remove all other links of the table, and wait until no writer keeps them."""
+        """Remove all foreign keys of the table except `kept`, and wait until no writer enforces the removed ones."""
 
         async def remove(txn: AsyncTransaction, row: CatalogRow) -> set[TableLocation]:
             return await self._keep(txn, row, kept)
@@ -135,7 +140,7 @@ class Linking:
             await self._revoke(others)
 
     async def sever(self, txn: AsyncTransaction, row: CatalogRow) -> set[TableLocation]:
-        """Like `remove_all`, in a transaction whose caller writes the table's own row. Return the other tables."""
+        """Like `remove_all`, within `txn`. The caller writes `row`. Return the other tables that were linked."""
         others = await self._keep(txn, row, []) | row.children
         for child in sorted(row.children - {self._place}):
             its = await _read(txn, child)
@@ -147,7 +152,7 @@ class Linking:
         return others
 
     async def _keep(self, txn: AsyncTransaction, row: CatalogRow, kept: Sequence[Link]) -> set[TableLocation]:
-        """Remove all other links of the table. Return the parents to which it no longer refers."""
+        """Remove all links except `kept` from `row`. Return the parents that the table no longer refers to."""
         own = row.links_of(self._place)
         row.links = [link for link in own if link.among(kept)]
         left = {link.target.place for link in own} - {link.target.place for link in row.links}
@@ -171,7 +176,7 @@ async def _write(txn: AsyncTransaction, place: TableLocation, row: CatalogRow) -
 
 
 class StoredLink(NamedTuple):
-    """A link with the catalog row of its child. `is_listed`: the parent's writers know that child."""
+    """A link with the catalog row of its child. `is_listed` is True if the parent's row lists that child."""
 
     link: Link
     row: CatalogRow
@@ -179,16 +184,16 @@ class StoredLink(NamedTuple):
 
     @property
     def is_ready(self) -> bool:
-        """Whether there was no orphan when it was checked, and writers have kept the rule since."""
+        """Whether a scan has found no orphans, and writers have enforced the foreign key ever since."""
         return self.is_listed and self.row.trusts(self.link)
 
     def proves(self, declared: Link) -> bool:
-        """Tell whether a declared link that is like this one has no orphans."""
+        """Return True if this link is ready and has the target of `declared`, which then needs no scan for orphans."""
         return self.is_ready and self.link.target == declared.target
 
 
 def stored_like(link: Link, stored: Iterable[StoredLink]) -> StoredLink | None:
-    """Return the stored form of a declared link."""
+    """Return the link in `stored` that has the same fields and tables as `link`, or None."""
     return next((one for one in stored if link.is_like(one.link)), None)
 
 
@@ -199,7 +204,7 @@ async def _rows(reader: Reader, places: Iterable[TableLocation]) -> dict[TableLo
 
 
 async def read_links(reader: Reader, child: TableLocation) -> list[StoredLink]:
-    """Return the links from a table to its parents."""
+    """Read the stored foreign keys of the table `child`."""
     row = CatalogRow.decode(await reader.get(child.catalog_key))
     links = row.links_of(child)
     parents = await _rows(reader, [link.target.place for link in links])
@@ -207,16 +212,18 @@ async def read_links(reader: Reader, child: TableLocation) -> list[StoredLink]:
 
 
 async def read_links_to(reader: Reader, parent: TableLocation) -> list[StoredLink]:
-    """Return the links from the listed children of a table."""
+    """Read the stored foreign keys that refer to the table `parent`."""
     children = await _rows(reader, CatalogRow.decode(await reader.get(parent.catalog_key)).children)
     found = [StoredLink(link, row, True) for child, row in children.items() for link in row.links_of(child)]
     return [one for one in found if one.link.target.place == parent]
 
 
 async def reference_rank(backend: TxnBackend, place: TableLocation) -> int:
-    """Count a table and those that it refers to, directly or not. Return 0 if it has no references at all.
+    """Return the number of tables that this table refers to, directly or not, including the table itself.
 
-    The result for a table without a schema is 0 too, and takes a request only if it was never used.
+    A child has a higher rank than its parents, so batches sort their writes by it. The rank is 0 if no foreign key
+    leads from or to the table. It is also 0 without a stored schema, which takes a request only at the table's first
+    use.
     """
     latest = Leases.of(backend, place.catalog_key).latest
     if latest.value is not None and not latest.row.schema:
@@ -235,6 +242,6 @@ async def _recent_row(backend: TxnBackend, place: TableLocation) -> CatalogRow:
     leases = Leases.of(backend, place.catalog_key)
     if recent := leases.recent(backend):
         return recent.row
-    # A batch asks this before its transactions, and must get their retries.
+    # A batch calls this before it begins its transactions, so the read needs retries of its own.
     view = await run_alone(backend, lambda _: leases.read(backend))
     return view.row

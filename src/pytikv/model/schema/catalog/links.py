@@ -1,12 +1,12 @@
-"""A reference as the catalog row of its child table has it: a *link*. No I/O.
+"""A *link*: a foreign key as it is stored in the catalog row of its child table. No I/O.
 
     (none) --apply, or the first write to an empty table--> unchecked --no orphan found--> ready
                                                                 ^                            |
                                                                 +-- restore, or lost index --+
 
-Writers keep the rule in both states. A link has all that a writer needs to find a parent row without its class. The
-parent's catalog row only lists the child tables. A link names both its tables, so it means nothing in a copy under
-another name or prefix.
+Writers enforce the foreign key in both states. A link has all that a writer needs to find a parent row without the
+parent's class. The parent's catalog row only lists the child tables. A link names both its tables, so it has no effect
+in a copy under another name or prefix.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ CASCADE: Final = "cascade"
 SET_NULL: Final = "set_null"
 
 UNDATED: Final = MAX_TIMESTAMP
-"""`Link.known` between the two transactions that announce a link."""
+"""The value of `Link.known` after a link is stored, until a second transaction sets the real timestamp."""
 
 
 def encode_parts(values: Sequence[Any], descending: Sequence[bool]) -> bytes:
-    """Encode the first parts of a key or an index."""
+    """Encode the first `len(descending)` values of a key or an index, each in its sort direction."""
     if not any(descending):
         return encode(values[: len(descending)])
     return encode([Desc(value) if is_down else value for value, is_down in zip(values, descending, strict=False)])
 
 
 class Target(NamedTuple):
-    """A parent table, and what the keys of its rows depend on."""
+    """The parent table of a foreign key, with the sort directions and shards needed to build its row keys."""
 
     place: TableLocation
     descending: tuple[bool, ...]
@@ -47,23 +47,23 @@ class Target(NamedTuple):
         return encode_parts(values, self.descending)
 
     def row_key(self, encoded: bytes) -> bytes:
-        """Return the stored key of a row."""
+        """Return the database key of the parent row whose encoded primary key is `encoded`."""
         return self.place.rows_head + shard_part(encoded, self.shards) + encoded
 
 
 class Link(NamedTuple):
-    """One reference of a child table."""
+    """A foreign key of a child table, with its state in the catalog."""
 
     child: TableLocation
     fields: tuple[str, ...]
     names: tuple[tuple[str, ...], ...]
-    """All names of each field, by which other releases recognize it."""
+    """The current and former names of each field, so that other releases recognize it after a rename."""
     target: Target
     on_delete: str
     known: int = 0
-    """From this timestamp on, all writers of both tables know the link. 0: it is as old as they are, or not stored."""
+    """The timestamp from which all writers of both tables enforce the link. 0 if they always have, or if unstored."""
     began: int = 0
-    """When the link became unchecked. It tells one such period from the next."""
+    """The timestamp at which the link last became unchecked. A scan compares it to detect a reset."""
     since: int = 0
     """A timestamp at which there was no orphan. 0: unchecked."""
 
@@ -73,24 +73,24 @@ class Link(NamedTuple):
         return ", ".join(self.fields)
 
     def is_young(self, start_ts: int) -> bool:
-        """Tell whether a writer that did not know the link may have committed since a transaction began."""
+        """Return True if a writer that did not know this link may have committed after `start_ts`."""
         return start_ts < self.known
 
     def is_like(self, other: Link) -> bool:
-        """Tell whether both lead from the same fields of one table to the same other table."""
+        """Return True if both links have the same child table, fields and parent table, in whatever state."""
         has_same_ends = self.child == other.child and self.target.place == other.target.place
         return has_same_ends and len(self.names) == len(other.names) and self._begins(other.names)
 
     def among(self, links: Iterable[Link]) -> Link | None:
-        """Return the link that `is_like` this one."""
+        """Return the first of `links` with the same tables and fields as this link, or None."""
         return next(filter(self.is_like, links), None)
 
     def covers(self, later: Link) -> bool:
-        """Tell whether rows that were written for this link also satisfy a later form of it."""
+        """Return True if writes that enforced this link also satisfy `later`, a newer version of it."""
         return self.is_like(later) and self.target == later.target and self.known >= later.known
 
     def is_served_by(self, form: IndexForm) -> bool:
-        """Tell whether the key or index with this form has all rows with a parent, sorted by the link's fields."""
+        """Return True if the key or index with this `form` can find all child rows of a given parent."""
         names = form.get("names") or [[field.lstrip("-")] for field in form.get("fields", ())]
         return not form.get("each") and self._begins(names) and has_rows_with_values(form, len(self.names))
 
@@ -99,16 +99,16 @@ class Link(NamedTuple):
         return len(names) >= len(self.names) and not any(set(own).isdisjoint(other) for own, other in pairs)
 
     def with_names_of(self, other: Link) -> Link:
-        """Return the link with the names that a link like it has for its fields too."""
+        """Return this link with the field names of `other`, another version of it, added to `names`."""
         pairs = zip(self.names, other.names, strict=True)
         return self._replace(names=tuple(tuple(sorted({*own, *more})) for own, more in pairs))
 
     def in_state_of(self, stored: Link) -> Link:
-        """Return a declared link with the state of the stored one."""
+        """Return this declared link with the state and the additional field names of `stored`."""
         return self.with_names_of(stored)._replace(known=stored.known, began=stored.began, since=stored.since)
 
     def unchecked(self, now: int, *, is_new: bool = False) -> Link:
-        """Return the link at the start of an unchecked period. `is_new`: some writers may not know it."""
+        """Return this link reset to unchecked at `now`. Pass `is_new` if some writers may not know the link yet."""
         return self._replace(known=UNDATED if is_new else self.known, began=now, since=0)
 
     def encode(self) -> dict[str, Any]:
@@ -129,7 +129,7 @@ class Link(NamedTuple):
 
     @staticmethod
     def decode(held: Any) -> Link:
-        """The reverse of `encode`."""
+        """Return the link for a JSON object that `encode` has produced."""
         return Link(
             child=place_in(held["child"]),
             fields=tuple(held["fields"]),
@@ -148,6 +148,6 @@ def place_text(place: TableLocation) -> str:
 
 
 def place_in(text: str) -> TableLocation:
-    """The reverse of `place_text`."""
+    """Parse a table location that `encode_location` has produced."""
     name, _, prefix = text.partition("@")
     return TableLocation(name, bytes.fromhex(prefix), is_text=False)

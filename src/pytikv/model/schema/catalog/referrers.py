@@ -1,7 +1,7 @@
-"""What a delete needs to know about the tables that refer to its table: their links, and where the children are.
+"""Find the foreign keys that refer to a table, and the key ranges in which a delete must look for child rows.
 
-It comes from the catalog rows of the children, so it needs no class. These rows are leased like the table's own, and
-the delete commits only while they show no other link, and still have the indexes that it has searched.
+The information comes from the catalog rows of the child tables, so it needs no class. These rows are cached under
+leases too. The delete commits only if they show no new link, and still have the indexes that it has searched.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from pytikv.model.storage.registry import is_registered
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Referrer:
-    """A link to a table, with the key or index of the child that begins with its fields."""
+    """An incoming foreign key, with the child table's key or index that finds the rows of a given parent."""
 
     link: Link
     is_declared: bool
-    """Whether this program declares the link. Then `link.on_delete` is its own, and otherwise the stored one."""
+    """Whether this process declares the link. If so, `link.on_delete` is the declared action, not the stored one."""
     index: str | None
-    """None is the key."""
+    """The name of the child's index to search, or None for its primary key."""
     descending: tuple[bool, ...]
     shards: int
     has_stored_schema: bool = False
@@ -45,21 +45,22 @@ class Referrer:
 
     @staticmethod
     def of(link: Link, index: str | None, form: IndexForm, rows: IndexForm, *, is_declared: bool) -> Referrer:
-        """Make one from the forms of the index and of the rows."""
+        """Create a referrer from the `form` of the index to search and the form of the child's `rows`."""
         descending = tuple(field.startswith("-") for field in form["fields"])
         return Referrer(link, is_declared, index, descending, rows.get("shards", 0))
 
     def ranges(self, key: Sequence[Any]) -> list[Range]:
-        """Return the entries or rows of the children of the parent with these key values, in one range per shard."""
+        """Return the key ranges, one per shard, with the child rows or entries of the parent with this `key`."""
         child, parts = self.link.child, encode_parts(key, self.descending)
         head = child.rows_head if self.index is None else child.index_head(self.index)
         return [prefix_range(head + shard + parts) for shard in shard_parts(self.shards)]
 
 
 async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
-    """Return the links that a delete in this table must keep. The transaction commits only if there are no others.
+    """Return the foreign keys that a delete in this table must enforce. `txn` aborts if another one appears.
 
-    Raises SchemaError if the children cannot be found, and TransactionAborted if the transaction is too old for that.
+    Raises SchemaError if a child table has no usable index, and TransactionAborted if the link or its index is newer
+    than the transaction.
     """
     conditions, write_plan, found = conditions_of(txn), await catalog.write_plan(txn), list[Referrer]()
     unknown = [child for child in write_plan.children if (catalog, child) not in conditions]
@@ -75,22 +76,23 @@ async def referrers(catalog: Catalog, txn: AsyncTransaction) -> list[Referrer]:
 
 
 def due_children(txn: AsyncTransaction, children: Iterable[TableLocation]) -> list[Leases]:
-    """Return the leases that a delete should renew before it searches these tables."""
+    """Return the catalog caches of those child tables whose views need renewal at the start of `txn`."""
     return due_among([Leases.of(backend_of(txn), child.catalog_key) for child in sorted(children)], txn.start_ts)
 
 
 def links_between(child: TableLocation, row: CatalogRow, parent: Declaration, is_copy: bool) -> dict[Link, bool]:
-    """Return the links from a child with this catalog row to a parent, and for each whether it is declared.
+    """Return the links from `child`, whose catalog row is `row`, to `parent`. True marks a declared link.
 
-    `is_copy`: the parent was restored under another name.
+    `is_copy` is True if the parent was restored under another name.
     """
     if row.schema:
-        # The links of a managed child need no declaration.
+        # The links of a child with a stored schema need no declaration.
         return {link: True for link in row.links_of(child) if link.target.place == parent.schema.place}
     declaration = parent.child_at(child)
     declared = [] if declaration is None else declaration.declared_links(row)
     if child not in parent.children:
-        # The child names another object, which may be meant for another store. A stored link shows that it is not.
+        # The child refers to another `Table` object, which may be meant for another database. So only its stored links
+        # count.
         declared = [link for link in declared if link.among(row.links_of(child))]
     declared = [link for link in declared if not row.is_detached(link, is_parent_copy=is_copy)]
     links = {link: False for link in row.links_of(child) if not link.among(declared)} | dict.fromkeys(declared, True)
@@ -98,13 +100,13 @@ def links_between(child: TableLocation, row: CatalogRow, parent: Declaration, is
 
 
 def _has_lost_path(referrer: Referrer, old: View, new: View) -> bool:
-    """Tell whether the index of a referrer was dropped or rebuilt, so that a search may have missed children."""
+    """Return True if the referrer's index was dropped or rebuilt, so that a search may have missed child rows."""
     since = old.row.paths(referrer.link).get(referrer.index)
     return since is not None and new.value is not None and since != new.row.paths(referrer.link).get(referrer.index)
 
 
 class _NoOtherLinks(LeasedCondition):
-    """The condition of a delete's commit, for one child table."""
+    """Lets a delete commit only if one child table has gained no link and lost no index that was searched."""
 
     def __init__(
         self, backend: TxnBackend, parent: Declaration, is_copy: bool, child: TableLocation, start_ts: int
@@ -119,7 +121,7 @@ class _NoOtherLinks(LeasedCondition):
         self.referrers: list[Referrer] = []
 
     async def look(self) -> None:
-        """Find the links. Raises like `referrers`."""
+        """Set `referrers` from the child's catalog row. Raises SchemaError or TransactionAborted."""
         view = await self._leases.view(self._backend, self._start_ts)
         # The view may be older than the build of an index.
         if not all(view.row.paths(link) for link in self._links(view)):
@@ -151,7 +153,8 @@ class _NoOtherLinks(LeasedCondition):
         usable = [name for name, since in paths.items() if since <= self._start_ts]
         if not usable and await self._has_rows(self._start_ts):
             raise self._too_old()
-        # Until a link is known, children are written that conflict with no delete. The search for orphans comes later.
+        # Writers that do not know the link yet do not conflict with deletes. The later scan for orphans covers their
+        # rows.
         is_known = link.known != UNDATED and (is_alone(self._backend) or link.known + lease() <= view.until)
         if is_known and link.is_young(self._start_ts) and await self._has_rows(link.known):
             raise self._too_old()

@@ -1,7 +1,7 @@
-"""What a restore or a copy does to the links of its tables. No I/O.
+"""Compute how a restore or a copy changes the stored foreign keys of its tables. No I/O.
 
-A link keeps its state only if both its tables come back whole, from one moment and under their own names. The tables of
-any other link are a *torn pair*: the child may have rows whose parents are missing.
+A link keeps its state only if both its tables are restored completely, from one timestamp and under their own names.
+The tables of any other link are a *torn pair*: the child may have rows whose parents are missing.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Values = Mapping[bytes, bytes | None]
 
 
 class Pair(NamedTuple):
-    """Two tables with links between them."""
+    """A child table and a parent table that a foreign key connects."""
 
     child: TableLocation
     parent: TableLocation
@@ -27,7 +27,10 @@ class Pair(NamedTuple):
 def torn_pairs(
     tables: Iterable[tuple[TableLocation, bytes | None]], is_whole: Callable[[TableLocation], bool]
 ) -> set[Pair]:
-    """Return the torn pairs that some restored tables belong to, according to their catalog rows."""
+    """Return the linked pairs of which at least one table is not restored completely, as `is_whole` reports.
+
+    `tables` has the location and the encoded catalog row of each restored table.
+    """
     pairs: set[Pair] = set()
     for place, value in tables:
         row = CatalogRow.decode(value)
@@ -37,13 +40,16 @@ def torn_pairs(
 
 
 def removed_links(place: TableLocation, before: bytes | None, after: bytes | None) -> list[Link]:
-    """Return the links that a table loses if one catalog row replaces another."""
+    """Return the foreign keys that the table loses if the catalog row `after` replaces `before`."""
     kept = CatalogRow.decode(after).links_of(place)
     return [link for link in CatalogRow.decode(before).links_of(place) if not link.among(kept)]
 
 
 def before_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[bytes, bytes]:
-    """Return the changes after which no link of the pairs is ready. `values` has the rows that may be changed."""
+    """Return the catalog rows to write before a restore, so that no link of `pairs` stays ready.
+
+    `values` has the current catalog rows that may be changed.
+    """
     rows = _decoded(pairs, values)
     for child, parent in pairs:
         if child in rows:
@@ -54,7 +60,7 @@ def before_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[by
 
 
 def after_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[bytes, bytes]:
-    """Return the changes that make the links of the pairs unchecked, and known to the writers of their parents."""
+    """Return the catalog rows to write after a restore: links of `pairs` are unchecked, and parents list them."""
     rows = _decoded(pairs, values)
     for child, parent in pairs:
         if child not in rows:

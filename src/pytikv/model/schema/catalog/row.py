@@ -1,15 +1,16 @@
-"""The catalog row of a table as data: the states of its indexes, and the progress of maintenance work. No I/O.
+"""Encode and decode a table's catalog row, which has the states of its indexes and foreign keys. No I/O.
 
     missing --build_index--> building --all rows seen--> ready
        ^                        |                          |
        +------- leaving <-------+--------------------------+    drop_index, or a failed build
 
-Readers use only indexes that are `ready`. Writers maintain all that are *live*: building, ready or leaving. Whoever
-makes a step waits for a lease (see `leases`) before the next one, so no two programs are ever two steps apart.
+Readers use only indexes that are `ready`. Writers maintain all that are *live*: building, ready or leaving. A process
+that changes a state waits for a lease (see `leases`) before the next change, so no two processes are ever two states
+apart.
 
-The fact that no row is older than a version of the class is kept like an index, under the name `version_mark(n)`.
+The fact that no row is older than a version of the class is tracked like an index, under the name `version_mark(n)`.
 pytikv 0.6 and earlier build such marks. They also write `outdated`, `upgraded`, `noted`, `description`, `memory` and
-`facts`. This version reads these members (`automatic.earlier`), and carries them until the table's first migration is
+`facts`. This version reads these members (`binding.automatic`), and preserves them until the table's first migration is
 finished, because a process of an earlier version may still rely on them.
 
 docs/reference/table-format.md describes the stored JSON.
@@ -32,15 +33,15 @@ BUILDING: Final = "building"
 LEAVING: Final = "leaving"
 MISSING: Final = "missing"
 _OPTIONAL: Final = ("began", "outdated", "upgraded", "renamed", "noted", "foreign")
-"""The dicts of a row that are stored as they are, unless they are empty."""
+"""The dict members that are stored unchanged, and omitted if they are empty."""
 MAX_WRITERS: Final = 8
-"""The most programs that `memory` lists. A further one would write without a trace."""
+"""The most writers that earlier versions list in `memory`. A full list may therefore be incomplete."""
 _OF_ALL_ROWS: Final = frozenset({"lacking", "filling"})
-"""The facts that hold only while all writers keep them."""
+"""The members of `facts` that are true only while every writer updates them."""
 _PROTOBUF_SCHEMA: Final = "protobuf_schema"
-"""The member that has the digest of a protobuf table's schema, until the first `finish` shuts earlier versions out.
+"""The member with the schema digest of a protobuf table, until the first `finish` locks out earlier versions.
 
-pytikv 0.5 and 0.6 refuse a protobuf class if the member `schema` is set. They ignore this one, and keep it.
+pytikv 0.5 and 0.6 refuse a protobuf class if the member `schema` is set. They ignore and preserve this member.
 """
 _SEAL: Final = "sealed"
 """A member of `memory` with the digest of the description that the facts refer to.
@@ -51,12 +52,12 @@ shows that the facts may be incomplete.
 
 
 def version_mark(version: int) -> str:
-    """Return the name for the fact that no row is older than `version`. No index can have this name."""
+    """Return the name of the mark which says that no row is older than `version`. No index can have this name."""
     return f"@{version}"
 
 
 def marked_version(name: str) -> int:
-    """Return the version of a mark, or 0 for the name of an index."""
+    """Return the version in the name of a version mark, or 0 if `name` is the name of an index."""
     return int(name[1:]) if name.startswith("@") else 0
 
 
@@ -66,11 +67,11 @@ class CatalogRow:
 
     Attributes:
         indexes: The states of indexes and version marks.
-        work: The positions of unfinished walks.
+        work: The positions of unfinished scans, as earlier versions store them.
         since: A timestamp at which an index was complete. Older snapshots cannot use the index.
         rows: The form of the rows, or empty if unknown.
         forms: The form of each index's entries.
-        began: When an index began building or leaving. It tells one such period from the next.
+        began: When an index began building or leaving. A build compares it to detect a reset.
         outdated: Why a writer could not maintain an index.
         upgraded: The version whose upgrade was seen to change the entries of an index.
         renamed: The old names that a release has declared, each with the stored name that replaced it.
@@ -88,9 +89,9 @@ class CatalogRow:
         lockout: The style of the table's keys, if earlier versions of pytikv are shut out; see `lock_out`.
         is_protobuf: Whether that schema is of protobuf messages; see `_PROTOBUF_SCHEMA`.
         is_automatic: Whether a write has stored the schema, and no migration owns the table yet.
-        new_fields: The stored names of fields that programs with an older lease may not know. Their `put` would erase
+        new_fields: The stored names of fields that writers with an older lease may not know. Their `put` would erase
             these fields, so a writer of one first waits for a lease, and then empties the list.
-        closed: Why programs must refuse the table; see `closed_tables`.
+        closed: Why applications must refuse the table; see `closed_tables`.
     """
 
     indexes: dict[str, str]
@@ -178,30 +179,30 @@ class CatalogRow:
         return {name: state for name, state in self.indexes.items() if not marked_version(name)}
 
     def live(self) -> list[str]:
-        """Return the indexes and marks that every writer must maintain."""
+        """Return the names of the indexes and version marks that every writer must maintain."""
         return [name for name, state in self.indexes.items() if state != MISSING]
 
     def missing(self) -> list[str]:
-        """Return the listed indexes and marks that no writer maintains."""
+        """Return the names of the listed indexes and version marks that no writer maintains."""
         return [name for name, state in self.indexes.items() if state == MISSING]
 
     def oldest_version(self, moment: int) -> int:
-        """Return a version that all rows had reached at a timestamp, or 0."""
+        """Return the highest version that all rows are known to have reached at the timestamp `moment`, or 0."""
         ready = [name for name, state in self.indexes.items() if state == READY and self.since.get(name, 0) <= moment]
         return max(map(marked_version, ready), default=0)
 
     def is_in(self, name: str, state: str, began: int) -> bool:
-        """Tell whether an index is still in the state that it entered at `began`."""
+        """Return True if the index `name` is still in the `state` that it entered at the timestamp `began`."""
         return self.indexes.get(name) == state and self.began.get(name) == began
 
     def enter(self, name: str, state: str, now: int) -> int:
-        """Let an index begin building or leaving, unless it has. Return when it began."""
+        """Put the index `name` into `state`, unless it is there already. Return the timestamp at which it entered."""
         if self.indexes.get(name) != state:
             self.reset(name, state)
         return self.began.setdefault(name, now)
 
     def reset(self, name: str, state: str) -> None:
-        """Set the state of an index, and remove what belongs to its former state."""
+        """Set the state of the index `name`, and discard the timestamps and build progress of its former state."""
         self.indexes[name] = state
         self.since.pop(name, None)
         self.began.pop(name, None)
@@ -210,19 +211,19 @@ class CatalogRow:
             self.outdated.pop(name, None)
 
     def forget(self, name: str) -> None:
-        """Remove an index from the row."""
+        """Remove the index `name`, with its state and its form, from this catalog row."""
         self.reset(name, MISSING)
         for held in (self.indexes, self.forms, self.outdated, self.upgraded):
             held.pop(name, None)
 
     def links_of(self, place: TableLocation) -> list[Link]:
-        """Return the links, if this is the row of the table for which they were stored."""
+        """Return the links whose child is `place`. A copied catalog row may still have those of the original table."""
         return [link for link in self.links if link.child == place]
 
     def is_detached(self, declared: Link, *, is_parent_copy: bool) -> bool:
-        """Tell whether this is a copy, and a link that only a program declares leads from it to a live table.
+        """Return True if `declared` is an unstored link from a restored copy to a table that is not a copy.
 
-        A delete ignores such a link, or it would take the rows from the copy that are there to undo it.
+        A delete ignores such a link. Otherwise it would cascade into the copy, which may be needed to undo the delete.
         """
         if declared.among(self.links) or declared.child == declared.target.place:
             return False
@@ -230,7 +231,10 @@ class CatalogRow:
         return is_copied or (bool(self.original) and not is_parent_copy)
 
     def paths(self, link: Link) -> dict[str | None, int]:
-        """Return the key (None) and the ready indexes that find a link's children, each with its `since`."""
+        """Map each access path that finds the child rows of `link` to the timestamp since which it is complete.
+
+        An access path is the name of a ready index, or None for the primary key.
+        """
         paths: dict[str | None, int] = {None: 0} if link.is_served_by(self.rows) else {}
         for name, form in self.forms.items():
             if self.indexes.get(name) == READY and link.is_served_by(form):
@@ -238,19 +242,19 @@ class CatalogRow:
         return paths
 
     def form_of(self, index: str | None) -> IndexForm:
-        """Return the form of an index, or of the rows (None)."""
+        """Return the form of `index`, or of the row keys if `index` is None."""
         return self.rows if index is None else self.forms[index]
 
     def trusts(self, link: Link) -> bool:
-        """Tell whether a stored link was checked, and deletes could find its children ever since."""
+        """Return True if `link` was checked for orphans, and an index has let deletes find child rows ever since."""
         return link.since > 0 and any(since <= link.since for since in self.paths(link).values())
 
     def distrust(self, now: int, is_chosen: Callable[[Link], bool], *, is_new: bool = False) -> None:
-        """Let some links begin an unchecked period. `is_new`: some writers may not know them."""
+        """Reset the links that `is_chosen` selects to unchecked. Pass `is_new` if some writers may not know them."""
         self.links = [link.unchecked(now, is_new=is_new) if is_chosen(link) else link for link in self.links]
 
     def store_link(self, link: Link, now: int) -> None:
-        """Add a link, or let it replace the one like it. It stays ready if that one was."""
+        """Add `link`, or update its stored version. A ready link stays ready if its target and index are unchanged."""
         old = link.among(self.links)
         if old is None or old.target != link.target:
             new = link.unchecked(now, is_new=True)
@@ -262,7 +266,7 @@ class CatalogRow:
 
 
 def is_catalog(value: bytes | None) -> bool:
-    """Tell whether a value is a catalog row."""
+    """Return True if `value` can be decoded as a catalog row."""
     try:
         return value is not None and value.startswith(b'{"indexes"') and bool(CatalogRow.decode(value))
     except (ValueError, TypeError, LookupError, AttributeError):
@@ -283,7 +287,7 @@ _NO_FIELD: Final = "@lockout"
 
 
 def lock_out(members: dict[str, Any], keys: str) -> None:
-    """Change the JSON object of a row. `keys` is the style of the table's keys."""
+    """Edit the JSON of a catalog row so that pytikv 0.2 to 0.4 refuse the table. `keys` is its key style."""
     members["lockout"] = {"keys": keys, "shards": members["rows"].get("shards", 0)}
     members["rows"] = {**members["rows"], "shards": _NOTICE}
     if keys == "text":
@@ -291,7 +295,7 @@ def lock_out(members: dict[str, Any], keys: str) -> None:
 
 
 def unlock(members: dict[str, Any]) -> str:
-    """Undo `lock_out`, and return its argument. Return an empty text for any other row."""
+    """Undo `lock_out` in `members`, and return the key style. Return "" if the row is not locked."""
     lockout = members.pop("lockout", None)
     if lockout is None:
         return ""

@@ -1,7 +1,7 @@
-"""What a `Catalog` asks about a declaration, besides the states of its indexes.
+"""The hooks through which a `Catalog` checks that a declaration is compatible with the stored table.
 
-A class is compared with a stored schema when it is bound to it, so the rules of `binding.rows` have little to decide.
-Those of `declared_catalog` compare a class with what an earlier version of pytikv has recorded.
+A class is compared with a stored schema when it is bound to that schema, so the hooks in `binding.rows` have little to
+decide. Those in `declared_catalog` compare a class with what an earlier version of pytikv has recorded.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from pytikv.model.schema.catalog.write_plans import WritePlan
 
 
 class Rules(Protocol):
-    """Decides whether a declaration may use its table. The default of each method allows it, and stores nothing."""
+    """Decides whether a declaration may read and write its table. The default methods allow everything."""
 
     async def fits(self, backend: TxnBackend, view: View) -> bool:
-        """Tell whether the declaration finds and understands the rows, for as long as a view holds."""
+        """Return True if the declaration can find and decode the table's rows while `view` is valid."""
         return True
 
     async def refuse_misfit(self, backend: TxnBackend, view: View) -> None:
@@ -26,7 +26,7 @@ class Rules(Protocol):
         return
 
     def known_write_plan(self, view: View, write_plan: WritePlan) -> WritePlan | None:
-        """Return the write plan of a writer, or None if it needs `prepare_writes`. Every transaction asks this."""
+        """Return the write plan to use, or None if `prepare_writes` must run first. Every transaction calls this."""
         return write_plan
 
     async def prepare_writes(self, backend: TxnBackend, view: View, write_plan: WritePlan) -> tuple[View, WritePlan]:
@@ -34,15 +34,15 @@ class Rules(Protocol):
         return view, write_plan
 
     def digest(self) -> str:
-        """Return a text that changes with the schema. A job starts again if it has."""
+        """Return a string that changes whenever the schema does. An interrupted job starts again if it has changed."""
         return ""
 
 
 class RecordChecks(Protocol):
-    """Compares records with their stored values, for a class that runs code when it is read."""
+    """Checks decoded records against their stored values, for a class whose validators may change them."""
 
     def require(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: Any) -> None:
-        """Raise RowError if a client must not use the record that it has decoded from all values of a row."""
+        """Raise RowError if `record`, which was decoded from the stored `values` of a row, must not be returned."""
 
     def require_page(self, backend: TxnBackend, found: Sequence[tuple[bytes, bytes]], records: Sequence[Any]) -> None:
-        """Like `require`, for stored keys and values of a table without groups."""
+        """Like `require`, for the key-value pairs `found` and their `records`, in a table without field groups."""

@@ -1,7 +1,7 @@
-"""Read and store the schema of a managed table.
+"""Read and write the stored schema of a table.
 
-It has a key of its own, because programs read the catalog row again and again. That row has only its digest, so the
-lease of the row also covers the schema.
+The schema has its own key, because processes read the catalog row every few seconds. That row has only the schema's
+digest, so the lease of the row also covers the schema.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ async def read_schema(reader: Reader, place: TableLocation) -> StoredSchema | No
 
 
 async def write_schema(txn: AsyncTransaction, row: CatalogRow, schema: StoredSchema) -> None:
-    """Store a schema, and name it in a catalog row. The caller writes the row, and then waits for the leases."""
+    """Store `schema`, and set its digest in `row`. The caller must write the row, and then wait for a lease."""
     await txn.put(schema.place.schema_key, encode(schema))
     row.schema = digest_of(schema)
     row.is_protobuf = schema.codec == "protobuf"
 
 
 async def schema_in(backend: TxnBackend, place: TableLocation, view: View) -> StoredSchema:
-    """Return the schema that a view of a managed table's row names. Concurrent callers share one read."""
+    """Return the stored schema whose digest is in `view`. Concurrent callers share one read."""
     leases, digest = Leases.of(backend, place.catalog_key), view.row.schema
     last_digest, last = leases.last_schema
     if last_digest == digest:

@@ -1,17 +1,17 @@
-"""The catalog of a table, as its readers and writers consult it.
+"""The interface through which a table's reads and writes consult the catalog.
 
-An index is right, or a query that needs it raises SchemaError. Three parts ensure that:
+Either an index is complete and correct, or a query that needs it raises SchemaError. Three rules ensure that:
 
-* A reader uses an index only if a view of the catalog row (`leases`) shows it as ready at the reader's timestamp.
-  A reader that upgrades rows uses no index while a row may await an upgrade.
-  A serializable commit reads the index again, so the index must still be ready then.
-* A writer takes its `WritePlan` from a view at its first write. Its commit checks the catalog again if the view has run
-  out (`_Guard`).
-* Whoever changes the row waits for the views of others to run out (`transitions`). Nobody changes it in a copy that
-  follows, whose writers would not see that (`followed`).
+* A reader uses an index only if a view of the catalog row (`leases`) shows it as ready at the reader's timestamp. A
+  reader that upgrades rows uses no index while a row may await an upgrade. A serializable commit reads the index again,
+  so the index must still be ready then.
+* A transaction takes its `WritePlan` from a view at its first write. Its commit checks the catalog again if the view
+  has expired (`_WritePlanCondition`).
+* A process that changes the row waits for the views of the others to expire (`transitions`). The row is never changed
+  in a replica, because the writers of the source would not see the change (`followed`).
 
 The catalog's `rules` decide whether the declaration may read and write at all. The catalog row is read outside the
-caller's transaction, at most about once in a lease for each connection, so it causes no conflicts.
+caller's transaction, about once per lease and connection, so it causes no conflicts.
 """
 
 from __future__ import annotations
@@ -54,10 +54,13 @@ _UNMIGRATED: Final = IndexStatus("unmigrated", "an upgrade may change its values
 
 
 class Catalog:
-    """The catalog of one declared table. Threads and tasks may share it. It calls `make_rules` at its first use."""
+    """Checks the reads and writes of one declared table against its catalog row. Threads and tasks may share it.
+
+    `make_rules` is called at the first use.
+    """
 
     _ends_with_adoption = False
-    """Whether another catalog serves the class once the table has a stored schema."""
+    """Whether another `Catalog` takes over for this class once the table has a stored schema."""
 
     def __init__(self, declaration: Declaration, make_rules: Callable[[Catalog], Rules]) -> None:
         self.declaration = declaration
@@ -65,26 +68,26 @@ class Catalog:
         self._schema = declaration.schema
         self._make_rules = make_rules
         self.ignored: IgnoredRules | None = None
-        """The SQL rules of the class that have no effect."""
+        """Reports the SQL constraints of the class that the table does not enforce."""
         self.record_checks: RecordChecks | None = None
-        """What reads must check. Only a class with validators has any, so other tables pay nothing."""
+        """Checks each record that is read. It is None unless the class has validators, so other tables pay nothing."""
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
-        """The backend of the last read, its leases, and `until` and `generation` of the view that allowed it."""
+        """Cache for `may_read`: the backend, its leases, and `until` and `generation` of the last accepted view."""
         self._fitting: tuple[Callable[[], object], Leases, View | None] = (lambda: None, Leases(b""), None)
-        """The backend, its leases and the view that `_view` has last found to fit."""
+        """Cache for `_view`: the backend, its leases, and the last view that was compatible with the declaration."""
         names = (sorted(declaration.stored_names), declaration.renamed)
         self.identity = repr((declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names))
         self.forget_write_plan()
 
     @cached_property
     def rules(self) -> Rules:
-        """The rules that apply to the declaration."""
+        """The compatibility checks for this declaration, created at the first use."""
         # Threads that come here at once must get the same object.
         rules: Rules = vars(self).setdefault("rules", self._make_rules(self))
         return rules
 
     def add_link(self, link: Link, parent: Catalog) -> None:
-        """Add a reference to the declarations of this table and its parent."""
+        """Register the foreign key `link` in the declarations of this table and of `parent`."""
         others = {one: its for one, its in self.declaration.parents.items() if one.fields != link.fields}
         self.declaration.parents = others | {link: parent.declaration}
         parent.declaration.children[self._schema.place] = self.declaration
@@ -92,15 +95,15 @@ class Catalog:
         parent.forget_write_plan()
 
     def forget_write_plan(self) -> None:
-        """Compute the write plan again at the next write."""
+        """Discard the cached write plans, so that the next write computes a new one."""
         declaration = self.declaration
-        # One table may serve several stores in turn, as in a copy.
+        # One table object may be used with several databases, as in a copy.
         self._write_plans = functools.lru_cache(maxsize=4)(
             lambda value: declaration.write_plan(CatalogRow.decode(value))
         )
 
     def write_plan_of(self, view: View) -> WritePlan:
-        """Return what writers must maintain according to a view."""
+        """Return the write plan for the catalog row in `view`. The result is cached."""
         return self._write_plans(view.value)
 
     def _report_ignored(self, backend: TxnBackend) -> None:
@@ -108,7 +111,7 @@ class Catalog:
             self.ignored.report(strict=backend.config.strict)
 
     async def _view(self, backend: TxnBackend, moment: int) -> View:
-        """Return a view that holds at a timestamp. Raises SchemaError if the table cannot find its rows."""
+        """Return a view that is valid at `moment`. Raises SchemaError if the declaration would misread the rows."""
         last_backend, leases, view = self._fitting
         if view is not None and last_backend() is backend and leases.cached(moment) is view:
             return view
@@ -122,7 +125,7 @@ class Catalog:
         return await self.load(backend)
 
     async def load(self, backend: TxnBackend) -> View:
-        """Return the row as it is now. Raises SchemaError like `_view`."""
+        """Read the current catalog row. Raises SchemaError if the declaration would misread the table's rows."""
         self._report_ignored(backend)
         leases = Leases.of(backend, self.key)
         view = await leases.read(backend)
@@ -131,7 +134,7 @@ class Catalog:
         return view
 
     def refuse_moved(self, change: str) -> None:
-        """Raise SchemaError unless the result of `Declaration.moved` is empty."""
+        """Raise SchemaError if `change`, a result of `Declaration.moved`, reports other keys, shards or groups."""
         if change.startswith("groups"):
             error = SchemaError(
                 f"table {self._schema.name!r} has rows that another release stored with other groups ({change}): "
@@ -148,13 +151,13 @@ class Catalog:
     # --- writers ------------------------------------------------------------------------------------------------------
 
     def known_write_plan(self, txn: AsyncTransaction) -> WritePlan | None:
-        """Like `write_plan`, if that needs no request. Otherwise return None."""
+        """Return the write plan for `txn` if it is available without a request, and otherwise None."""
         conditions = conditions_of(txn)
         if isinstance(guard := conditions.get(self), _Guard):
             return guard.write_plan
         backend = backend_of(txn)
         if self.ignored is not None:
-            # A view of this connection with `strict=False` may have prepared the writes.
+            # A client with `strict=False` on the same connection may have prepared the writes, so check again.
             self.ignored.report(strict=backend.config.strict)
         leases = Leases.of(backend, self.key)
         view = leases.cached(txn.start_ts)
@@ -167,7 +170,7 @@ class Catalog:
         return write_plan
 
     async def write_plan(self, txn: AsyncTransaction) -> WritePlan:
-        """Return what the writes of a transaction must maintain. It commits only if that is still enough."""
+        """Return the write plan for `txn`, and make its commit fail if the catalog requires more by then."""
         if (write_plan := self.known_write_plan(txn)) is not None:
             return write_plan
         backend = backend_of(txn)
@@ -179,13 +182,13 @@ class Catalog:
         return write_plan
 
     async def read(self, txn: AsyncTransaction) -> CatalogRow:
-        """Read the row in a transaction. A pessimistic transaction locks it."""
+        """Read the catalog row in `txn`. A pessimistic transaction also locks it."""
         return CatalogRow.decode(await (txn.get_for_update(self.key) if txn.is_pessimistic else txn.get(self.key)))
 
     async def write(self, txn: AsyncTransaction, row: CatalogRow) -> None:
-        """Write the row in a transaction, after the transaction's other writes to the table."""
+        """Write the catalog row in `txn`. Call this after the transaction's other writes to the table."""
         await txn.put(self.key, row.encode())
-        # Any other change of the row now conflicts with the transaction, so its guard needs no lease.
+        # Any other change of the row now conflicts with the transaction, so the commit needs no lease.
         guard = conditions_of(txn).pop(self, None)
         if isinstance(guard, _Guard):
             guard.check(self.declaration.write_plan(row))
@@ -193,7 +196,7 @@ class Catalog:
     # --- readers ------------------------------------------------------------------------------------------------------
 
     async def require(self, txn: Reader, index: str, *, asks_again: bool = True) -> None:
-        """Raise SchemaError unless a reader may use an index. `asks_again`: read the catalog before raising."""
+        """Raise SchemaError unless `txn` may use `index`. With `asks_again`, reread the catalog before raising."""
         backend, moment = backend_of(txn), await read_ts(txn)
         view = await self._view(backend, moment)
         error = await self._refusal(backend, view, index, moment)
@@ -206,7 +209,7 @@ class Catalog:
             conditions_of(txn)[self, index] = self._stays_ready(backend, view, index)
 
     def may_search(self, txn: Reader, index: str) -> bool:
-        """Tell whether `require` is known to pass, and has nothing to note. Every query by an index asks this."""
+        """Return True if cached state proves that `txn` may use `index`, so that `require` can be skipped."""
         backend, leases, view = self._fitting
         moment = fixed_ts(txn, backend())
         if moment is None or view is None or leases.cached(moment) is not view or self.declaration.upgrades_to:
@@ -217,7 +220,7 @@ class Catalog:
         return not (isinstance(txn, AsyncTransaction) and is_serializable(txn)) or (self, index) in conditions_of(txn)
 
     def _stays_ready(self, backend: TxnBackend, view: View, index: str) -> RowCondition:
-        """Return the condition that writers have maintained an index ever since a view."""
+        """Return a commit condition which requires that `index` has stayed ready since `view` was read."""
         since = self.write_plan_of(view).usable.get(index)
 
         def is_ready(later: View) -> bool:
@@ -236,7 +239,7 @@ class Catalog:
         return condition
 
     def may_read(self, txn: Reader) -> bool:
-        """Tell whether `require_table` is known to pass. Every read by key asks this, so it is kept short."""
+        """Return True if cached state proves that `require_table` would pass. Every read by key calls this."""
         backend, leases, until, generation = self._readable
         return reads_before(txn, backend(), until) and generation == leases.generation
 
@@ -249,7 +252,8 @@ class Catalog:
         leases = Leases.of(backend, self.key)
         view = await leases.view_for(txn)
         if view.row.schema and self._ends_with_adoption:
-            # The table was adopted during this read, which changes no row. The next read is bound to its schema.
+            # The table got a stored schema during this read, which changes no row. The next read is bound to that
+            # schema.
             return
         if await self.rules.fits(backend, view):
             self._readable = (weakref.ref(backend), leases, view.until, view.generation)
@@ -273,18 +277,18 @@ class Catalog:
         return None
 
     def _awaits_upgrade(self, row: CatalogRow, moment: int) -> bool:
-        """Return True if the declaration has upgrades that a row may have needed at a timestamp."""
+        """Return True if some rows may still need one of the declared upgrade functions at the timestamp `moment`."""
         version = self.declaration.upgrades_to
         return bool(version) and row.oldest_version(moment) < version
 
     async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
-        """Tell whether the first use of the table makes all its indexes ready."""
+        """Return True if the table is empty or not yet in the catalog, so its first write makes all indexes ready."""
         if view.value is None and (self._schema.is_text or self._was_wiped(backend)):
             return True
         return await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything())
 
     def _was_wiped(self, backend: TxnBackend) -> bool:
-        """Return True if a test suite has deleted the catalog row, in which all declared indexes were ready."""
+        """Return True if the catalog row was deleted, as by a test suite, while all declared indexes were ready."""
         row = Leases.of(backend, self.key).wiped_row()
         return row is not None and all(self.declaration.state(row, name) == READY for name in self._schema.indexes)
 
@@ -299,7 +303,7 @@ class Catalog:
         return free_of_values(error)
 
     async def doubt(self, txn: Reader, index: str) -> None:
-        """Report an entry that does not match its row."""
+        """Raise SchemaError because an entry of `index` does not match its row. With `strict=False`, warn once."""
         if reads_newest(txn) or has_writes(txn):
             return  # the row may have changed since the entry was read
         backend = backend_of(txn)
@@ -330,7 +334,7 @@ class Catalog:
         return states | dict.fromkeys(self._unmigrated(row), MISSING)
 
     async def report(self, backend: TxnBackend) -> dict[str, IndexStatus]:
-        """Return the status of the declared indexes, and of those that only the store has. Writes nothing."""
+        """Return the status of the declared indexes and of those that only the catalog lists. Writes nothing."""
         view = await Leases.of(backend, self.key).read(backend)
         names = [*self._schema.indexes, *view.row.index_states]
         report = {name: self.declaration.status(view.row, name) for name in names}
@@ -344,14 +348,14 @@ class Catalog:
         return report | dict.fromkeys(unmigrated, _UNMIGRATED)
 
     def _unmigrated(self, row: CatalogRow) -> list[str]:
-        """Return the ready indexes that an upgrade may change."""
+        """Return the ready indexes whose entries may be outdated, because some rows still await an upgrade."""
         if not self._awaits_upgrade(row, MAX_TIMESTAMP):
             return []
         return [name for name in self._schema.indexes if row.indexes.get(name) == READY]
 
 
 class _Guard(LeasedCondition):
-    """The condition of a writer's commit: its write plan has not grown."""
+    """Lets a writer commit only if the current catalog requires no more than the write plan that it followed."""
 
     __slots__ = ("_backend", "_catalog", "write_plan")
 
@@ -375,7 +379,7 @@ class _Guard(LeasedCondition):
         self._view = view
 
     def check(self, write_plan: WritePlan) -> None:
-        """Raise TransactionAborted if the writes do not fulfil a later write plan."""
+        """Raise TransactionAborted if the writes that were made do not satisfy the newer `write_plan`."""
         table = self._catalog.declaration.schema.name
         if write_plan.schema != self.write_plan.schema:
             raise _changed("schema", table)

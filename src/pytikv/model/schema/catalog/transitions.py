@@ -1,4 +1,4 @@
-"""The steps that change a catalog row, with the waits between them. `row` shows the states."""
+"""Change the states of indexes in a catalog row, and wait for leases in between. `row` shows the states."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _ATTEMPTS: Final = 20
 
 
 async def is_empty(txn: Reader, ranges: Sequence[tuple[bytes, bytes]]) -> bool:
-    """Tell whether there is no key in some ranges."""
+    """Return True if none of `ranges` contains a key."""
     for low, high in ranges:
         async for _ in txn.scan(low, high, limit=1, keys_only=True):
             return False
@@ -50,7 +50,7 @@ async def is_owned(reader: Reader, place: TableLocation) -> bool:
 
 
 async def refuse_owned(reader: Reader, place: TableLocation, operation: str) -> None:
-    """Raise SchemaError if a call that goes by a declaration meets a table that a migration owns."""
+    """Raise SchemaError if a migration owns the table, so that `operation` must be done by a migration too."""
     if await is_owned(reader, place):
         raise SchemaError(
             f"table {place.name!r} is managed by migrations, so {operation} does not work on it: write a migration "
@@ -63,13 +63,13 @@ class SchemaChanged(SchemaError):
 
 
 def require_own_schema(declaration: Declaration, row: CatalogRow) -> None:
-    """Stop the step of a job that a migration or a restore has overtaken."""
+    """Raise SchemaChanged if `row` has another schema than the one that `declaration` is bound to."""
     if declaration.digest not in ("", row.schema):
         raise SchemaChanged(f"the schema of table {declaration.schema.name!r} has changed meanwhile: run again")
 
 
 class Transitions:
-    """Changes the catalog row of one declared table, in transactions of its own."""
+    """Changes the catalog row of one declared table, in its own transactions."""
 
     def __init__(self, declaration: Declaration, backend: TxnBackend) -> None:
         self._declaration = declaration
@@ -79,16 +79,16 @@ class Transitions:
         self._leases = Leases.of(backend, self._key)
 
     async def change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
-        """Read the row, let `edit` change it, and write it if it differs. `edit` must be safe to repeat.
+        """Read the catalog row, let `edit` modify it, and write it if it has changed. `edit` may run repeatedly.
 
-        Raises SchemaError if the row would change in a store that a follower writes to.
+        Raises SchemaError if the row would change in a table that is being replicated from another database.
         """
         attempt = 0
         while True:
             attempt += 1
             is_written = False
             try:
-                # A build writes the row with each step, so an optimistic transaction could lose for ever.
+                # A build writes the row with each step, so an optimistic transaction could conflict every time.
                 options = TxnOptions(isolation="SI", pessimistic=attempt > 2)
                 async with OwnTransaction(self._backend, options) as txn:
                     value = await (txn.get_for_update(self._key) if txn.is_pessimistic else txn.get(self._key))
@@ -110,14 +110,14 @@ class Transitions:
                     self._leases.revoke()
 
     async def _first_row(self, txn: AsyncTransaction) -> CatalogRow:
-        """Return the row for a table that has none. Nothing needs to wait, because every writer creates it first."""
+        """Return the initial catalog row. No lease must be awaited, because no writer works without that row."""
         declaration, row = self._declaration, CatalogRow({}, {})
         has_no_rows = await is_empty(txn, self._layout.everything()[:1])
         if not has_no_rows and (wiped := self._leases.wiped_row()) is not None:
             # The next write stores an automatic schema again.
             schema = "" if wiped.is_automatic else wiped.schema
             return dataclasses.replace(wiped, work={}, description="", schema=schema, is_automatic=False)
-        # A restore that was given up may leave entries without rows.
+        # An abandoned restore may leave index entries without rows.
         if has_no_rows and await is_empty(txn, declaration.schema.place.data_ranges[1:]):
             rows = first_rows(await self._new_family(txn), int(txn.start_ts))
             await claim(txn, declaration.schema, declaration.forms)
@@ -131,7 +131,7 @@ class Transitions:
         return row
 
     async def _new_family(self, txn: AsyncTransaction) -> dict[TableLocation, Declaration]:
-        """Return this table, and the tables without keys that references connect with it."""
+        """Return this table, and all tables without data or catalog row that foreign keys connect with it."""
         family = {self._declaration.schema.place: self._declaration}
         seen, waiting = set(family), self._declaration.relatives
         while waiting:
@@ -150,9 +150,9 @@ class Transitions:
         return await is_empty(txn, place.data_ranges) and not await is_followed(self._backend, key, txn.start_ts)
 
     async def introduce(self) -> None:
-        """Create the row, or note the declaration in it. An empty table takes any declaration.
+        """Create the catalog row, or record the declaration in it. An empty table accepts any declaration.
 
-        In a store that a follower writes to, the row stays as it is.
+        The row stays unchanged if the table is being replicated from another database.
         """
         declaration = self._declaration
 
@@ -171,9 +171,9 @@ class Transitions:
                 await self.finish(await self.begin(unready), if_empty=True)
 
     async def begin(self, names: Sequence[str]) -> dict[str, int]:
-        """Let indexes or marks begin building, and wait until all writers maintain them.
+        """Put the indexes or version marks `names` into the state building, and wait until all writers maintain them.
 
-        Returns when each began. Those that are ready are left out.
+        Return the timestamp at which each entered that state. Those that are already ready are omitted.
         """
         declaration = self._declaration
 
@@ -204,10 +204,11 @@ class Transitions:
         if_empty: bool = False,
         check: Callable[[TxnBackend, int], Awaitable[object]] | None = None,
     ) -> bool:
-        """Make indexes or marks ready, unless they were taken out of use since they began. Return whether all are.
+        """Mark the indexes in `began` as ready, unless their build was reset meanwhile. Return True if all are ready.
 
         All steps of the build must have committed, so that the entries are complete at this transaction's start_ts.
-        `check` gets that timestamp, and raises if a restore has undone steps.
+        `check` gets that timestamp, and raises if a restore has undone steps. With `if_empty`, the table must also be
+        empty.
         """
 
         async def end(txn: AsyncTransaction, row: CatalogRow) -> bool:
@@ -223,7 +224,7 @@ class Transitions:
         return await self.change(end)
 
     async def retire(self, choose: Callable[[CatalogRow], Collection[str]]) -> None:
-        """Take the live indexes or marks that `choose` names out of use, and wait until no reader trusts them."""
+        """Take the indexes that `choose` names out of use: mark them leaving, wait a lease, and mark them missing."""
 
         async def leave(txn: AsyncTransaction, row: CatalogRow) -> dict[str, int]:
             return {name: row.enter(name, LEAVING, int(txn.start_ts)) for name in choose(row)}
@@ -238,9 +239,9 @@ class Transitions:
             await self.change(end)
 
     async def remove(self, name: str) -> None:
-        """Remove an index from the row, and wait until only programs that declare it write entries.
+        """Remove the index `name` from the catalog, and wait until only processes that declare it write entries.
 
-        Raises SchemaError if a link needs the index.
+        Raises SchemaError if a foreign key needs the index.
         """
 
         async def forget(txn: AsyncTransaction, row: CatalogRow) -> bool:
@@ -263,7 +264,7 @@ class Transitions:
         await self._leases.outwait(self._backend)
 
     async def add_groups(self) -> None:
-        """Note the declared groups, and wait until the programs that lack them are refused."""
+        """Record the declared field groups in the catalog, and wait until all processes have seen them."""
         declared = self._declaration.groups
 
         async def announce(txn: AsyncTransaction, row: CatalogRow) -> frozenset[str]:
@@ -281,7 +282,7 @@ class Transitions:
 
 
 def _without_index(row: CatalogRow, link: Link, index: str) -> Link:
-    """Return a link that relies on the other indexes of a row. Raises SchemaError if it needs this one."""
+    """Return `link` as it is valid after `index` is dropped. Raises SchemaError if no other index serves it."""
     paths = row.paths(link)
     if paths.keys() == {index}:
         raise link_refusals.needed_index(link, index)
@@ -295,7 +296,7 @@ def _without_index(row: CatalogRow, link: Link, index: str) -> Link:
 
 
 async def sharers(reader: Reader, schema: DeclaredTable, indexes: Collection[str]) -> dict[str, str]:
-    """Return those `indexes` whose keys overlap with an index of another stored table, each with that table's name."""
+    """Map each of `indexes` whose text keys overlap with an index of another table to the name of that table."""
     found: dict[str, str] = {}
     if not schema.is_text or not indexes:
         return found
@@ -309,7 +310,7 @@ async def sharers(reader: Reader, schema: DeclaredTable, indexes: Collection[str
 
 
 async def claim(txn: AsyncTransaction, schema: DeclaredTable, indexes: Collection[str]) -> None:
-    """Raise SchemaError if another table has the keys of one of these indexes. Text keys have no version marks."""
+    """Raise SchemaError if the text keys of one of `indexes` overlap with an index of another table."""
     if not schema.is_text or not indexes:
         return
     # Two tables that claim at once write different rows, so only this lock makes them conflict.

@@ -1,9 +1,12 @@
 """Compare a declaration with a catalog row: what a writer must maintain, and what a reader may use. No I/O.
 
-A writer maintains every live index of the catalog; `binding.rows` computes that from the stored schema. For a table
-without a schema, `Declaration.write_plan` reconstructs the indexes that the class lacks from the catalog's forms.
-An index is *blocked* if it does not consist of plain fields that the class has. The class then cannot store its schema.
-Under an automatic schema, a live index that the schema lacks is blocked, and stops all writes.
+A writer maintains every live index in the catalog, whether or not it declares the index. For a table with a stored
+schema, `binding.rows` takes the indexes from that schema. For other tables, `Declaration.write_plan` reconstructs the
+undeclared indexes from their forms.
+
+An index is *blocked* if the writer cannot compute its entries, for example because the class lacks one of its fields.
+Such a class cannot store its schema. Under an automatic schema, a live index that the schema lacks is blocked, and
+stops all writes.
 """
 
 from __future__ import annotations
@@ -38,8 +41,8 @@ class IndexStatus(NamedTuple):
     """The state of an index, and the reason if it is not ready.
 
     `state` is ``ready``, ``unbuilt`` (new, or half built), ``changed`` (its entries belong to another declaration),
-    ``outdated`` (a program wrote rows and could not maintain it), ``unmigrated`` (an upgrade may change its values in
-    rows that are not converted yet) or ``undeclared`` (only the store has it).
+    ``outdated`` (a process wrote rows and could not maintain it), ``unmigrated`` (an upgrade may change its values in
+    rows that are not converted yet) or ``undeclared`` (only the database has it).
     """
 
     state: str
@@ -47,28 +50,28 @@ class IndexStatus(NamedTuple):
 
 
 class WritePlan(NamedTuple):
-    """What a writer does for the indexes of one catalog row."""
+    """The indexes and foreign keys that a write must maintain, according to one version of the catalog row."""
 
     layout: Layout
-    """Has the indexes to maintain. It is the table's own layout if they are the declared ones."""
+    """A layout with all indexes to maintain. It is the table's own layout if these are just the declared ones."""
     live: frozenset[str]
     ready: frozenset[str]
     usable: Mapping[str, int]
-    """The declared indexes that readers may use, each with the timestamp from which on it is complete."""
+    """The declared indexes that readers may use, each with the timestamp since which it is complete."""
     unsettled: frozenset[str]
-    """The unique indexes that are not ready. Two rows may have the same value in them."""
+    """The unique indexes that are not ready, and may therefore still contain duplicates."""
     blocked: Mapping[str, str]
     """The live indexes and version marks that the writer cannot maintain, each with the reason."""
     moved: str
-    """Why the rows are not where the writer expects them, or empty."""
+    """How the declared key, shards or field groups differ from those of the stored rows. Empty if they match."""
     other_groups: frozenset[str]
-    """The groups that only other releases declare. Their values must be deleted with a row."""
+    """The field groups that only other releases declare. Their values must be deleted together with the row."""
     unchecked: frozenset[str]
-    """The declared unique indexes that are not built, so that a write may repeat the value of another row."""
+    """The declared unique indexes that are not built, so that a write cannot detect every duplicate."""
     links: tuple[Link, ...]
-    """The references to keep: the declared ones, and those that only the catalog has. Their fields are this class's."""
+    """The foreign keys to enforce, whether declared or only stored. They use the field names of this class."""
     children: frozenset[TableLocation]
-    """The tables that may refer to this one. `referrers` has their links."""
+    """The tables that may have a foreign key to this table. `referrers` finds their links."""
     is_copy: bool
     """Whether the table was restored under another name."""
     schema: str = ""
@@ -80,7 +83,7 @@ class WritePlan(NamedTuple):
         return self.layout.schema.indexes
 
     def covers(self, later: WritePlan) -> bool:
-        """Tell whether writes that were made for this write plan also fulfil a later one."""
+        """Return True if writes that followed this plan also meet all requirements of the plan `later`."""
         mine, wanted = self.indexes, later.indexes
         return (
             later.schema == self.schema
@@ -95,10 +98,13 @@ class WritePlan(NamedTuple):
 
 
 class Declaration:
-    """The forms of one declared table. Only its relatives change, when the program declares further tables."""
+    """A table as this process declares it, in a form that can be compared with a catalog row.
+
+    Only `parents` and `children` change after construction, when the application declares further tables.
+    """
 
     digest = ""
-    """The digest of the stored schema that it is bound to; see `rows.bindings`."""
+    """The digest of the stored schema that this declaration is bound to; see `rows.bindings`."""
     first_names: Mapping[str, str] = {}
     """The name under which each field is still stored, if a migration has renamed it."""
 
@@ -107,7 +113,7 @@ class Declaration:
         self.schema = schema = layout.schema
         self.version = codec.version
         self.upgrades_to = upgrades_to
-        """The version that upgrades lead to, or 0 if there are none."""
+        """The row version that the upgrade functions produce, or 0 if there are none."""
         self.rows = row_form(schema, records, codec.renamed)
         names = {field: names_of(field, records, codec.renamed) for field in records.fields}
         self.groups = {group: {one for field in held for one in names[field]} for group, held in schema.groups.items()}
@@ -119,17 +125,17 @@ class Declaration:
         self.stored_names = {records.wire_names.get(name, name) for name in records.fields}
         self.renamed = stored_renames(codec.renamed, records.wire_names)
         self.parents: dict[Link, Declaration] = {}
-        """The declared references, each with its parent."""
+        """The declared foreign keys, each with the declaration of its parent table."""
         self.children: weakref.WeakValueDictionary[TableLocation, Declaration] = weakref.WeakValueDictionary()
-        """The tables that declare a reference to this one."""
+        """The tables that declare a foreign key to this `Table` object."""
         self.children_by_name: Callable[[], Mapping[TableLocation, Declaration]] = dict
-        """Returns the tables that declare a reference to the stored table, through whichever object."""
+        """Returns the tables that declare a foreign key to any `Table` object with the same location."""
         self.cls = records.cls
         self.records = records
         self.codec = codec
 
     def renames(self, row: CatalogRow) -> dict[str, str]:
-        """Return the old names that any release has declared for the fields of this class, each with its field."""
+        """Map each former field name that any release has declared to the current field of this class."""
         fields = {self.records.wire_names.get(name, name): name for name in self.records.fields}
         return {old: fields[new] for old, new in to_fields(row.renamed | self.renamed, fields).items()}
 
@@ -142,19 +148,19 @@ class Declaration:
 
     @property
     def marks(self) -> list[str]:
-        """The version marks that a finished migration has built."""
+        """The version marks that are ready once all rows have been converted to the declared version."""
         versions = () if self.schema.is_text else sorted({self.upgrades_to, self.version} - {0})
         return list(map(version_mark, versions))
 
     def moved(self, row: CatalogRow) -> str:
-        """Describe why the rows are not where this declaration expects them. Empty if no difference is known."""
+        """Describe how the declared key, shards or field groups differ from the stored ones, or return ""."""
         if not row.rows:
             return ""
         change = self._difference(row, row.rows, self.rows)
         return change or groups.lacking_group(row.rows, self.groups, self.all_names)
 
     def change(self, row: CatalogRow, name: str) -> str:
-        """Describe the difference between a declared index and its stored entries. Empty if none is known."""
+        """Describe how the declaration of the index `name` differs from its stored form, or return ""."""
         held, declared = row.forms.get(name), self.forms.get(name)
         # An index with expressions always has a form, unless pytikv 0.1 has built it or rewritten the catalog.
         if not held and declared and "expressions" in declared and name in row.live():
@@ -162,12 +168,12 @@ class Declaration:
         return self._difference(row, held, declared) if held and declared else ""
 
     def state(self, row: CatalogRow, name: str) -> str:
-        """Return READY, BUILDING or MISSING. An index is missing if its entries are for another declaration."""
+        """Return READY, BUILDING or MISSING. An index that was built with another definition counts as missing."""
         state = row.indexes.get(name)
         return state if state in (READY, BUILDING) and not self.change(row, name) else MISSING
 
     def status(self, row: CatalogRow, name: str) -> IndexStatus:
-        """Return the status of an index, without regard to upgrades."""
+        """Return the status of the index `name`, ignoring rows that await an upgrade."""
         if name not in self.forms:
             return IndexStatus("undeclared", "the table does not declare it")
         if change := self.change(row, name):
@@ -179,7 +185,7 @@ class Declaration:
         return IndexStatus("unbuilt", "the table had rows before the index was declared, or it was dropped")
 
     def refuse_foreign(self, row: CatalogRow) -> None:
-        """Raise SchemaError if a copy declares an index whose text keys belong to the original table."""
+        """Raise SchemaError if this is a restored copy that declares an index whose text keys the original uses."""
         for name, owner in row.foreign.items():
             if name in self.forms:
                 raise SchemaError(
@@ -188,7 +194,7 @@ class Declaration:
                 )
 
     def note(self, row: CatalogRow) -> None:
-        """Add the new indexes to a row, and further types of the declared fields, since values of these may follow."""
+        """Record this declaration in `row`: its new indexes, renamed fields, and the key types that it may write."""
         self.refuse_foreign(row)
         if self.moved(row):
             return
@@ -204,7 +210,7 @@ class Declaration:
 
     @property
     def relatives(self) -> list[Declaration]:
-        """The declared parents and children."""
+        """The declarations of the parent and child tables."""
         return [*self.parents.values(), *self._declared_children()]
 
     def _declared_children(self) -> list[Declaration]:
@@ -212,19 +218,19 @@ class Declaration:
         return list(filter(None, [reference() for reference in self.children.valuerefs()]))
 
     def child_at(self, place: TableLocation) -> Declaration | None:
-        """Return this program's declaration of a child table."""
+        """Return this process's declaration of the child table at `place`, if it has one."""
         return self.children.get(place) or self.children_by_name().get(place)
 
     def children_in(self, row: CatalogRow) -> frozenset[TableLocation]:
-        """Return the children that a row lists, and the declared ones."""
+        """Return the child tables that `row` lists, together with the declared ones."""
         return frozenset(row.children).union(child.schema.place for child in self._declared_children())
 
     def declared_links(self, row: CatalogRow) -> list[Link]:
-        """Return the declared references, each in the state that a row has for it."""
+        """Return the declared foreign keys, each with the state that `row` records for it."""
         return [link.in_state_of(link.among(row.links) or link) for link in self.parents]
 
     def _other_links(self, row: CatalogRow) -> list[Link]:
-        """Return the links that only the row has. If the class lacks a field, it cannot maintain their indexes."""
+        """Return the links in `row` that are not declared, except those over a field that the class lacks."""
         by_name = self.renames(row) | {name: field for field, names in self._names.items() for name in names}
         links = []
         for link in row.links_of(self.schema.place):
@@ -234,7 +240,7 @@ class Declaration:
         return links
 
     def write_plan(self, row: CatalogRow) -> WritePlan:
-        """Return what a writer with this declaration must do. Raises SchemaError if it would harm another table."""
+        """Return the write plan under `row`. Raises SchemaError if a write would overwrite another table's index."""
         self.refuse_foreign(row)
         indexes, blocked = dict(self.schema.indexes), {}
         for name in row.live():
@@ -270,7 +276,7 @@ class Declaration:
 
 
 def first_rows(family: Mapping[TableLocation, Declaration], now: int) -> dict[TableLocation, CatalogRow]:
-    """Return the catalog rows of tables that have no keys yet. Their indexes and the links between them are ready.
+    """Return the initial catalog rows of related empty tables, with their indexes and mutual links ready.
 
     Every writer creates the catalog row of its table first. So if related tables get their rows in one transaction, no
     writer can miss a link between them, and nobody has to wait for a lease.

@@ -1,4 +1,4 @@
-"""The schema that a table's declaration amounts to. No I/O."""
+"""Derive a schema from the declaration of a table. No I/O."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ def schema_of(table: Any) -> StoredSchema:
 
 
 def declared_schema(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema:
-    """Return the schema of a declaration, from its checked parts and the arguments of its `Table`.
+    """Return the schema of a declared table, whose `Table` was called with `options`.
 
-    The missing value of a field is its constant default. Raises SchemaError for what a schema cannot express.
+    A field's constant default becomes its stored default. Raises SchemaError for what a schema cannot express.
     """
     for reason in _refusals(table, records, options):
         raise SchemaError(f"table {table.name!r} cannot have migrations, because {reason}")
@@ -58,7 +58,7 @@ def declared_schema(table: DeclaredTable, records: Records[Any], options: Mappin
 
 
 def schema_of_fields(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> StoredSchema | None:
-    """Like `declared_schema`, without indexes, checks and upgrades. None if no schema can express even the rest."""
+    """Like `declared_schema`, but ignore indexes, checks and upgrades, and return None instead of raising."""
     try:
         return declared_schema(dataclasses.replace(table, indexes={}, checks={}), records, {**options, "upgrade": {}})
     except SchemaError:
@@ -66,7 +66,7 @@ def schema_of_fields(table: DeclaredTable, records: Records[Any], options: Mappi
 
 
 def inexpressible(table: DeclaredTable, records: Records[Any], options: Mapping[str, Any]) -> str:
-    """Return why no schema can express a declaration and what to do about it, or an empty string."""
+    """Return a message that says why no schema can express the declaration, or "" if one can."""
     return next(_refusals(table, records, options), "")
 
 

@@ -1,7 +1,7 @@
 """The description of a table as an immutable value. No I/O.
 
-It is made from a schema (`reflection.managed`), or an earlier version of pytikv has stored it (`stored_form`). Types
-are JSON Schemas (`field_types`).
+It is made from a schema (`reflection.from_schema`), or an earlier version of pytikv has stored it
+(`stored_description`). Types are JSON Schemas (`field_types`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class FieldDescription(NamedTuple):
 
     name: str
     stored_name: str
-    """Its name in stored values. A msgspec struct can choose another one."""
+    """The field's name in encoded rows. A msgspec struct can make it differ from `name`."""
     schema: Schema
     is_required: bool = False
     default: tuple[Any, ...] = ()
@@ -29,7 +29,7 @@ class FieldDescription(NamedTuple):
     number: int = 0
     """The number of a protobuf field."""
     may_be_absent: bool = False
-    """Whether this release writes rows without the field, as for a key of a typed dict that is not required."""
+    """Whether the class may write rows without the field, as for a key of a typed dict that is not required."""
 
     @property
     def identity(self) -> str:
@@ -38,7 +38,7 @@ class FieldDescription(NamedTuple):
 
 
 class IndexDescription(NamedTuple):
-    """One index. `is_partial`: it has a condition."""
+    """The description of an index. `is_partial` is True if it has a `where` condition."""
 
     name: str
     parts: tuple[Part, ...]
@@ -49,7 +49,7 @@ class IndexDescription(NamedTuple):
 
 
 class RefDescription(NamedTuple):
-    """One reference. `parent` is the name of a table."""
+    """The description of a foreign key. `parent` is the name of the parent table."""
 
     fields: tuple[str, ...]
     parent: str
@@ -58,7 +58,7 @@ class RefDescription(NamedTuple):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Description:
-    """A table without its class. Most attributes are the arguments of `Table` of the same name."""
+    """A table's fields, key and indexes, independent of its class. Most attributes are arguments of `Table`."""
 
     name: str
     prefix: bytes = b""
@@ -84,13 +84,13 @@ class Description:
     refs: tuple[RefDescription, ...] = ()
     """Sorted by their fields."""
     ids: str | None = None
-    """The name of the sequence."""
+    """The name of the sequence that generates the ids."""
     message: str = ""
     """The full name of a protobuf message."""
     descriptor: bytes = b""
     """A `FileDescriptorSet` with that message and all that it uses."""
     has_meanings: bool = True
-    """False if an early version of pytikv stored it, without the names of members and constraints."""
+    """False if an early version of pytikv stored the description, without enum member names and constraints."""
 
     @property
     def place(self) -> TableLocation:
@@ -99,7 +99,7 @@ class Description:
 
     @property
     def renames(self) -> dict[str, str]:
-        """Like `renamed`, with the stored names of the fields."""
+        """`renamed`, with the stored names of the fields instead of their names in the class."""
         return stored_renames(self.renamed, {name: field.stored_name for name, field in self.fields.items()})
 
     def alternatives(self, schema: Schema) -> list[Schema]:

@@ -1,4 +1,4 @@
-"""What must hold for a schema after each step, and the changes that no step can make. No I/O."""
+"""Check that a schema is consistent, and that a change of it cannot alter the meaning of stored values. No I/O."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _OPTION_KINDS: Final = {"revision": "int", "updated": "datetime", "expires": "da
 
 
 def conversion_reason(schema: StoredSchema, path: Path, old: Type, new: Type) -> str:
-    """Tell why the stored values of a field cannot simply get another type, and what to do. Empty: they can."""
+    """Return why the field at `path` cannot change from `old` to `new` in place, with advice, or "" if it can."""
     for changed, kept in lookalikes(old, new):
         return (
             f"the field {'.'.join(path)!r} cannot gain or lose {changed}, whose values would pass for a {kept}. "
@@ -52,7 +52,7 @@ def conversion_reason(schema: StoredSchema, path: Path, old: Type, new: Type) ->
     reason = wire_conflict(old, new) if schema.codec == PROTOBUF else ""
     reason = reason or conflict(old, new) or next(misreadings(old, new), "")
     if not reason and _kinds_within(old) != _kinds_within(new):
-        # The entry of a stored value depends on its type: 1 has another key than 1.0, and a date than its text.
+        # The index entry of a value depends on its type: 1 has another key than 1.0, and a date than its string.
         in_keys: list[Path] = [(name,) for name in schema.key_fields]
         in_keys += [one for index in schema.indexes.values() for one in rules.index_paths(index)]
         if any(one[0] == path[0] and path[-1] in one for one in in_keys):
@@ -66,7 +66,7 @@ def conversion_reason(schema: StoredSchema, path: Path, old: Type, new: Type) ->
 
 
 def check_unions(old: StoredSchema, new: StoredSchema) -> None:
-    """Raise SchemaError if changes of their fields make the records of a union harder to tell apart."""
+    """Raise SchemaError if the changes from `old` to `new` make the records of a union harder to distinguish."""
     for one, other in new_lookalikes(old.record.type, new.record.type):
         raise new.error(
             f"with these fields, a {one} would pass for a {other} in their union. {_tag_advice(other)}. Change the "
@@ -75,7 +75,7 @@ def check_unions(old: StoredSchema, new: StoredSchema) -> None:
 
 
 def check_reads(old: StoredSchema, new: StoredSchema) -> None:
-    """Raise SchemaError if a rule of both schemas would read other values in the stored rows.
+    """Raise SchemaError if an index or check that both schemas have would read other values from existing rows.
 
     A rule names a field for all records of a union, but a step changes only one of them.
     """
@@ -91,7 +91,7 @@ def check_reads(old: StoredSchema, new: StoredSchema) -> None:
 
 
 def _read_fields(schema: StoredSchema) -> dict[tuple[str, str], tuple[Record, set[str]]]:
-    """Return the stored names that each rule reads in each nested record, by the rule and the record's name."""
+    """Map each pair of a rule and a nested record's name to that record and the stored names that the rule reads."""
     found: dict[tuple[str, str], tuple[Record, set[str]]] = {}
     for rule, path in schema.uses():
         for names, record in visits(schema.record, path) if len(path) > 1 else ():
@@ -102,7 +102,7 @@ def _read_fields(schema: StoredSchema) -> dict[tuple[str, str], tuple[Record, se
 
 
 def _without_values(old: Record, new: Record) -> set[str]:
-    """Return the stored names of the new fields that give the stored records no value other than None."""
+    """Return the stored names of the fields added in `new` whose stored default is absent or None."""
     empty = {field.stored_name for field in new.fields.values() if field.missing in ((), (None,))}
     return empty - {field.stored_name for field in old.fields.values()}
 
@@ -123,7 +123,7 @@ def _kinds_within(type_: Type) -> set[str]:
 
 
 def check_schema(schema: StoredSchema) -> None:
-    """Raise SchemaError if the rules of a table do not fit its fields."""
+    """Raise SchemaError if the key, an index, a check, a foreign key or an option does not suit the fields."""
     for faults in (_faults_of_names, faults_of_messages, _faults_of_keys, _faults_of_options):
         for fault in faults(schema):
             raise schema.error(fault)
@@ -177,7 +177,7 @@ def _faults_of_reference(schema: StoredSchema, ref: Reference) -> Iterator[str]:
 
 
 def check_parents(schemas: Mapping[str, StoredSchema]) -> None:
-    """Raise SchemaError if a reference between two of these tables does not fit its parent."""
+    """Raise SchemaError if a foreign key between two of `schemas` has the wrong types or an unsuitable parent."""
     for child in schemas.values():
         for ref in child.refs:
             parent = schemas.get(ref.parent)
@@ -196,12 +196,12 @@ def check_parents(schemas: Mapping[str, StoredSchema]) -> None:
 # A row does not say which alternative of a union a value has. So no scan could find these values: they all fit.
 
 _WITHOUT_TYPE: Final = ("any", "None", "bool", "int", "float", "str", "list", "dict")
-"""The kinds of values that are read in the same way without their type."""
+"""The kinds of values that decode to the same Python value without their declared type."""
 _STORED_ALIKE: Final = ({"record", "dict"}, {"tuple", "list"})
 
 
 def misreadings(old: Type, new: Type) -> Iterator[str]:
-    """Yield the reasons why the new type would give stored values another meaning."""
+    """Yield each reason why values stored with the type `old` could be misread under the type `new`."""
     for before, after in _places(old, new):
         if after == ANY and _needs_type(before):
             yield "only the old type knows what the stored values mean"
@@ -215,7 +215,7 @@ def misreadings(old: Type, new: Type) -> Iterator[str]:
 
 
 def lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:
-    """Yield the name of each record that a union gains or loses, with that of a kept one for which it would pass."""
+    """Yield (changed, kept) for each record that a union gains or loses and that could be decoded as a kept one."""
     for place in _places(old, new):
         before, after = map(_records, place)
         records = before | after
@@ -226,7 +226,7 @@ def lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:
 
 
 def new_lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:
-    """Yield the names of two records of a union, at any depth, if the first has become more like the second."""
+    """Yield the names of two records of a union, at any depth, if the first is now easier to mistake for the second."""
     for place in _places(old, new):
         before, after = map(_records, place)
         kept = sorted(before.keys() & after.keys())
@@ -247,13 +247,13 @@ def _records(type_: Type) -> dict[str, Record]:
 
 
 def _likeness(record: Record, other: Record) -> tuple[bool, bool]:
-    """Tell whether a record passes for another, and whether it does so without a surplus field that gives it away."""
+    """Return whether a value of `record` is valid as `other`, and whether it is so without any extra field."""
     passes = _passes_for(record, other)
     return passes, passes and record.fields.keys() <= other.fields.keys()
 
 
 def _places(old: Type, new: Type) -> Iterator[tuple[Type, Type]]:
-    """Yield two types, and those of the elements of their containers."""
+    """Yield (`old`, `new`), and then the pairs of element types of their matching containers, at any depth."""
     yield old, new
     for one, other in itertools.product(arms_of(old), arms_of(new)):
         if kind_of(one) == kind_of(other):

@@ -26,11 +26,11 @@ NULL: Final[Schema] = {"type": "null"}
 REFERENCE: Final = "#/$defs/"
 
 MEMBERS: Final = "x-members"
-"""The stored value of each member of an enumeration, or the position of each field of a record that is a list."""
+"""The key for the values of an enumeration's members, or for the field positions of a record stored as a list."""
 LIMITS: Final = "x-limits"
-"""The constraints, by the names that pydantic and msgspec give them."""
+"""The key for a type's constraints, under the names that pydantic and msgspec give them."""
 CLASS: Final = "x-class"
-"""The name of a library's class that the other members do not identify, such as a path."""
+"""The key for the name of a library's class that the JSON Schema does not identify, such as a path."""
 
 TOP: Final = ""
 """The record name that is used for the table's own class."""
@@ -48,7 +48,7 @@ def union(arms: list[Schema]) -> Schema:
 
 
 def record_name(arm: Schema) -> str:
-    """Return the name of the definition that an alternative refers to, or an empty text."""
+    """Return the name of the definition that `arm` refers to with `$ref`, or "" if it is no reference."""
     return str(arm.get("$ref", "")).removeprefix(REFERENCE)
 
 
@@ -62,13 +62,13 @@ def alternatives(schema: Schema, definitions: Mapping[str, Schema]) -> list[Sche
 
 
 def tags_of(record: Schema) -> dict[str, Any]:
-    """Return the members that have the same value in all records of a definition."""
+    """Return the tags of a record definition: the fields that allow only one value, each with that value."""
     members = record.get("properties", {})
     return {name: member["enum"][0] for name, member in members.items() if len(member.get("enum", ())) == 1}
 
 
 def has_other_tag(stored: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
-    """Tell whether a stored record contradicts a result of `tags_of`."""
+    """Return True if the record `stored` has another value for one of `tags`, so that it is of another class."""
     return any(stored.get(name, tag) != tag for name, tag in tags.items())
 
 

@@ -1,4 +1,4 @@
-"""The fields of a managed table and of the records nested in it, and their JSON Schema. No I/O."""
+"""The fields of a table and of the records nested in it, and their JSON Schema. No I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final, Literal, NamedTuple
 from pytikv.model.schema.definition.types import Type, arms_of, inner_types, is_record
 
 MAX_RECORDS: Final = 1000
-"""The most places with a nested record in one class. Classes that contain each other multiply them."""
+"""The most nested records in one class, counting each use. Classes that contain each other multiply them."""
 
 _KEYWORDS: Final = {
     "writable": "x-writable",
@@ -30,21 +30,21 @@ _OF_FIELD: Final = frozenset(("x-name", *_KEYWORDS.values(), *_VALUE_KEYWORDS.va
 
 @dataclasses.dataclass(frozen=True)
 class Field:
-    """One field. Its values are given as the codec JSON stores them."""
+    """A field of a table or of a nested record. Its default values are given in their JSON form."""
 
     name: str
     stored_name: str
-    """Its name in stored values. It never changes, and no later field gets it. In protobuf, it is like `#2`."""
+    """The field's name in encoded rows, such as `#2` in protobuf. It never changes, and is never reused."""
     type: Type
-    """What rows may hold."""
+    """The type of the values that existing rows may have."""
     missing: tuple[Any, ...] = ()
-    """Contains the value of the rows that lack the field, if there is one."""
+    """The stored default, which rows without the field read as, in a tuple. Empty if there is none."""
     fill: tuple[Any, ...] = ()
-    """Contains the value that is stored for a class without the field, while the field waits to be dropped."""
+    """The value that a class without the field writes until the field is dropped, in a tuple. Empty if none."""
     writable: Type | None = None
-    """The narrower type that writes must have while the rows are scanned for it. A nested field never has one."""
+    """The narrower type that writes must have while a migration checks the existing rows. None if nested."""
     announced: Type | None = None
-    """The type that `finish` will give the field. It binds nobody."""
+    """The type that `finish` will give the field. Classes may declare it, but it is not enforced yet."""
     former_names: tuple[str, ...] = ()
     """The names from before a rename, which classes may use until `finish`."""
     retired_names: tuple[str, ...] = ()
@@ -59,9 +59,9 @@ class Field:
     is_dropping: bool = False
     """Whether `finish` will drop the field."""
     is_closed: bool = False
-    """Whether its drop has begun. No class may declare it, but writers keep its values for those with older leases."""
+    """Whether the drop has begun. No class may declare the field, but writers preserve it for older leases."""
     oneof: str | None = None
-    """The protobuf oneof that it belongs to."""
+    """The name of the protobuf oneof that the field belongs to."""
 
     @property
     def number(self) -> int:
@@ -80,7 +80,7 @@ class Field:
 
     @property
     def written_type(self) -> Type:
-        """The type that a write must have."""
+        """The type that newly written values must have."""
         return self.type if self.writable is None else self.writable
 
 
@@ -89,7 +89,7 @@ class Dropped(NamedTuple):
 
     name: str
     stored_name: str
-    """Rows may still have values under it."""
+    """The field's name in encoded rows. Old rows may still have values under it."""
     group: str | None = None
 
 
@@ -103,13 +103,13 @@ class Record:
 
     @classmethod
     def of(cls, arm: Type) -> Record:
-        """Return the record that one alternative of a type defines."""
+        """Parse `arm`, the JSON Schema of a record, into a `Record`."""
         fields = by_name(_field(name, member) for name, member in arm["properties"].items())
         return cls(arm.get("$id", ""), fields, tuple(Dropped(*one) for one in arm.get("x-dropped", ())))
 
     @property
     def type(self) -> Type:
-        """The reverse of `of`."""
+        """The JSON Schema of the record, from which `of` rebuilds it."""
         arm: dict[str, Any] = {"type": "object"}
         if self.name:
             arm["$id"] = self.name
@@ -126,13 +126,13 @@ class Record:
         return next((field for field in self.fields.values() if name in field.former_names), None)
 
     def with_field(self, name: str, field: Field | None) -> Record:
-        """Return a record in which a field is added, replaced, or removed by None."""
+        """Return a copy in which the field `name` is set to `field`, or removed if that is None."""
         fields = {**self.fields, name: field}
         return dataclasses.replace(self, fields=by_name(filter(None, fields.values())))
 
     def with_dropped(self, *dropped: Dropped) -> Record:
-        """Return a record that has more dropped names."""
-        # Stores may finish the steps in different orders.
+        """Return a copy that also lists `dropped` as dropped fields."""
+        # Different databases may finish the steps in different orders.
         ordered = sorted({*self.dropped, *dropped}, key=lambda one: (one.name, one.stored_name))
         return dataclasses.replace(self, dropped=tuple(ordered))
 
@@ -157,7 +157,7 @@ def by_name(fields: Iterable[Field]) -> dict[str, Field]:
 
 
 def tag_in(field: Field) -> tuple[Any, ...]:
-    """Return a tuple with the only value that a field allows, or else an empty one."""
+    """Return a tuple with the value of `field` if it is a tag, which allows only one value. Otherwise return `()`."""
     values = tuple(field.type.get("enum", ()))
     return values if len(values) == 1 else ()
 

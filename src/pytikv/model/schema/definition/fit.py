@@ -1,7 +1,7 @@
-"""Compare a class with a stored schema. No I/O.
+"""Check that a class is compatible with a stored schema, and pair their fields and indexes. No I/O.
 
-A class is a view. It may leave out fields and rules, and it may have narrower or wider types: then it is a single row
-that cannot be read or written. It must not declare what the schema lacks, or read stored values as something else.
+A class may omit fields and rules. It may also have narrower or wider types; then only individual rows fail to be read
+or written. It must not declare what the schema lacks, or read stored values as something else.
 """
 
 from __future__ import annotations
@@ -27,24 +27,24 @@ _DROPPED: Final = "was dropped: remove it from the class"
 
 
 class FieldFit(NamedTuple):
-    """A field of a class, and the field of the schema that it shows."""
+    """A field of a class, paired with the corresponding field of the stored schema."""
 
     declared: Field
-    """Its `stored_name` is the one with which the class itself encodes and decodes it."""
+    """The class's field. Its `stored_name` is the name under which the class itself encodes it."""
     stored: Field
     records: tuple[RecordFit, ...]
-    """The records that both types have, also within containers."""
+    """The fits of the nested records that both types have, including those in containers."""
 
     @property
     def lacks_records(self) -> bool:
-        """Whether the class has only some records of a union."""
+        """Whether the stored type is a union of records of which the class has only some."""
         stored = {record_name(arm) for arm in arms_within(self.stored.type) if kind_of(arm) == "record"}
         return bool(self.records) and not stored.issubset(record.stored.name for record in self.records)
 
 
 @dataclasses.dataclass(eq=False)
 class RecordFit:
-    """A class or a nested class, and its record in the schema. That of a recursive class contains itself."""
+    """A class or nested class, paired with its record in the schema. A recursive class's fit contains itself."""
 
     declared: Record
     stored: Record
@@ -58,7 +58,7 @@ class RecordFit:
 
 
 class Fit(NamedTuple):
-    """How a class shows a schema."""
+    """The pairing of a class's fields and indexes with those of a stored schema."""
 
     record: RecordFit
     names: Mapping[str, str]
@@ -68,7 +68,7 @@ class Fit(NamedTuple):
 
 
 def fit(declared: StoredSchema, stored: StoredSchema) -> Fit:
-    """Compare the `schema_of` a declared table with the stored schema. Raises SchemaError."""
+    """Pair the schema of a class with the `stored` schema. Raises SchemaError if the class is incompatible."""
     if declared.codec != stored.codec and PROTOBUF in (declared.codec, stored.codec):
         raise stored.error(f"it has codec={stored.codec!r}, but is declared with codec={declared.codec!r}")
     record = _Matcher(stored).record(declared.record.type, stored.record.type, "", ({}, {}))
@@ -88,7 +88,7 @@ def fit(declared: StoredSchema, stored: StoredSchema) -> Fit:
 
 
 def in_names_of(declared: StoredSchema, stored: StoredSchema) -> StoredSchema:
-    """Return a declaration whose key and rules name the fields as the stored schema does."""
+    """Return `declared` with the field names in its key and rules replaced by those that `stored` uses."""
 
     def rename(path: rules.Path) -> rules.Path:
         if path[0] in declared.fields and (field := field_for(declared.fields[path[0]], stored.record)):
@@ -99,7 +99,7 @@ def in_names_of(declared: StoredSchema, stored: StoredSchema) -> StoredSchema:
 
 
 def layout_difference(declared: StoredSchema, stored: StoredSchema) -> str:
-    """Describe a difference that no migration can bridge, or return an empty text."""
+    """Describe a difference in key, prefix, shards, codec or tag, which no migration can change, or return ""."""
     if declared.key != stored.key:
         old, new = (one_line(key_source(one.key)) for one in (stored, declared))
         return f"it has key={old}, but is declared with key={new}"
@@ -130,7 +130,7 @@ def _unknown_rules(declared: StoredSchema, stored: StoredSchema) -> Iterator[str
 
 
 def waiting_rules(declared: StoredSchema, stored: StoredSchema) -> Iterator[str]:
-    """Name the rules of a class that fits which are only announced, and which it cannot keep on its own.
+    """Yield the declared expiry and foreign keys that are only announced, and so have no effect until `finish`.
 
     They would delete rows that the old release still uses, and a rollback could not bring these back.
     """
@@ -138,7 +138,7 @@ def waiting_rules(declared: StoredSchema, stored: StoredSchema) -> Iterator[str]
     if own.expires not in (None, stored.expires):
         yield f"expires={declared.expires!r}"
     for ref in own.refs:
-        # A program's deletes do follow its own `restrict`, if the reference exists.
+        # An application's deletes do follow its own `restrict`, if the foreign key exists.
         kept = [one._replace(on_delete="restrict") for one in stored.refs]
         if ref not in (*stored.refs, *kept):
             yield _reference_text(ref)
@@ -200,7 +200,7 @@ class _Matcher:
 
 
 def type_conflict(stored: Field, declared: Type) -> str:
-    """Return why a type would misread the values of a field, or an empty string."""
+    """Return why the type `declared` would misread the values of the field `stored`, or ""."""
     if stored.number and has_cut_message(stored.type, declared):
         return ""
     reason = wire_conflict(stored.type, declared) if stored.number else ""
@@ -213,7 +213,7 @@ def _hides_members(arm: Type) -> bool:
 
 
 def _takes_maps(type_: Type) -> bool:
-    """Tell whether a type would show a record as it is stored."""
+    """Return True if `type_` is or contains `Any`, which would expose a record with its stored names."""
     return type_ == ANY or any(_takes_maps(inner) for arm in arms_of(type_) for inner in inner_types(arm))
 
 
@@ -233,7 +233,7 @@ def _why_unknown(own: Field, record: Record) -> str:
 
 
 def field_for(declared: Field, record: Record) -> Field | None:
-    """Return the field that has the name of a class's field, or else its stored name.
+    """Return the field of `record` with the name of `declared`, or else with its stored name, or None.
 
     A protobuf field needs both its name and its number, or a new field could silently read the values of a former one.
     """
@@ -250,7 +250,7 @@ def field_for(declared: Field, record: Record) -> Field | None:
 
 
 def paired_records(declared: Type, stored: Type, scopes: tuple[Scope, Scope]) -> Iterator[tuple[Type, Type]]:
-    """Yield the definitions of the records of two types that stand for each other, also within containers.
+    """Yield the corresponding pairs of records in the types `declared` and `stored`, also within containers.
 
     The name of a class is not stored in rows, so it matters only where tags do not tell the records of a union apart.
     """
@@ -271,7 +271,7 @@ def paired_records(declared: Type, stored: Type, scopes: tuple[Scope, Scope]) ->
 
 
 def rivals(declared: Type, stored: Type) -> Iterator[tuple[str, str, str]]:
-    """If a union gains records, yield each stored record that two classes fit equally well, as three names."""
+    """If a union gains records, yield the names of each stored record and two classes that match it equally well."""
     mine, theirs = records_in(declared), records_in(stored)
     for other in theirs if len(mine) > len(theirs) else ():
         scores = {own.name: _likeness((own.type, other.type)) for own in mine}
@@ -286,7 +286,7 @@ def _definitions(type_: Type, scope: Scope) -> list[Type]:
 
 
 def _likeness(pair: tuple[Type, Type]) -> tuple[int, bool, int]:
-    """Return whether the tags of two records agree, whether their names do, and how many fields they share."""
+    """Score how well two records match: by their tags (1, 0 or -1), then their names, then their shared fields."""
     own, other = map(Record.of, pair)
     shared = [(field, match) for field in own.fields.values() if (match := field_for(field, other))]
     tags = [tag_in(field) == tag_in(match) for field, match in shared if tag_in(field) and tag_in(match)]

@@ -1,6 +1,6 @@
-"""Translate the type hints of a class or a migration file into the types of a schema. No I/O.
+"""Translate the type hints of a class or a migration into the types of a schema. No I/O.
 
-Only declarations count. Validators and default factories are the class's own affair, and are never looked into.
+Only declarations count. Validators and default factories are never inspected.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ _OF_PYDANTIC: Final[dict[str, Any]] = {
 
 @dataclasses.dataclass(frozen=True, eq=False)
 class Described:
-    """An argument of `Annotated` that stands for the whole type."""
+    """A marker in `Annotated` that supplies the schema type directly, instead of the annotated hint."""
 
     type: Type
 
@@ -68,7 +68,7 @@ def type_of(hint: Any) -> Type:
 
 
 def fields_of(view: classes.ClassView) -> dict[str, Field]:
-    """Return the fields of a table's class. `missing` has the constant defaults."""
+    """Return the schema fields of a table's class, with constant defaults as their stored defaults."""
     return by_name(_Translator().fields(view, ()))
 
 
@@ -81,7 +81,7 @@ def tag_of(cls: type) -> dict[str, Any]:
 
 
 def with_implied_missing(field: Field) -> Field:
-    """Give None as its missing value to a field that allows it and has no other, as SQL does."""
+    """Return `field` with None as its stored default, if it allows None and has no other default, as in SQL."""
     if field.is_required and is_nullable(field.type):
         return dataclasses.replace(field, missing=(None,))
     return field
@@ -140,7 +140,7 @@ class _Translator:
         return self._of_class(arm, (*around, arm))
 
     def _is_endless(self, arm: Any, around: tuple[Any, ...]) -> bool:
-        """Tell whether a type contains itself, with no record in between that a reference could name."""
+        """Return True if `arm` contains itself with no record in between, so that no `$ref` could express it."""
         for outer in reversed(around):
             if outer == arm or outer in self._hints.values():
                 return bool(outer == arm)
@@ -162,7 +162,7 @@ class _Translator:
         return [*tags, *self.fields(view, around)]
 
     def _unnamed(self, view: classes.ClassView, around: tuple[Any, ...]) -> Type:
-        """Translate a record whose stored form does not have the names of its fields."""
+        """Return the type of a class that is stored without field names, such as a named tuple or a root model."""
         if view.kind in ("protobuf", "typed dict"):
             return ANY
         fields = self._members(view, around)
@@ -170,7 +170,7 @@ class _Translator:
             return fields[0].type
         arm = {"type": "array", "prefixItems": [field.type for field in fields]}
         names = [field.name for field in fields]
-        # A migration file writes it as a named tuple, which does not take every name.
+        # A migration writes it as a named tuple, which does not accept every name.
         if any(not name.isidentifier() or name.startswith("_") or keyword.iskeyword(name) for name in names):
             return arm
         return {**arm, "title": view.cls.__name__, MEMBERS: {name: at for at, name in enumerate(names)}}
@@ -197,7 +197,7 @@ class _Translator:
 
 
 def _with_required_tags(arm: Type) -> Type:
-    """The tag of a record in a union chooses its class, so the default of that class can never stand in for it."""
+    """Remove the stored defaults from the tags of a record in a union, since the stored tag selects the class."""
     if not is_record(arm):
         return arm
     record = Record.of(arm)
@@ -244,7 +244,7 @@ def _enum(cls: type[enum.Enum]) -> Type:
 
 
 def _choice(values: Sequence[Any]) -> Type:
-    """Translate the values of an Enum or a Literal. One that JSON has no type for stands for its whole class."""
+    """Return the type for the values of an Enum or a Literal. A non-JSON value widens it to that value's class."""
     found = []
     for value in map(stored_value, values):
         if type(value) in (bool, int, str) or (type(value) is float and math.isfinite(value)):
@@ -255,7 +255,7 @@ def _choice(values: Sequence[Any]) -> Type:
 
 
 def _constant_default(cls: type, field: classes.Field) -> tuple[Any, ...]:
-    """Return a tuple with the default as JSON has it. It is empty if there is none, or if a function computes it."""
+    """Return the JSON form of the field's default in a tuple, or `()` if it has none or a function computes it."""
     if field.constant:
         try:
             return (as_json(field.constant[0]),)

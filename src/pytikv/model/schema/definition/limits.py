@@ -52,7 +52,7 @@ TESTS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
     "mask": lambda value, bits: not value & ~bits,
     PROTOBUF: is_in_range,
 }
-"""Each takes a typed value and the limit."""
+"""For each constraint, a function that takes a value and the limit, and returns whether the value meets it."""
 
 _BOUNDS: Final = ("gt", "ge", "lt", "le")
 _LENGTHS: Final = ("min_length", "max_length")
@@ -80,7 +80,7 @@ _IMPLIED_BY: Final[Mapping[str, Mapping[str, Callable[[Any, Any], object]]]] = {
     **{name: {name: TESTS[name]} for name in ("multiple_of", "mask")},
     PROTOBUF: {PROTOBUF: is_read_by},
 }
-"""For a limit: the limits that may imply it, each with a test of their value and its own."""
+"""For each constraint, the constraints that may imply it, each with a test that compares the two limits."""
 
 
 def limits_in(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
@@ -93,7 +93,7 @@ def limits_in(notes: Iterable[Any]) -> Iterator[tuple[str, Any]]:
 
 
 def with_limits(arm: Type, limits: Mapping[str, Any]) -> Type:
-    """Add constraints to an alternative. Those that a table cannot check for it are left to the class."""
+    """Return `arm` with `limits` added. Limits that a table cannot check for this type are left to the class."""
     if "enum" in arm and limits.get(PROTOBUF) == "enum":
         # An open enum allows the numbers that have no name yet.
         arm = {"type": "integer", **{word: value for word, value in arm.items() if word != "enum"}}
@@ -108,9 +108,9 @@ def with_limits(arm: Type, limits: Mapping[str, Any]) -> Type:
 
 
 def with_described_limits(arm: Type) -> Type:
-    """Return an alternative of a description with its constraints in the form of a schema.
+    """Return `arm`, from a legacy description, with its constraints converted to the notation of schemas.
 
-    A description has each bound that is not whole as Python prints it. That of a timedelta cannot be read back.
+    A description has each fractional bound as Python prints it. The bound of a timedelta cannot be read back.
     """
     kind, limits = kind_of(arm), {}
     for name, limit in arm.get(LIMITS, {}).items():
@@ -137,7 +137,7 @@ def _stored(kind: str, name: str, value: Any) -> Any:
 
 
 def _portable(pattern: str | re.Pattern[str]) -> str | None:
-    """Return the text of a pattern, or None if `re` would not read it as pydantic's own engine does."""
+    """Return the source of `pattern`, or None if `re` could interpret it differently from pydantic's engine."""
     if isinstance(pattern, re.Pattern):
         return pattern.pattern if pattern.flags == re.UNICODE else None
     if any(mark in pattern for mark in ("[[", "[:", "&&", "--", "~~", "||", r"\z", r"\<", r"\>")):
@@ -149,7 +149,7 @@ def _portable(pattern: str | re.Pattern[str]) -> str | None:
 
 
 def typed_limits(arm: Type) -> dict[str, Any]:
-    """Return the constraints of an alternative, with bounds that can be compared with its values."""
+    """Return the constraints of `arm`, with JSON bounds converted to Python values such as Decimal or date."""
     limits, scalar = dict(arm.get(LIMITS, {})), scalar_in(arm)
     for name, value in limits.items():
         if scalar and name not in ("pattern", PROTOBUF) and isinstance(value, str):
@@ -158,7 +158,7 @@ def typed_limits(arm: Type) -> dict[str, Any]:
 
 
 def broken_limit(limits: Mapping[str, Any], value: Any) -> str:
-    """Return the first of the `typed_limits` that a typed value breaks, such as `ge=0`, or an empty text."""
+    """Return the first of `limits` that `value` violates, such as `ge=0`, or "". `limits` is from `typed_limits`."""
     for name, limit in limits.items():
         if not _passes(TESTS[name], value, limit):
             return f"{name}={limit!r}"
@@ -183,7 +183,7 @@ def _passes(test: Callable[[Any, Any], object], value: Any, limit: Any) -> bool:
 
 
 def implied_limits(arm: Type, other: Type) -> dict[str, Any]:
-    """Return those constraints of an alternative that all values of another one meet."""
+    """Return those constraints of `arm` that every value of `other` is known to meet."""
     given = typed_limits(other)
     implied = {}
     for name, limit in typed_limits(arm).items():

@@ -14,7 +14,7 @@ from pytikv.model.schema.definition.stored_description import object_schema
 
 
 def described(view: ClassView) -> dict[str, Any]:
-    """Return the attributes of a `Description` that come from a message."""
+    """Return the fields, definitions, name and descriptor of a protobuf class, as arguments for `Description`."""
     cls: Any = view.cls
     definitions: dict[str, Schema] = {}
     return {
@@ -69,7 +69,7 @@ def _descriptor_set(message: Any) -> bytes:
 
 
 def message_class(name: str, descriptor: bytes) -> type:
-    """Return a class for a message in a result of `_descriptor_set`. It does not affect the program's own messages."""
+    """Build the class of the message `name` from a serialized `FileDescriptorSet`, in a private descriptor pool."""
     pool = descriptor_pool.DescriptorPool()
     for file in descriptor_pb2.FileDescriptorSet.FromString(descriptor).file:
         pool.AddSerializedFile(file.SerializeToString())

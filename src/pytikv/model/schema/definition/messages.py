@@ -1,6 +1,6 @@
-"""The fields of a schema for a protobuf message, and the rules that only such schemas have. No I/O.
+"""Derive the fields of a schema from a protobuf message, and check the rules for such schemas. No I/O.
 
-The stored name of a field is its number, as in `#2`. Its missing value is protobuf's own: None if it has explicit
+The stored name of a field is its number, as in `#2`. Its stored default is protobuf's own: None if it has explicit
 presence, and otherwise zero or empty. See `wire_types` for its type. A custom default and the label `required` of
 proto2 are left to the class, as validators are.
 """
@@ -84,7 +84,7 @@ def _well_known_record(name: str) -> Type:
 
 
 def with_well_known(type_: Type) -> Type:
-    """Replace each well-known type that is only named by its definition."""
+    """Return `type_` with each reference to a well-known type, such as Timestamp, replaced by its definition."""
     return map_records(
         type_, lambda arm: _well_known_record(arm["$ref"]) if is_well_known(arm.get("$ref", "")) else arm
     )
@@ -105,7 +105,7 @@ def _has_few_records(descriptor: Any, depth: int) -> bool:
 
 
 def _nested_messages(message: Any, around: tuple[str, ...], depth: int) -> Iterator[str]:
-    """Yield the name of each message that `_Translator` would make a record of. This is much cheaper."""
+    """Yield the name of each nested message down to `depth`, to count records without translating them."""
     for field in message.fields if len(around) < depth else ():
         inner = field.message_type
         if inner is not None and inner.GetOptions().map_entry:
@@ -186,7 +186,7 @@ def _enum(enum: Any) -> Type:
 
 
 def number_conflict(declared: Field, stored: Record) -> str:
-    """Return why a field that a record does not have cannot be added to it either, or an empty string."""
+    """Return why the number of the new field `declared` clashes with a current or dropped field, or ""."""
     if not declared.number:
         return ""
     if (namesake := stored.find(declared.name)) and namesake.number != declared.number:
@@ -228,7 +228,7 @@ def oneof_conflict(pairs: list[tuple[Field, Field]]) -> str:
 
 
 def faults_of_messages(schema: StoredSchema) -> Iterator[str]:
-    """Yield what keeps the fields of a schema from being those of its codec."""
+    """Yield a message for each field or option of `schema` that its codec, protobuf or not, does not support."""
     is_message = schema.codec == PROTOBUF
     for path, field in _fields_within(schema.record, ""):
         if fault := _fault_of_field(field) if is_message else _fault_of_other_codec(field):
@@ -249,7 +249,7 @@ def faults_of_messages(schema: StoredSchema) -> Iterator[str]:
 
 
 def is_opaque(field: Field) -> bool:
-    """Return True for a group of proto2. Programs without the class keep its bytes, but cannot read it."""
+    """Return True if `field` is a proto2 group. Code without the class preserves its bytes, but cannot read it."""
     return any(wire_type_of(arm) == "group" for arm in arms_within(field.type))
 
 

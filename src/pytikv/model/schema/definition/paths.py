@@ -1,7 +1,8 @@
-"""Find and change the fields of nested records. No I/O.
+"""Find and change the fields of nested records by their paths. No I/O.
 
-A step names a field as in `address.zip`. Lists and dicts do not show, so `items.price` is the price of each item. Where
-a field may hold several kinds of record, the name of one comes next, as in `pet.Cat.lives`.
+There are two kinds of path. A *step path*, in a migration, names a field as in `address.zip`. It skips lists and dicts,
+so `items.price` is the price of each item. Where a field may hold several kinds of record, the name of one comes next,
+as in `pet.Cat.lives`. A *column path*, in an index or a check, has the keys of dicts and no record names.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from pytikv.model.schema.definition.values import Scope, fault_of
 
 
 class NoSuchFieldError(LookupError):
-    """A path leads nowhere. The message says where it ends."""
+    """A path names a field that does not exist. The message says where the lookup failed."""
 
 
 def field_in(record: Record, name: str) -> Field:
@@ -28,7 +29,7 @@ def field_in(record: Record, name: str) -> Field:
 
 
 def records_along(record: Record, path: Path) -> list[Record]:
-    """Return a record and those nested in it, down to the one that the path leads to. Raises NoSuchFieldError."""
+    """Return `record` and each nested record along the step path `path`. Raises NoSuchFieldError."""
     found = [record]
     while path:
         record, path = _descend(field_in(record, path[0]), path[1:])
@@ -50,14 +51,14 @@ def _descend(field: Field, rest: Path) -> tuple[Record, Path]:
 
 
 def field_names(record: Record, path: Path) -> Path:
-    """Return the path of a step without the names of records. Raises NoSuchFieldError."""
+    """Return the step path `path` without its record names, such as `Cat`. Raises NoSuchFieldError."""
     if len(path) == 1:
         return path
     return path[0], *field_names(*_descend(field_in(record, path[0]), path[1:]))
 
 
 def present_names(record: Record, path: Path) -> Path:
-    """Return the path of a step, with the new names of the fields that still answer to their former ones."""
+    """Return the step path `path` with the former names of unfinished renames replaced by the current names."""
     field = record.find(path[0]) if path else None
     if field is None:
         return path
@@ -70,13 +71,13 @@ def present_names(record: Record, path: Path) -> Path:
 
 
 def is_read(record: Record, path: Path, columns: Iterable[Path]) -> bool:
-    """Tell whether one of some columns leads to or through the field of a step. Raises NoSuchFieldError."""
+    """Return True if one of the column paths `columns` reads the field at `path`. Raises NoSuchFieldError."""
     read = {names for column in columns for names, inner in visits(record, column) if names[-1] in inner.fields}
     return field_names(record, path) in read
 
 
 def with_record_at(record: Record, path: Path, changed: Record) -> Record:
-    """Replace the nested record that a path leads to."""
+    """Return a copy of `record` in which the nested record at `path` is replaced by `changed`."""
     if not path:
         return changed
     field = field_in(record, path[0])
@@ -87,20 +88,20 @@ def with_record_at(record: Record, path: Path, changed: Record) -> Record:
 
 
 def retyped(field: Field, type_: Type) -> Field:
-    """Return a field with another type. If that excludes its missing value, the field becomes required."""
+    """Return `field` with the type `type_`. If that excludes its stored default, the field becomes required."""
     missing = tuple(value for value in field.missing if fault_of(type_, value) is None)
     return dataclasses.replace(field, type=type_, missing=missing)
 
 
 class Visit(NamedTuple):
-    """One step of a column's path. `names` is the path so far, and its last name is looked up in `record`."""
+    """One lookup along a column path. `names` is the path so far, and its last name is looked up in `record`."""
 
     names: Path
     record: Record
 
 
 def visits(record: Record, path: Path) -> Iterator[Visit]:
-    """Yield all that a column reads on its way. In a union, it reads each record."""
+    """Yield each field lookup that the column path `path` makes. In a union, it visits every record."""
     return _visits(record.type, path, (), {})
 
 
@@ -117,9 +118,9 @@ def _visits(type_: Type, path: Path, around: Path, scope: Scope) -> Iterator[Vis
 
 
 def resolved(record: Record, path: Path) -> Path | None:
-    """Return the path of a column with the present names of its fields, or None if there is no such field.
+    """Return the column path `path` with the current names of its fields, or None if there is no such field.
 
-    Unlike that of a step, the path of a column has the keys of dicts, and no names of records.
+    Unlike a step path, a column path has the keys of dicts, and no names of records.
     """
     field = record.find(path[0])
     if field is None or (rest := _resolved(field.type, path[1:], {})) is None:

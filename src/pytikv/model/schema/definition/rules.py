@@ -14,21 +14,21 @@ from pytikv.model.schema.definition.stored_description import part_texts, parts_
 from pytikv.model.storage.table_schema import IndexSchema
 
 Path = tuple[str, ...]
-"""A field, and the names that lead into it."""
+"""The name of a field, followed by the names of nested fields or dict keys."""
 
 
 def paths(expression: Expression) -> list[Path]:
-    """Return what an expression reads."""
+    """Return the paths of the fields that `expression` reads."""
     return sorted(term.path for term in expression.terms)
 
 
 def part_paths(index: IndexSchema) -> list[Path]:
-    """Return what the keys of an index are computed from."""
+    """Return the paths of the fields from which the keys of `index` are computed."""
     return [Term.parse(text).path for text in index.fields]
 
 
 def index_paths(index: IndexSchema) -> list[Path]:
-    """Return what an index reads, also for its condition and its covered fields."""
+    """Return the paths of all fields that `index` reads: in its keys, its covered fields and its condition."""
     found = [*part_paths(index), *((field,) for field in index.covering)]
     if index.condition is not None:
         found += paths(index.condition)
@@ -36,25 +36,25 @@ def index_paths(index: IndexSchema) -> list[Path]:
 
 
 def moved(term: Term, rename: Callable[[Path], Path]) -> Term:
-    """Return a term with another path."""
+    """Return `term` with `rename` applied to its path."""
     path = rename(term.path)
     return Term(path[0], path[1:], term.functions)
 
 
 def is_plain(index: IndexSchema) -> bool:
-    """Tell whether an index has exactly one entry for each row."""
+    """Return True if an index has exactly one entry for each row."""
     return index.where is None and index.each is None
 
 
 def finds_children(index: IndexSchema, fields: tuple[str, ...]) -> bool:
-    """Tell whether an index begins with the fields of a reference, and has one entry for each row with a parent."""
+    """Return True if `index` begins with the foreign key `fields`, and has an entry for each row with a parent."""
     if index.fields[: len(fields)] != fields or index.each is not None:
         return False
     return index.where is None or (index.condition is not None and holds_without_none(index.condition, fields))
 
 
 def same_index(index: IndexSchema, others: Mapping[str, IndexSchema]) -> str:
-    """Return the name of the index that has the same entries as this one, or an empty text."""
+    """Return the name of the index in `others` that has the same definition as `index`, or ""."""
     # A step adds an index at the end, and an equal one before it may be about to be dropped.
     names = [name for name, other in others.items() if _entries(other) == _entries(index)]
     return names[-1] if names else ""
@@ -65,13 +65,13 @@ def _entries(index: IndexSchema) -> IndexSchema:
 
 
 def index_json(index: IndexSchema) -> dict[str, Any]:
-    """Return the stored form of an index."""
+    """Return the JSON object that represents `index` in a stored schema."""
     form = {"fields": part_texts(index.parts), "unique": index.is_unique, "covers": index.covering, "each": index.each}
     return without_empty({**form, "where": index.condition and to_json(index.condition)})
 
 
 def index_of_json(name: str, form: Any) -> IndexSchema:
-    """The reverse of `index_json`."""
+    """Return the index for a JSON object that `index_json` has produced."""
     where = from_json(form["where"]) if "where" in form else None
     covering = tuple(form.get("covers", ()))
     return IndexSchema(name, parts_of(form["fields"]), bool(form.get("unique")), covering, where, form.get("each"))

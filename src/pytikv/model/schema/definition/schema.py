@@ -1,7 +1,7 @@
-"""The schema of a managed table as an immutable value. No I/O.
+"""The schema of a table as an immutable value. No I/O.
 
-Migration steps make it, the catalog stores it, and classes are compared with it. Its key, indexes and other rules use
-the present names of the fields.
+Migration steps or a table's first write create it, the catalog stores it, and classes are compared with it. Its key,
+indexes and other rules use the current names of the fields.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ OPTIONS: Final = (*FIELD_OPTIONS, "ids", "compress", "has_extras")
 
 
 class Reference(NamedTuple):
-    """The `fields` hold a key of the table `parent`."""
+    """A foreign key in a schema: the `fields` hold a primary key of the table named `parent`."""
 
     fields: tuple[str, ...]
     parent: str
@@ -39,18 +39,18 @@ class Reference(NamedTuple):
 
 @dataclasses.dataclass(frozen=True)
 class Announced:
-    """The rules that `finish` will bring. Classes may declare them already, but they bind no others."""
+    """The rules that `finish` will add. Classes may already declare them, but they are not enforced for others."""
 
     checks: tuple[Expression, ...] = ()
     refs: tuple[Reference, ...] = ()
     options: tuple[tuple[str, Any], ...] = ()
     ending_refs: tuple[Reference, ...] = ()
-    """The references that change children, and that `finish` will drop or give another `on_delete`."""
+    """The foreign keys with `cascade` or `set_null` that `finish` will drop or give another `on_delete`."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class StoredSchema:
-    """A table without any class. Most attributes are the arguments of `Table` of the same name."""
+    """The schema of a table, independent of any class. Most attributes are the arguments of `Table`."""
 
     name: str
     prefix: bytes = b""
@@ -60,7 +60,7 @@ class StoredSchema:
     codec: str = "json"
     compress: bool = False
     version: int = 0
-    """The version that an adopted table had. It never changes."""
+    """The `version` that the table had when it got its schema. It never changes."""
     tag: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     """The member that a tagged struct adds to each row."""
     has_extras: bool = False
@@ -69,7 +69,7 @@ class StoredSchema:
     dropped: tuple[Dropped, ...] = ()
     indexes: Mapping[str, IndexSchema] = dataclasses.field(default_factory=dict)
     checks: Mapping[str, Expression] = dataclasses.field(default_factory=dict)
-    """The checks that bind writes."""
+    """The checks that writes must pass."""
     dropped_checks: tuple[Expression, ...] = ()
     """The checks that were dropped or replaced. No read depends on a check, so classes may still declare these."""
     refs: tuple[Reference, ...] = ()
@@ -78,7 +78,7 @@ class StoredSchema:
     updated: str | None = None
     expires: str | None = None
     ids: str | None = None
-    """The name of the sequence."""
+    """The name of the sequence that generates the ids."""
     announced: Announced = Announced()
 
     @property
@@ -108,33 +108,33 @@ class StoredSchema:
 
     @property
     def record(self) -> Record:
-        """The fields, in the form that nested records have too."""
+        """The table's fields as a `Record`, so that they can be handled like those of a nested record."""
         return Record("", self.fields, self.dropped)
 
     def replace(self, **changes: Any) -> StoredSchema:
-        """Return a schema with other attributes."""
+        """Return a copy with the attributes in `changes` replaced."""
         return dataclasses.replace(self, **changes)
 
     def with_record(self, record: Record) -> StoredSchema:
-        """Return a schema with other fields."""
+        """Return a copy with the fields and dropped fields of `record`."""
         return self.replace(fields=record.fields, dropped=record.dropped)
 
     def with_announced(self, kind: str, rule: object) -> StoredSchema:
-        """Return a schema that has a rule in one attribute of `announced`."""
+        """Return a copy with `rule` added to the attribute `kind` of `announced`, such as "checks"."""
         listed: Any = tuple(dict.fromkeys([*getattr(self.announced, kind), rule]))
         return self.replace(announced=dataclasses.replace(self.announced, **{kind: listed}))
 
     def without_announced(self, kind: str, rule: object) -> StoredSchema:
-        """The reverse of `with_announced`."""
+        """Return a copy with `rule` removed from the attribute `kind` of `announced`."""
         listed = tuple(one for one in getattr(self.announced, kind) if one != rule)
         return self.replace(announced=dataclasses.replace(self.announced, **{kind: listed}))
 
     def without_announcements(self) -> StoredSchema:
-        """Return the schema without all that the `announce` of steps has added."""
+        """Return a copy without the announced rules, types and drops that wait for `finish`."""
         return self.with_record(_unannounced(self.record)).replace(announced=Announced())
 
     def uses(self) -> Iterator[tuple[str, Path]]:
-        """Yield each rule, as a message names it, with each field that it reads."""
+        """Yield a label such as "the index 'age'" and a path, for each field that the key or a rule reads."""
         yield from (("the key", (field,)) for field in self.key_fields)
         for name, index in self.indexes.items():
             yield from ((f"the index {name!r}", path) for path in rules.index_paths(index))
@@ -147,7 +147,7 @@ class StoredSchema:
                 yield f"the option {option}", (field,)
 
     def with_rules_renamed(self, rename: Callable[[Path], Path]) -> StoredSchema:
-        """Return a schema whose key and rules read other fields. The fields themselves stay as they are."""
+        """Return a copy with `rename` applied to the paths in the key and the rules. The fields are unchanged."""
 
         def new(field: str) -> str:
             return rename((field,))[0]
@@ -173,7 +173,7 @@ class StoredSchema:
         )
 
     def present_name(self, name: str) -> str:
-        """Return the name of the field that answers to a name, which may be a former one."""
+        """Return the current name of the field `name`, which may be its name before an unfinished rename."""
         field = self.record.find(name)
         return name if field is None else field.name
 
@@ -183,7 +183,7 @@ class StoredSchema:
 
 
 def renamed_options(options: Iterable[tuple[str, Any]], rename: Callable[[str], str]) -> Iterator[tuple[str, Any]]:
-    """Yield options with their values, in which fields have other names."""
+    """Yield the (option, value) pairs of `options`, with `rename` applied to the values that are field names."""
     for option, value in options:
         yield option, rename(value) if value and option in FIELD_OPTIONS else value
 

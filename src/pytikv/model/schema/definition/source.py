@@ -16,12 +16,12 @@ from pytikv._support.dates import datetime
 WIDTH: Final = 88
 INDENT: Final = "    "
 QUOTED: Final = r"""(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*')"""
-"""A pattern for the repr of a text."""
+"""A regular expression that matches the repr of a string."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Brackets:
-    """Items between an opening and a closing text, such as the arguments of a call."""
+    """Comma-separated items between an opening and a closing string, such as the arguments of a call."""
 
     opening: str
     items: tuple[Source, ...]
@@ -29,7 +29,7 @@ class Brackets:
 
 
 Source = str | Brackets | tuple["Source", ...]
-"""The parts of a tuple follow each other."""
+"""A piece of source code. A tuple stands for the concatenation of its elements."""
 
 
 def call(name: str, /, *arguments: Source, **keywords: Source) -> Brackets:
@@ -69,7 +69,7 @@ def literal(value: Any) -> Source:
 
 
 def is_plain_name(name: str) -> bool:
-    """Tell whether Python reads a text as a name, and as this very name.
+    """Return True if Python reads a text as a name, and as this very name.
 
     >>> [is_plain_name(name) for name in ("größe", "from", "unit price", "\\N{MICRO SIGN}g")]
     [True, False, False, False]
@@ -78,7 +78,7 @@ def is_plain_name(name: str) -> bool:
 
 
 def with_double_quotes(text: str) -> str:
-    """Change the quotes in the repr of a text, unless that would take more backslashes."""
+    """Return the repr `text` with double quotes instead of single ones, unless it contains a double quote."""
     return text if '"' in text else text.replace("'", '"')
 
 

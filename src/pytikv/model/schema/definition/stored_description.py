@@ -29,7 +29,7 @@ _OF_FIELD: Final = ("default", "x-name", "x-number", "x-absent", "x-field-code")
 
 def checksum(data: bytes) -> str:
     """Return 16 hex digits that identify some bytes."""
-    # Two checksums are enough against chance, and a hash of hashlib would load OpenSSL during a program's first write.
+    # Two checksums are enough against accidental collisions, and hashlib would load OpenSSL in the first write.
     return f"{zlib.crc32(data):08x}{zlib.crc32(data[::-1]):08x}"
 
 
@@ -116,12 +116,12 @@ def _index(name: str, form: Any) -> IndexDescription:
 
 
 def part_texts(parts: Iterable[Part]) -> list[str]:
-    """Return the parts of a key as the store has them: a descending one begins with `-`."""
+    """Return the field names of `parts` as the catalog stores them: a descending part begins with `-`."""
     return [f"-{part.field}" if part.is_descending else part.field for part in parts]
 
 
 def parts_of(texts: Iterable[str]) -> tuple[Part, ...]:
-    """The reverse of `part_texts`."""
+    """Parse field names such as `["city", "-age"]` into parts. A leading `-` means descending."""
     return tuple(Part(text.removeprefix("-"), text.startswith("-")) for text in texts)
 
 
@@ -134,7 +134,7 @@ def without_empty(members: dict[str, Any]) -> dict[str, Any]:
 
 
 def fields_digest(cls: type) -> str:
-    """Return a digest of the fields and types at any depth. Defaults and code are left out, as processes may differ."""
+    """Return a digest of the fields and types of `cls`, at any depth. It ignores defaults and code."""
     return checksum(ascii(_shape(cls, [])).encode())
 
 

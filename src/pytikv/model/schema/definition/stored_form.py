@@ -1,6 +1,6 @@
-"""A schema as the store has it: JSON with a format number. No I/O.
+"""Encode and decode a stored schema, as JSON with a format number. No I/O.
 
-It does not contain the table's name, prefix or kind of keys, so a copy of the table can use it as it is.
+The JSON does not contain the table's name, prefix or key style, so a copy of the table can use it as it is.
 docs/reference/table-format.md describes it.
 """
 
@@ -46,7 +46,7 @@ def decode(value: bytes, place: TableLocation) -> StoredSchema:
 
 
 def members_of(schema: StoredSchema) -> dict[str, Any]:
-    """Return the members of the stored object. Those that are false, 0 or empty are left out."""
+    """Return `schema` as a JSON object, without the members that are false, 0 or empty."""
     announced = {
         "checks": list(map(to_json, schema.announced.checks)),
         "refs": list(map(reference_json, schema.announced.refs)),
@@ -90,7 +90,7 @@ def _schema(held: Any, place: TableLocation) -> StoredSchema:
 
 
 def reference_json(ref: Reference) -> dict[str, Any]:
-    """Return the stored form of a reference."""
+    """Return the JSON object that represents the foreign key `ref` in a stored schema."""
     form = {"fields": ref.fields, "parent": ref.parent, "on_delete": ref.on_delete}
     if ref.parent_prefix is not None:
         form["parent_prefix"] = ref.parent_prefix.hex()

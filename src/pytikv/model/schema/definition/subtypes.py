@@ -21,7 +21,7 @@ from pytikv.model.schema.definition.values import fault_of
 
 
 def includes(wide: Type, narrow: Type) -> bool:
-    """Tell whether each value of one type is known to be a value of another.
+    """Return True if each value of one type is known to be a value of another.
 
     >>> includes({"type": "string"}, {"enum": ["a"]}), includes({"enum": ["a"]}, {"type": "string"})
     (True, False)
@@ -46,12 +46,12 @@ def _arm_includes(wide: Type, narrow: Type) -> bool:
 
 
 def is_same(one: Type, other: Type) -> bool:
-    """Tell whether two types have the same values, and the same names for them."""
+    """Return True if two types allow the same values, and their enumerations have the same member names."""
     return includes(one, other) and includes(other, one) and _member_names(one) == _member_names(other)
 
 
 def renames_members(old: Type, new: Type) -> bool:
-    """Tell whether a number of an enumeration has another name in the new type."""
+    """Return True if a value of an enumeration has another member name in `new` than in `old`."""
     names = _member_names(new)
     return not {value for _, value in _member_names(old) - names}.isdisjoint(value for _, value in names)
 
@@ -64,7 +64,7 @@ def _member_names(type_: Type) -> set[tuple[str, int]]:
 
 
 def joined(first: Type, second: Type) -> Type:
-    """Return a narrow type that includes two others. A record that both have is taken from the first."""
+    """Return a narrow type that allows the values of both types. A record that both have is taken from `first`."""
     if includes(first, second):
         return first
     arms = arms_of(first)
@@ -108,7 +108,7 @@ def _with_members(arm: Type, first: Type, second: Type) -> Type:
 
 
 def conflict(stored: Type, declared: Type) -> str:
-    """Tell why a type would misread the values of another, or could read none of them. Empty: it does not."""
+    """Return why `declared` would misread values of the type `stored`, or could read none. Otherwise return ""."""
     olds, news = ([arm for arm in arms_of(one) if arm != NULL] for one in (stored, declared))
     if not olds or not news or "any" in map(kind_of, olds + news):
         return ""

@@ -1,4 +1,4 @@
-"""Write the types, fields, keys, indexes and references of a schema as Python, for files and messages. No I/O."""
+"""Print the types, fields, keys, indexes and foreign keys of a schema as Python, for migrations and messages."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def type_text(type_: Type) -> str:
 
 
 def type_source(type_: Type) -> Source:
-    """Return the hint from which `hints.type_of` makes this type."""
+    """Return the source of the type hint that `hints.type_of` translates to `type_`."""
     parts: list[Source] = []
     for arm in arms_of(type_):
         source = _arm(arm)
@@ -92,13 +92,13 @@ def _with_members(arm: Type, inner: list[Source]) -> Source:
 
 
 def dropped_option(record: Record) -> dict[str, Source]:
-    """Return the keyword argument for the fields that a record once had, if there are any."""
+    """Return the keyword argument `dropped=` for the dropped fields of `record`, or `{}` if it has none."""
     names = [tuple(filter(None, one)) for one in record.dropped]
     return {"dropped": literal(names)} if names else {}
 
 
 def field_source(field: Field) -> Source:
-    """Return a field of a table or a record."""
+    """Return the source of the `Field(...)` call that declares `field` in a migration."""
     options = field_options(field)
     if field.missing == (None,) and is_nullable(field.type):
         options.pop("missing", None)
@@ -106,7 +106,7 @@ def field_source(field: Field) -> Source:
 
 
 def field_options(field: Field) -> dict[str, Source]:
-    """Return the keyword arguments of `Field` and `AddField`."""
+    """Return the source of the keyword arguments that declare `field` in a `Field` or `AddField` call."""
     options = {}
     if field.missing and not field.number:
         options["missing"] = literal(file_value(field.type, field.missing[0]))
@@ -119,7 +119,7 @@ def field_options(field: Field) -> dict[str, Source]:
 
 
 def file_value(type_: Type, value: Any) -> Any:
-    """Return a stored value as a file has it: with its dates and Decimals if these give the same JSON."""
+    """Convert the JSON `value` for use in a migration: with field names, and dates and Decimals where lossless."""
     found = typed(type_, value)
     return with_field_names(type_, found if as_json(found) == value else value)
 
@@ -131,7 +131,7 @@ _MODULE: Final = r"(?<![\w.])(?:datetime\.timezone\.utc|(?:datetime|decimal|uuid
 
 
 def expression_source(expression: Expression | Term) -> str:
-    """Return an expression over `c`, with its constants as `source.literal` writes them."""
+    """Return the source of `expression`, such as `c.age > 3`, with constants as `source.literal` writes them."""
 
     def replace(match: re.Match[str]) -> str:
         if match[0].endswith(("'", '"')):
@@ -143,7 +143,7 @@ def expression_source(expression: Expression | Term) -> str:
 
 
 class _TermInBrackets(Term):
-    """A term whose field cannot follow a dot."""
+    """A term that prints as `c["unit price"]`, because its field name is not a valid attribute."""
 
     __slots__ = ()
 
@@ -164,14 +164,14 @@ def _part_source(part: Part) -> Source:
 
 
 def key_source(parts: Sequence[Part]) -> Source:
-    """Return one part, or a tuple of several."""
+    """Return the source of a key or an index: one field, or a tuple of several."""
     if len(parts) == 1:
         return _part_source(parts[0])
     return call("", *map(_part_source, parts))
 
 
 def index_arguments(index: IndexSchema) -> tuple[list[Source], dict[str, Source]]:
-    """Return the arguments of `Index`, other than `unique`."""
+    """Return the source of the positional and keyword arguments of `Index(...)`, other than `unique`."""
     options: dict[str, Source] = {}
     if index.covering:
         options["covering"] = literal(list(index.covering))
@@ -185,11 +185,11 @@ def index_arguments(index: IndexSchema) -> tuple[list[Source], dict[str, Source]
 
 
 def names_source(fields: Sequence[str]) -> Source:
-    """Return one name, or a tuple of several."""
+    """Return the source of `fields`: one quoted name, or a tuple of several."""
     return key_source(list(map(Part, fields)))
 
 
 def reference_arguments(ref: Reference) -> tuple[list[Source], dict[str, Source]]:
-    """Return the arguments of a file's `Reference`."""
+    """Return the source of the positional and keyword arguments of `Reference(...)` in a migration."""
     changed = [name for name, default in ref._field_defaults.items() if getattr(ref, name) != default]
     return [names_source(ref.fields), literal(ref.parent)], {name: literal(getattr(ref, name)) for name in changed}

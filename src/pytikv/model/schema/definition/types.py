@@ -27,17 +27,17 @@ def arms_of(type_: Type) -> list[Type]:
 
 
 def is_record(arm: Type) -> bool:
-    """Tell whether an alternative defines a record."""
+    """Return True if an alternative defines a record."""
     return "properties" in arm
 
 
 def is_nullable(type_: Type) -> bool:
-    """Tell whether None is one of the alternatives of a type."""
+    """Return True if None is one of the alternatives of a type."""
     return NULL in arms_of(type_)
 
 
 def kind_of(arm: Type) -> str:
-    """Return how the values of an alternative are stored: the name of a scalar, or one of the words below."""
+    """Return how `arm` is stored: a scalar's name, "record", "tuple of N", "list", "dict", "None" or "any"."""
     if "enum" in arm:
         return type(arm["enum"][0]).__name__
     if is_record(arm) or "$ref" in arm:
@@ -114,7 +114,7 @@ def with_inner_types(arm: Type, inner: list[Type]) -> Type:
 
 
 def map_records(type_: Type, change: Callable[[Type], Type]) -> Type:
-    """Replace the records and references of a type, also in its containers, but not within other records."""
+    """Return `type_` with `change` applied to each record and `$ref`, also in containers but not inside records."""
     if "anyOf" in type_:
         return union(map_records(arm, change) for arm in type_["anyOf"])
     if kind_of(type_) == "record":
@@ -128,5 +128,5 @@ def record_name(arm: Type) -> str:
 
 
 def outline(type_: Type) -> Type:
-    """Return a type that only names its records."""
+    """Return `type_` with each record replaced by a `$ref` to its name."""
     return map_records(type_, lambda arm: {"$ref": record_name(arm)})

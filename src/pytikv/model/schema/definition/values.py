@@ -1,6 +1,6 @@
-"""Decoded values and the types of a schema: whether one fits, and its Python value. No I/O.
+"""Check decoded JSON values against the types of a schema, and convert them to Python values. No I/O.
 
-These functions walk the type for each value, so they are too slow for each row of a table.
+These functions walk the type for each value, so they are too slow to run on every row of a table.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ Scope = Mapping[str, Type]
 """The records that enclose a type, by their names."""
 _OUTERMOST: Final[Scope] = {}
 REQUIRED: Final = "is required"
-"""The reason of a fault for a record that lacks a field."""
+"""The `Fault.reason` for a record that lacks a required field."""
 
 
 class Fault(NamedTuple):
-    """Why a value does not fit. `path` has the names of the nested fields that lead to the wrong part."""
+    """Why a value does not match its type. `path` names the nested field that is wrong."""
 
     path: tuple[str, ...]
     reason: str
@@ -51,7 +51,7 @@ def _with_lists(value: Any) -> Any:
 
 
 def fault_of(type_: Type, value: Any, scope: Scope = _OUTERMOST) -> Fault | None:
-    """Tell why a decoded value does not have a type, or return None."""
+    """Return why the decoded `value` does not have the type `type_`, or None if it does."""
     try:
         _typed(type_, value, scope)
     except _MismatchError as error:
@@ -60,7 +60,7 @@ def fault_of(type_: Type, value: Any, scope: Scope = _OUTERMOST) -> Fault | None
 
 
 def typed(type_: Type, value: Any, scope: Scope = _OUTERMOST) -> Any:
-    """Return a decoded value with its dates, Decimals and other scalars, or as it is if it does not fit."""
+    """Convert the decoded `value` to the dates, Decimals and other scalars of `type_`. A mismatch stays unchanged."""
     try:
         return _typed(type_, value, scope)
     except _MismatchError:
@@ -68,9 +68,9 @@ def typed(type_: Type, value: Any, scope: Scope = _OUTERMOST) -> Any:
 
 
 def with_field_names(type_: Type, value: Any, *, reverse: bool = False, scope: Scope = _OUTERMOST) -> Any:
-    """Replace the stored names within a value by the names of the fields, which files use. Or do the reverse.
+    """Return `value` with the stored names of its nested records replaced by field names, or the `reverse`.
 
-    Stored names would not do for files, because they depend on the history of a store.
+    Migrations use field names, because stored names depend on the history of each database.
     """
     for arm in arms_of(type_):
         found = _renamed(arm, value, reverse, scope)
@@ -123,7 +123,7 @@ def _likeliest_first(arms: list[Type], value: Any, scope: Scope) -> list[Type]:
 
 
 def _distance(arm: Type, members: dict[str, Any]) -> tuple[int, int]:
-    """Return how many members are no fields of a record, and how many fields it has. A dict takes all members."""
+    """Return how many of `members` are not fields of the record `arm`, and its number of fields. Less is closer."""
     if not is_record(arm):
         return 0, 0
     return len(members.keys() - arm["properties"].keys()), len(arm["properties"])
@@ -153,7 +153,7 @@ def _of_arm(arm: Type, value: Any, scope: Scope, *, is_key: bool) -> Any:
 
 def _scalar(cls: type, value: Any, *, is_key: bool) -> Any:
     try:
-        # JSON stores all keys as texts.
+        # JSON stores all keys as strings.
         return msgspec.convert(value, cls, strict=not is_key)
     except msgspec.ValidationError:
         raise _MismatchError from None

@@ -40,7 +40,7 @@ WIDER: Final[Mapping[str, tuple[str, ...]]] = {
     "uint32": ("uint64", "int64"),
     "sint32": ("sint64",),
 }
-"""The other wire types that decode each value of a wire type unchanged. The first has the most bits."""
+"""For a wire type, the other wire types that decode all its values unchanged. The first has the most bits."""
 
 
 def wire_type_of(arm: Type) -> str:
@@ -61,12 +61,12 @@ def is_read_by(stored: str, declared: str) -> bool:
 
 
 def value_arm(type_: Type) -> Type:
-    """Return the type of a protobuf field without None."""
+    """Return the arm of a protobuf field's type that is not None."""
     return next((arm for arm in arms_of(type_) if arm != NULL), NULL)
 
 
 def has_cut_message(one: Type, other: Type) -> bool:
-    """Return True if two types differ only in that one has the bytes of a message, and the other its record.
+    """Return True if one type has a nested message as opaque bytes where the other has it as a record.
 
     A schema describes a message with very many nested ones only down to some depth; see `messages.message_fields`.
     """
@@ -79,7 +79,7 @@ def has_cut_message(one: Type, other: Type) -> bool:
 
 
 def zero_value(type_: Type) -> Any:
-    """Return the value of a field that a message does not store, as the codec JSON has it."""
+    """Return protobuf's default for an unset field of the type `type_`, in its JSON form."""
     if is_nullable(type_):
         return None
     zeros: dict[str, Any] = {"int": 0, "float": 0.0, "bool": False, "list": [], "dict": {}}
