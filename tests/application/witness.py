@@ -19,7 +19,7 @@ from pytikv.client.txn.for_tables.lending import SharedTransaction
 from pytikv.client.txn.state.buffer import DELETED, UNCHANGED
 from pytikv.model import Table
 from pytikv.model.migrations.runner.backfills import BackfillJob
-from pytikv.model.storage.passes import Stepping
+from pytikv.model.storage.passes import WritingWork
 from tests.application.truth.answers import Call
 from tests.application.truth.database import Database, empty
 from tests.application.truth.replay import Disagreement, Event, after
@@ -90,12 +90,12 @@ class Witness:
         with (
             mock.patch.object(AsyncTransaction, "__init__", noting),
             mock.patch.object(BackfillJob, "run", following),
-            mock.patch.object(Stepping, "_step", self._overtaken(Stepping._step)),
+            mock.patch.object(WritingWork, "_step", self._overtaken(WritingWork._step)),
         ):
             yield
 
     def _overtaken(self, step: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
-        async def overtaken(work: Stepping, turn: Any, txn: AsyncTransaction, batch: Any) -> Any:
+        async def overtaken(work: WritingWork, turn: Any, txn: AsyncTransaction, batch: Any) -> Any:
             result, activity = await step(work, turn, txn, batch), _current.get()
             if activity and activity.overtake and not txn.is_pessimistic:
                 name = activity.job.table.name

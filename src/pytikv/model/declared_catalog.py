@@ -67,12 +67,12 @@ class _UnstoredRules(Rules):
         place = self._declaration.schema.place
         value = await Leases.of(backend, place.catalog_key).value_at(backend, view, place.description_key)
         await import_for_call(
-            backend.rt, "pytikv.model.binding.automatic.earlier", "pytikv.model.schema.definition.declared"
+            backend.rt, "pytikv.model.binding.automatic.legacy", "pytikv.model.schema.definition.declared"
         )
-        from pytikv.model.binding.automatic.earlier import Past, misreads
+        from pytikv.model.binding.automatic.legacy import LegacyMetadata, read_conflicts
 
-        past = Past(view.row, None if value is None else decode(value, place))
-        reason = next(misreads(self._declaration, self._schema, past), "")
+        past = LegacyMetadata(view.row, None if value is None else decode(value, place))
+        reason = next(read_conflicts(self._declaration, self._schema, past), "")
         self._verdict = (view.value, reason)
         return reason
 

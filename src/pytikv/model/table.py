@@ -259,7 +259,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     @property
     def description(self) -> Description:
         """The declaration as data."""
-        from pytikv.model.reflection.managed import declared_description
+        from pytikv.model.reflection.from_schema import declared_description
 
         return declared_description(self.schema, self.rows.records, {**self._options, "version": self.version})
 

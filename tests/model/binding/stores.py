@@ -61,7 +61,7 @@ async def _store(txn, row, schema):
 async def _changing(db, places, store):
     await db.run(store)
     for place in places:
-        await Leases.of(backend_of(db), place.catalog_key).outwait(backend_of(db))
+        await Leases.of(backend_of(db), place.catalog_key).wait_for_expiry(backend_of(db))
 
 
 def stored(db, table, key):

@@ -9,7 +9,7 @@ from pytikv import TransactionClient
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model import Index, Table
 from pytikv.model.upkeep import checks
-from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.entry_owners import EntryOwners
 from tests.support.stopped_jobs import Interruption
 from tests.support.table_parts import encoded_key_of, layout_of, row_key_of
 
@@ -45,13 +45,13 @@ def people(db):
 @pytest.fixture
 def doubted(monkeypatch):
     """The keys of the entries whose rows are read again."""
-    keys, dangling = [], Claims.dangling
+    keys, dangling = [], EntryOwners.dangling
 
     def noting(self, found, **options):
         keys.extend(key for key, _ in found)
         return dangling(self, found, **options)
 
-    monkeypatch.setattr(Claims, "dangling", noting)
+    monkeypatch.setattr(EntryOwners, "dangling", noting)
     return keys
 
 

@@ -274,7 +274,7 @@ def test_some_seed_finds_a_change_that_does_not_wait(monkeypatch):
     async def hurry(self, backend, step=None):
         self.revoke()
 
-    monkeypatch.setattr(Leases, "outwait", hurry)
+    monkeypatch.setattr(Leases, "wait_for_expiry", hurry)
     assert any(played(seed).wrong for seed in range(1, 30))
 
 
@@ -282,11 +282,11 @@ def test_a_wait_takes_one_lease_and_continues_only_for_the_same_step():
     async def test(rt, one, other):
         leases, backend = Leases(b"key"), backend_of(one)
         with pytest.raises(DeadlineExceeded), deadline(0.5):
-            await leases.outwait(backend, "first")
+            await leases.wait_for_expiry(backend, "first")
         for step, wanted_s in [("first", 1.5), ("first", 0), ("second", 2), (None, 2), (None, 2)]:
             began = rt.now()
             with deadline(wanted_s + 0.5):
-                await leases.outwait(backend, step)
+                await leases.wait_for_expiry(backend, step)
             assert rt.now() - began == pytest.approx(wanted_s, abs=0.1)
 
     simulated(test)

@@ -127,17 +127,17 @@ def test_a_program_that_writes_during_a_drop_never_gets_a_wrong_index(new_place,
     monkeypatch.setattr(leases, "LEASE_S", 0.2)
     # A unique index that is out of use would refuse the write.
     people, place = Table("person", Person, key="id", index=["email"]), new_place("served v2")
-    outwait, waits = leases.Leases.outwait, []
+    wait_for_expiry, waits = leases.Leases.wait_for_expiry, []
 
     async def write_meanwhile(self, backend, step=None):
         waits.append(step)
         if len(waits) == wait:
             await people.put(core_of(db), Person(2, "b"))
-        await outwait(self, backend, step)
+        await wait_for_expiry(self, backend, step)
 
     with pytikv.TransactionClient.connect(place.url, **place.options) as db:
         people.put(db, Person(1, "a"))
-        monkeypatch.setattr(leases.Leases, "outwait", write_meanwhile)
+        monkeypatch.setattr(leases.Leases, "wait_for_expiry", write_meanwhile)
         if wait == 1:
             assert drop_stored_table(db, people) == 2
             assert list(db.snapshot().scan()) == []

@@ -149,7 +149,7 @@ def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated
         try:
             return bind(stored)
         except SchemaError:
-            raise _overtaken(schema.place) from None
+            raise _schema_changed(schema.place) from None
 
     bindings: Bindings[Rows[Any]] = Bindings(schema.place, bind_or_abort if is_for_deletes else bind)
     return bindings.to(digest_of(schema), schema)
@@ -174,7 +174,7 @@ async def indexed_rows(txn: Reader, place: TableLocation) -> Rows[Any]:
 
     def bind(schema: StoredSchema | None) -> Rows[Any]:
         if schema is None:
-            raise _overtaken(place)
+            raise _schema_changed(place)
         return rows_of(schema, is_for_deletes=True)
 
     leases = Leases.of(backend_of(txn), place.catalog_key)
@@ -183,7 +183,7 @@ async def indexed_rows(txn: Reader, place: TableLocation) -> Rows[Any]:
     return await bindings.on(txn)
 
 
-def _overtaken(place: TableLocation) -> TransactionAborted:
+def _schema_changed(place: TableLocation) -> TransactionAborted:
     return TransactionAborted(
         f"table {place.name!r} was migrated, dropped or restored while the transaction ran: retry it"
     )

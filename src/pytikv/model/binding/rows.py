@@ -341,7 +341,7 @@ class _BoundRules(Rules):
         async def end_wait(txn: AsyncTransaction, row: CatalogRow) -> None:
             row.new_fields = []
 
-        await leases.outwait(backend, ("new fields", own.digest))
+        await leases.wait_for_expiry(backend, ("new fields", own.digest))
         # The caller notices a later schema in the write plan.
         with contextlib.suppress(SchemaChanged, Followed):
             await share(backend, (leases, own.digest), lambda: Transitions(own, backend).change(end_wait))

@@ -181,5 +181,5 @@ async def _has_entry(
     layout = rows.layout
     if layout.is_wanted(index, row) and entry_key in layout.entry_keys(index.name, row, layout.encoded_key(key), key):
         return True
-    await rows.catalog.doubt(txn, index.name)
+    await rows.catalog.report_wrong_entry(txn, index.name)
     return False

@@ -47,7 +47,7 @@ from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.layout import Layout, given_key
 from pytikv.model.storage.location import TableLocation
-from pytikv.model.storage.stored_rows import Held, StoredRow
+from pytikv.model.storage.stored_rows import ExistingEntries, StoredRow
 
 # With these limits, the changes of a cascade fit into the default buffer of a watch.
 MAX_ROWS = 20_000
@@ -425,7 +425,7 @@ def _row_key(layout: Layout, index: str | None, hit: Hit) -> bytes:
     return layout.row_key(layout.encoded_key(key))
 
 
-def _refers(held: Held, parent: tuple[Any, ...]) -> bool:
+def _refers(held: ExistingEntries, parent: tuple[Any, ...]) -> bool:
     # If the row's entries cannot be computed, the one that led to it is all that is known.
     if held.unknown:
         return True

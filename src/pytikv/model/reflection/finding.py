@@ -17,7 +17,7 @@ from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.framing import BODY, codec_of
 from pytikv.model.records.scalars import BY_CLASS, SCALARS
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
-from pytikv.model.reflection.managed import description_of
+from pytikv.model.reflection.from_schema import description_of
 from pytikv.model.reflection.rows import Reflection, key_shape
 from pytikv.model.schema.catalog.row import CatalogRow, is_catalog
 from pytikv.model.schema.catalog.stored_description import read_stored

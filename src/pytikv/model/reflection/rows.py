@@ -13,7 +13,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError, SchemaError, read_only
 from pytikv.model.records.framing import VERSION
 from pytikv.model.reflection.dicts import DictCodec, DictRecords, Row
-from pytikv.model.reflection.managed import require_fit, translation_of
+from pytikv.model.reflection.from_schema import require_fit, translation_of
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.new_rows import Encoder
 from pytikv.model.schema.catalog.index_forms import IndexForm, described_index
@@ -200,7 +200,7 @@ class _Catalog(Catalog):
         await self.rules.refuse_misfit(backend, view)
         return view
 
-    async def doubt(self, txn: Reader, index: str) -> None:
+    async def report_wrong_entry(self, txn: Reader, index: str) -> None:
         """Ignore a mismatched entry, because the class may have computed it from values that are not stored."""
 
     def known_write_plan(self, txn: AsyncTransaction) -> NoReturn:

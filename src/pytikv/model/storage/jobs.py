@@ -22,7 +22,7 @@ from pytikv.jobs.splitting import refine, split_by_region
 from pytikv.jobs.stored_kinds import OnceLedger
 from pytikv.model.storage.job_ledgers import call_ledger, fence_of, scope_of
 from pytikv.model.storage.location import TableLocation
-from pytikv.model.storage.passes import Inspection, Keep, Look, Looking, Pass, Repair, Stepping
+from pytikv.model.storage.passes import Inspection, Keep, Look, Pass, ReadingWork, Repair, WritingWork
 from pytikv.model.storage.walk import (
     FinishedBefore,
     OnProgress,
@@ -150,7 +150,9 @@ class Walk:
 
         if self._calls_program:
             passes = [one._replace(calls_program=True) for one in passes]
-        work = Stepping(self._db, self._pace, passes, self._read, self._small, is_repeatable=ledger.is_repeatable).work
+        work = WritingWork(
+            self._db, self._pace, passes, self._read, self._small, is_repeatable=ledger.is_repeatable
+        ).work
         job = self._job(ledger, work, functools.partial(self._plan, passes, after), [one.spans for one in passes])
         job.extend, job.finish = functools.partial(_with_later_passes, passes), end
         # Each step checks the fence, so only `finish` or a stored end needs another check.
@@ -179,7 +181,7 @@ class Walk:
 
         `on_position` gets the key up to which the scan is done.
         """
-        work = Looking(self._db, self._pace, [Inspection(spans, look, repair, self._calls_program)]).work
+        work = ReadingWork(self._db, self._pace, [Inspection(spans, look, repair, self._calls_program)]).work
         job = self._job(await self._unstored(), work, functools.partial(split_by_region, self._db, spans), [spans])
         job.writes, job.on_result = repair is not None, on_result
         if on_position is not None:
@@ -203,7 +205,9 @@ class Walk:
             return await self._cut({stage: one.spans for stage, one in enumerate(passes)})
 
         passes = [one._replace(calls_program=self._calls_program) for one in passes]
-        job = self._job(ledger, Looking(self._db, self._pace, passes, keep).work, plan, [one.spans for one in passes])
+        job = self._job(
+            ledger, ReadingWork(self._db, self._pace, passes, keep).work, plan, [one.spans for one in passes]
+        )
         job.finish, job.on_progress = functools.partial(finish, job), on_tally
         try:
             await job.run()

@@ -161,7 +161,7 @@ async def read_during(rt: Runtime, check: Awaitable[object], read: Awaitable[T])
         outcomes.clear()
 
 
-class Stepping(_Work):
+class WritingWork(_Work):
     """The work function of a job that writes. It runs each step in its own transaction."""
 
     def __init__(
@@ -237,7 +237,7 @@ class Stepping(_Work):
         return part, len(found)
 
 
-class Looking(_Work):
+class ReadingWork(_Work):
     """The work function of a job that reads. Each batch comes from a new snapshot.
 
     The results go to `keep` if the job has checkpoints, and otherwise to the caller.

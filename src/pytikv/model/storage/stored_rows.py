@@ -47,7 +47,7 @@ stored_row: Final[Callable[[tuple[Any, ...]], StoredRow]] = partial(tuple.__new_
 
 
 @dataclasses.dataclass(slots=True)
-class Held:
+class ExistingEntries:
     """The index entries of a stored row."""
 
     entries: list[Entry]
@@ -192,7 +192,7 @@ class StoredRows(Generic[R]):
 
     async def held(
         self, read: Read, layout: Layout, rows: Sequence[StoredRow], names: Sequence[str] | None = None
-    ) -> list[Held]:
+    ) -> list[ExistingEntries]:
         """Return the existing entries of each row in the indexes `names` (default: all) of `layout`.
 
         Field groups are fetched with `read` only if an index needs them.
@@ -210,15 +210,15 @@ class StoredRows(Generic[R]):
 
     def entries_of(
         self, layout: Layout, row: StoredRow, names: Sequence[str] | None = None, *, is_whole: bool = False
-    ) -> Held:
+    ) -> ExistingEntries:
         """Return the entries of `row`, and list as unknown the indexes that its fetched values do not suffice for."""
         is_whole = is_whole or len(row.values) > 1 or not self._schema.groups
         if not is_whole and self.records.kind == "protobuf" and layout is not self._layout:
             # A message has defaults for the fields of its groups, which an undeclared index may contain.
-            return Held([], list(layout.schema.indexes if names is None else names), True)
+            return ExistingEntries([], list(layout.schema.indexes if names is None else names), True)
         try:
             record = self._as_stored(row.values, is_whole) if row.record is None else row.record
-            return Held(layout.entries(record, row.encoded_key, row.key, names))
+            return ExistingEntries(layout.entries(record, row.encoded_key, row.key, names))
         except _NO_ENTRIES:
             loose = self._loose(row.values, self.records.fields if is_whole else self._schema.main_fields)
         entries: list[Entry] = []
@@ -230,7 +230,7 @@ class StoredRows(Generic[R]):
                 entries += layout.entries(loose, row.encoded_key, row.key, (name,))
             except _NO_ENTRIES:
                 unknown.append(name)
-        return Held(entries, unknown, True)
+        return ExistingEntries(entries, unknown, True)
 
     def is_in_main(self, index: IndexSchema) -> bool:
         """Return True if all fields that `index` reads are in the main value, and none in a field group."""

@@ -41,7 +41,7 @@ from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.passes import Pass
 from pytikv.model.storage.stored_rows import Read, StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress
-from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.entry_owners import EntryOwners
 from pytikv.model.upkeep.table_job import TableJob, require
 
 _FAILURES: Final = (InvalidArgument, UniqueViolation, TransactionTooLarge)
@@ -153,7 +153,7 @@ class Build(TableJob):
     # --- steps --------------------------------------------------------------------------------------------------------
 
     async def _delete_stale(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        stale = await Claims(self._rows, txn, self._name).dangling(found, trusts_unknown=False)
+        stale = await EntryOwners(self._rows, txn, self._name).dangling(found, trusts_unknown=False)
         if stale:
             await txn.batch_delete(stale)
             await self._end_step(txn)
@@ -253,12 +253,12 @@ class Build(TableJob):
         self, txn: AsyncTransaction, wanted: dict[bytes, dict[bytes, Entry]], there: dict[bytes, bytes]
     ) -> set[bytes]:
         """Delete the expired rows that duplicate a unique value, and return their keys. Raises UniqueViolation."""
-        claims = Claims(self._rows, txn, self._name)
+        entry_owners = EntryOwners(self._rows, txn, self._name)
         shared: list[tuple[Entry, set[bytes]]] = []
         for key, of_rows in wanted.items() if self._schema.indexes[self._name].is_unique else ():
             entry, row_keys = next(iter(of_rows.values())), set(of_rows)
-            if there.get(key, entry.value) != entry.value and await claims.is_taken(entry, there[key]):
-                row_keys.add(claims.owner(key, there[key]) or b"")
+            if there.get(key, entry.value) != entry.value and await entry_owners.is_taken(entry, there[key]):
+                row_keys.add(entry_owners.owner(key, there[key]) or b"")
             if len(row_keys) > 1:
                 shared.append((entry, row_keys))
         deleted = await self._rows.writer.delete_expired(txn, {key for _, row_keys in shared for key in row_keys})

@@ -43,7 +43,7 @@ from pytikv.model.rows.expiry import late_notes, time_of
 from pytikv.model.rows.participants import read_to_write
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import READY, CatalogRow
-from pytikv.model.schema.catalog.transitions import SchemaChanged, require_own_schema, sharers
+from pytikv.model.schema.catalog.transitions import SchemaChanged, overlapping_indexes, require_own_schema
 from pytikv.model.schema.definition.stored_description import fields_digest
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger
 from pytikv.model.storage.layout import Entry, given_key
@@ -51,7 +51,7 @@ from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.passes import Inspection, Repair
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, Spans, behind, repeatable
-from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.entry_owners import EntryOwners
 from pytikv.model.upkeep.orphans import orphans_among
 from pytikv.model.upkeep.table_job import TableJob
 from pytikv.observe.redaction import free_of_values
@@ -115,7 +115,7 @@ async def _digests(db: AsyncTransactionClient, snapshot: AsyncSnapshot, found: l
     return list(map(_digest, found))
 
 
-class _Balance:
+class _EntryChecksums:
     """Compares two sets of entries in bounded memory, by sums of their hashes in `_BUCKETS` buckets."""
 
     def __init__(self) -> None:
@@ -171,7 +171,7 @@ class Check(TableJob):
         self._of_class: Rows[Any] | None = None
         """With a stored schema, the `Rows` of the caller's class, which may reject or alter what is stored."""
         self._known: set[bytes] = set()  # the first wrong entries, so that they do not count as dangling too
-        self._balances: defaultdict[str, _Balance] = defaultdict(_Balance)  # by index
+        self._balances: defaultdict[str, _EntryChecksums] = defaultdict(_EntryChecksums)  # by index
         self._may_misplace = not rows.schema.is_text and any(map(rows.records.may_misfit, rows.schema.key_fields))
         self._doubts_all = False
         self._position = b""
@@ -215,7 +215,7 @@ class Check(TableJob):
 
     async def _find_shared(self, names: Sequence[str]) -> None:
         if self._schema.is_text:
-            self._shared = await sharers(await self._db.snapshot(), self._schema, names)
+            self._shared = await overlapping_indexes(await self._db.snapshot(), self._schema, names)
         for index, other in self._shared.items():
             text = (
                 f"index {index!r} of table {self._schema.name!r} shares its text keys with table {other!r}, so queries "
@@ -310,7 +310,7 @@ class Check(TableJob):
     ) -> Findings:
         """Find the dangling entries of `found` that hash to `buckets`. With None, check and count all entries."""
         doubted = found if buckets is None else [entry for entry in found if _digest(entry) % _BUCKETS in buckets]
-        keys = await Claims(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
+        keys = await EntryOwners(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
         problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]
         findings = Findings(entries=len(found) if buckets is None else 0, problems=problems)
         return await self._confirmed(snapshot, findings)
@@ -380,10 +380,10 @@ class Check(TableJob):
 
     async def _fault(self, txn: Reader, entry: Entry, there: bytes) -> str:
         """Classify the stored value `there` that differs from `entry`: "duplicate", "wrong", or "" if equivalent."""
-        claims = Claims(self._rows, txn, entry.index_name)
-        if claims.covers_the_same(entry.key, there, entry.value):
+        entry_owners = EntryOwners(self._rows, txn, entry.index_name)
+        if entry_owners.covers_the_same(entry.key, there, entry.value):
             return ""
-        if entry.is_exclusive and await claims.is_taken(entry, there):
+        if entry.is_exclusive and await entry_owners.is_taken(entry, there):
             return "duplicate"
         return "wrong"
 
@@ -402,7 +402,7 @@ class Check(TableJob):
         """Move a misplaced row to its proper key. Return False if another row has that key or a unique value."""
         # The move deletes the row first, which would free a unique entry whoever owns it.
         for name in self._schema.indexes:
-            if await Claims(self._rows, txn, name).is_duplicate(problem.key):
+            if await EntryOwners(self._rows, txn, name).is_duplicate(problem.key):
                 return False
         try:
             with txn.savepoint():
@@ -412,12 +412,12 @@ class Check(TableJob):
 
     async def _repair(self, txn: AsyncTransaction, problem: Problem) -> bool:
         """Correct one entry according to the current rows. Return False if two rows need it or the index is gone."""
-        claims = Claims(self._rows, txn, problem.index)
+        entry_owners = EntryOwners(self._rows, txn, problem.index)
         there = (await read_to_write(txn, [problem.key])).get(problem.key)
         if there is not None and problem.index in self._shared:
             return False  # the entry may belong to the other table
-        owners = [claims.owner(problem.key, value) for value in (there, problem.expected) if value is not None]
-        held = await claims.of_rows(owners)
+        owners = [entry_owners.owner(problem.key, value) for value in (there, problem.expected) if value is not None]
+        held = await entry_owners.of_rows(owners)
         wanted = [one for of_row in held.values() for one in of_row.entries if one.key == problem.key]
         if len(wanted) > 1 or self._declaration.state(await self._catalog.read(txn), problem.index) != READY:
             return False

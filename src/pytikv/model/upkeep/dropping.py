@@ -29,10 +29,10 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog import link_refusals
 from pytikv.model.schema.catalog.closed_tables import DROPPING, TOMBSTONE
 from pytikv.model.schema.catalog.leases import Leases
-from pytikv.model.schema.catalog.linking import Linking
+from pytikv.model.schema.catalog.linking import LinkTransitions
 from pytikv.model.schema.catalog.links import CASCADE, Link
 from pytikv.model.schema.catalog.row import CatalogRow, marked_version
-from pytikv.model.schema.catalog.transitions import has_stored_schema, is_empty, sharers
+from pytikv.model.schema.catalog.transitions import has_stored_schema, is_empty, overlapping_indexes
 from pytikv.model.storage.job_ledgers import emptying, table_label
 from pytikv.model.storage.walk import Found, OnProgress, Pace, Progress, repeatable
 from pytikv.model.upkeep.footprint import Footprint, footprint
@@ -71,7 +71,7 @@ class _Drop(TableJob):
         self._place = place = rows.schema.place
         self._last_keys = [place.catalog_key, place.description_key, *place.keys_of_migrations]
         self._row_ranges = rows.layout.everything()[:1]
-        self._linking = Linking(self._declaration, self._backend)
+        self._linking = LinkTransitions(self._declaration, self._backend)
 
     async def run(self, last: LastChange | None) -> int | None:
         if await self._is_gone():
@@ -93,7 +93,7 @@ class _Drop(TableJob):
         removed: dict[bytes, bytes] = {}
         await repeatable(self._db, self._delete_catalog, removed, last)
         leases = Leases.of(self._backend, self._catalog.key)
-        await leases.outwait(self._backend)
+        await leases.wait_for_expiry(self._backend)
         if not await self._is_gone(TOMBSTONE):
             await repeatable(self._db, self._restore_catalog, removed)
             raise self._in_use()
@@ -108,9 +108,9 @@ class _Drop(TableJob):
 
         leases = Leases.of(self._backend, self._catalog.key)
         # Until they know that the links are gone, the deletes of parent rows still read this table.
-        await leases.outwait(self._backend)
+        await leases.wait_for_expiry(self._backend)
         await self._transitions.change(mark)
-        await leases.outwait(self._backend)
+        await leases.wait_for_expiry(self._backend)
 
     async def _footprint(self) -> Footprint:
         return footprint(self._place, await (await self._db.snapshot()).get(self._catalog.key))
@@ -127,7 +127,7 @@ class _Drop(TableJob):
             return
         catalog = (await self._footprint()).catalog
         own = self._schema.indexes if catalog is None else CatalogRow.decode(catalog).index_states
-        for index, other in (await sharers(await self._db.snapshot(), self._schema, own)).items():
+        for index, other in (await overlapping_indexes(await self._db.snapshot(), self._schema, own)).items():
             raise SchemaError(
                 f"table {self._place.name!r} was not dropped: text keys cannot distinguish its index {index!r} "
                 f"from one of table {other!r}. truncate deletes its rows"

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import SchemaError
-from pytikv.model.schema.catalog.transitions import sharers
+from pytikv.model.schema.catalog.transitions import overlapping_indexes
 from pytikv.model.storage.walk import Found, Progress
 from pytikv.model.upkeep.builds import build_label
 from pytikv.model.upkeep.checks import CheckReport, Problem
@@ -27,7 +27,7 @@ class Maintenance(TableJob):
         """Take an index out of use, and delete its entries. Raises SchemaError."""
         table, entries = self._schema.name, self._layout.index_range(name)
         # Text keys of entries do not name their table. A restored copy, for example, has the original's index names.
-        if shared := await sharers(await self._db.snapshot(), self._schema, [name]):
+        if shared := await overlapping_indexes(await self._db.snapshot(), self._schema, [name]):
             raise SchemaError(
                 f"index {name!r} of table {table!r} was not dropped: its text keys are those of an index of table "
                 f"{shared[name]!r}, which would lose its entries"

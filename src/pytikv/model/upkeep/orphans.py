@@ -18,7 +18,7 @@ from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import SchemaError, shown
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
-from pytikv.model.schema.catalog.linking import Linking
+from pytikv.model.schema.catalog.linking import LinkTransitions
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.referrers import Referrer, links_between
 from pytikv.model.schema.catalog.row import CatalogRow
@@ -86,15 +86,15 @@ class LinkCheck(TableJob):
         Raises SchemaError if a row has no parent, and RowError for an unreadable row. The links then stay unchecked.
         """
         await self._check_workers()
-        place, linking = self._schema.place, Linking(self._declaration, self._backend)
+        place, linking = self._schema.place, LinkTransitions(self._declaration, self._backend)
         label = link_label(place)
         stored = self._links = await linking.announce(links or list(self._declaration.parents))
         if not stored:
             await forget_job(self._db, label.name)
             return Progress(0, 0, None)
-        await linking.outwait(stored)
+        await linking.wait_for_expiry(stored)
         # A delete that began before the links were known may have missed a child. It can commit for another lease.
-        await linking.outwait(stored, "deletes")
+        await linking.wait_for_expiry(stored, "deletes")
 
         refusals: list[SchemaError] = []
 

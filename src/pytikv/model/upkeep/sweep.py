@@ -53,7 +53,7 @@ from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 from pytikv.model.storage.walk import OnProgress, Pace, Progress, Steps, batches, read_batch, repeatable
-from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.entry_owners import EntryOwners
 from pytikv.model.upkeep.sweep_guard import SweepGuard
 from pytikv.model.upkeep.table_job import TableJob
 from pytikv.types import Timestamp
@@ -288,7 +288,7 @@ class Sweep(TableJob):
 
         A release that does not maintain the index leaves the old entry when it extends or deletes a row.
         """
-        held = await Claims(rows, txn, self._name).of_rows(owners.values())
+        held = await EntryOwners(rows, txn, self._name).of_rows(owners.values())
         known = {entry: owner for entry, owner in owners.items() if owner not in held or not held[owner].unknown}
         right = [entry for owner in set(known.values()) if owner in held for entry in held[owner].entries]
         there = await read_to_write(txn, [entry.key for entry in right])

@@ -60,13 +60,13 @@ def test_the_first_rows_are_indexed_before_the_next_run_and_at_the_end(folder, d
 @pytest.mark.own_server("it counts the waits")
 @pytest.mark.parametrize("seeded", [0, 3])
 def test_a_server_needs_one_wait(folder, monkeypatch, seeded):
-    waits, outwait = [], leases.Leases.outwait
+    waits, wait_for_expiry = [], leases.Leases.wait_for_expiry
 
     async def counting(self, *arguments):
         waits.append(self.waits_for_others)
-        await outwait(self, *arguments)
+        await wait_for_expiry(self, *arguments)
 
-    monkeypatch.setattr(leases.Leases, "outwait", counting)
+    monkeypatch.setattr(leases.Leases, "wait_for_expiry", counting)
     with ServerProcess() as server, pytikv.connect(server.url) as db:
         with_runs(folder, seeded, 10).apply(db)
         assert (waits.count(True), waits[-1], folder.deploy(db)) == (1, True, [])

@@ -147,14 +147,14 @@ def leases_of(db, table):
 
 def during_the_next_wait(monkeypatch, action):
     """Let another program act while a step waits for the leases."""
-    outwait = Leases.outwait
+    wait_for_expiry = Leases.wait_for_expiry
 
     async def wait(*arguments):
-        monkeypatch.setattr(Leases, "outwait", outwait)
+        monkeypatch.setattr(Leases, "wait_for_expiry", wait_for_expiry)
         await action()
-        await outwait(*arguments)
+        await wait_for_expiry(*arguments)
 
-    monkeypatch.setattr(Leases, "outwait", wait)
+    monkeypatch.setattr(Leases, "wait_for_expiry", wait)
 
 
 def test_a_change_locks_from_its_third_attempt_and_gives_up_after_twenty(db):
@@ -238,11 +238,11 @@ def test_the_wait_for_a_running_commit_ends_at_the_deadline(db):
             (guard,) = conditions_of(txn).values()
             assert (guard.begin_commit(), guard.holds_until()) == (True, leases.cached(0).until)
             with pytest.raises(DeadlineExceeded, match="no row was written, try again"), deadline(0):
-                await leases.outwait(backend)
+                await leases.wait_for_expiry(backend)
             assert (guard.begin_commit(), guard.holds_until()) == (False, 0)
             guard.end_commit()
             with deadline(0):
-                await leases.outwait(backend)
+                await leases.wait_for_expiry(backend)
 
     in_client(db, check)
 

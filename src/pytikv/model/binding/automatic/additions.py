@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from pytikv.model.binding.automatic.earlier import has_computed_default
+from pytikv.model.binding.automatic.legacy import has_computed_default
 from pytikv.model.errors import SchemaError
 from pytikv.model.schema.definition import rules
 from pytikv.model.schema.definition.evolution import check_schema

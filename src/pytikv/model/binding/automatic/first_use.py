@@ -12,8 +12,8 @@ from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, snapshot_at
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.binding.automatic import additions, earlier
-from pytikv.model.binding.automatic.earlier import Past
+from pytikv.model.binding.automatic import additions, legacy
+from pytikv.model.binding.automatic.legacy import LegacyMetadata
 from pytikv.model.binding.binding import bound, rows_of
 from pytikv.model.errors import SchemaError
 from pytikv.model.records.framing import codec_of
@@ -22,11 +22,11 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog import groups, link_refusals
 from pytikv.model.schema.catalog.advice import ADOPT
 from pytikv.model.schema.catalog.leases import Leases
-from pytikv.model.schema.catalog.linking import Linking, read_links_to
+from pytikv.model.schema.catalog.linking import LinkTransitions, read_links_to
 from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.schema.catalog.stored_description import read_stored
 from pytikv.model.schema.catalog.stored_schema import read_schema, write_schema
-from pytikv.model.schema.catalog.transitions import SchemaChanged, Transitions, claim, is_empty
+from pytikv.model.schema.catalog.transitions import SchemaChanged, Transitions, claim_index_keys, is_empty
 from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.declared import declared_schema, inexpressible
 from pytikv.model.schema.definition.evolution import check_schema
@@ -94,7 +94,7 @@ class FirstUse:
             fit(own, stored)
             return stored
         try:
-            return additions.extended(stored, own, earlier.retired_names(row))
+            return additions.extended(stored, own, legacy.retired_names(row))
         except SchemaError as error:
             raise _with_advice(error) from None
 
@@ -119,7 +119,7 @@ class FirstUse:
         snapshot = snapshot_at(backend, None)
         value = await snapshot.get(self._place.catalog_key)
         row = CatalogRow.decode(value)
-        with contextlib.suppress(_Overtaken):
+        with contextlib.suppress(_SchemaRace):
             if value is None:
                 wiped = Leases.of(backend, self._place.catalog_key).wiped_row()
                 await self._store_first(backend, snapshot, wiped or row)
@@ -135,12 +135,12 @@ class FirstUse:
     async def _store_first(self, backend: TxnBackend, snapshot: Reader, row: CatalogRow) -> None:
         # A refused class must leave no trace, so it is tried before the steps that prepare the catalog row.
         is_new = (await self._first_schema(snapshot, row))[1] is None
-        transitions = _Unchanged(self._declaration, backend, "")
+        transitions = _SameSchemaTransitions(self._declaration, backend, "")
         has_parents = bool(self._relations.outgoing)
         if has_parents or not is_new:
             await transitions.introduce()
         if has_parents:
-            await Linking(self._declaration, backend, transitions).introduce()
+            await LinkTransitions(self._declaration, backend, transitions).introduce()
         if not is_new and self._declaration.groups:
             await transitions.add_groups()
         await transitions.change(self._write_first)
@@ -148,15 +148,15 @@ class FirstUse:
     async def _write_first(self, txn: AsyncTransaction, row: CatalogRow) -> None:
         schema, past = await self._first_schema(txn, row)
         if past is None:
-            await claim(txn, self._declaration.schema, self._declaration.forms.keys() - row.indexes.keys())
+            await claim_index_keys(txn, self._declaration.schema, self._declaration.forms.keys() - row.indexes.keys())
             _start_anew(row, self._declaration)
         else:
-            row.new_fields = earlier.added_names(schema, past)
+            row.new_fields = legacy.added_names(schema, past)
         _note_groups(row, self._declaration)
         row.is_automatic = True
         await write_schema(txn, row, schema)
 
-    async def _first_schema(self, reader: Reader, row: CatalogRow) -> tuple[StoredSchema, Past | None]:
+    async def _first_schema(self, reader: Reader, row: CatalogRow) -> tuple[StoredSchema, LegacyMetadata | None]:
         """Return the first schema to store, and the legacy metadata (None for a new table). Raises SchemaError."""
         if self._rows.schema.expires is not None and row.children:
             for stored in await read_links_to(reader, self._place):
@@ -169,11 +169,11 @@ class FirstUse:
             check_schema(schema)
             return schema, None
 
-        past, declaration = Past(row, described), self._declaration
+        past, declaration = LegacyMetadata(row, described), self._declaration
         self._rows.catalog.refuse_moved(declaration.moved(row))
-        for reason in earlier.unfinished_conversions(past, self._place):
+        for reason in legacy.unfinished_conversions(past, self._place):
             raise self._refusal(reason)
-        own = earlier.with_earlier_defaults(self._own_schema(), past)
+        own = legacy.with_earlier_defaults(self._own_schema(), past)
         codecs = () if described or self._place.is_text else filter(None, map(codec_of, first_rows))
         for reason in itertools.chain(
             (
@@ -181,9 +181,9 @@ class FirstUse:
                 for codec in codecs
                 if codec != own.codec
             ),
-            earlier.misreads(declaration, own, past),
-            earlier.disagreements(declaration, own, past),
-            earlier.unchecked_references(declaration, row) if first_rows else (),
+            legacy.read_conflicts(declaration, own, past),
+            legacy.write_conflicts(declaration, own, past),
+            legacy.unchecked_references(declaration, row) if first_rows else (),
         ):
             raise self._refusal(reason)
         # The schema keeps the indexes of other applications. Nobody has read the rows, so they may have unknown
@@ -207,8 +207,8 @@ class FirstUse:
 
         async def write(txn: AsyncTransaction, row: CatalogRow) -> None:
             if not row.is_automatic:
-                raise _Overtaken
-            await claim(txn, declaration.schema, added)
+                raise _SchemaRace
+            await claim_index_keys(txn, declaration.schema, added)
             for name in added:
                 row.reset(name, MISSING)
                 row.forms[name] = declaration.forms[name]
@@ -216,7 +216,7 @@ class FirstUse:
             _note_groups(row, declaration)
             await write_schema(txn, row, schema)
 
-        await _Unchanged(self._declaration, backend, row.schema).change(write)
+        await _SameSchemaTransitions(self._declaration, backend, row.schema).change(write)
         if added and builds is None and await is_empty(snapshot_at(backend, None), declaration.layout.everything()):
             transitions = Transitions(declaration, backend)
             with contextlib.suppress(SchemaChanged):
@@ -249,11 +249,11 @@ def _note_groups(row: CatalogRow, declaration: Declaration) -> None:
         row.rows = groups.settled(groups.announced(row.rows, declaration.groups), unsettled)
 
 
-class _Overtaken(Exception):
+class _SchemaRace(Exception):
     """Another process has stored a schema first, so the class must be compared with that schema."""
 
 
-class _Unchanged(Transitions):
+class _SameSchemaTransitions(Transitions):
     """Changes the catalog row only while its schema digest equals `digest`. "" stands for no schema."""
 
     def __init__(self, declaration: Declaration, backend: TxnBackend, digest: str) -> None:
@@ -263,7 +263,7 @@ class _Unchanged(Transitions):
     async def change(self, edit: Callable[[AsyncTransaction, CatalogRow], Awaitable[T]]) -> T:
         async def unless_overtaken(txn: AsyncTransaction, row: CatalogRow) -> T:
             if row.schema != self._digest:
-                raise _Overtaken
+                raise _SchemaRace
             return await edit(txn, row)
 
         return await super().change(unless_overtaken)

@@ -18,7 +18,7 @@ from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.schema.definition.evolution import NEW_FIELD, NEW_TABLE, conversion_reason
 from pytikv.model.schema.definition.field_types import NULL
 from pytikv.model.schema.definition.fields import Field, Record, records_in, tag_in
-from pytikv.model.schema.definition.fit import field_for, in_names_of, layout_difference, rivals
+from pytikv.model.schema.definition.fit import ambiguous_records, field_for, in_names_of, layout_difference
 from pytikv.model.schema.definition.messages import number_conflict, oneof_conflict
 from pytikv.model.schema.definition.paths import records_along, retyped
 from pytikv.model.schema.definition.rules import Path
@@ -261,7 +261,7 @@ class FieldChanges:
 
     def _aligned(self, field: Field, own: Field, path: Path) -> Type:
         name = ".".join(path)
-        for stored, one, other in rivals(own.type, field.type):
+        for stored, one, other in ambiguous_records(own.type, field.type):
             raise self.schema.error(
                 f"in the field {name!r}, each stored {stored} could be a {one} or a {other}. To choose, call that "
                 f"class {stored} while you make this migration"

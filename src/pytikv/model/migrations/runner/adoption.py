@@ -19,16 +19,16 @@ from pytikv.client.txn.for_tables.access import Reader
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.codec.tuples import prefix_range
 from pytikv.model.binding.automatic.additions import without_rules
-from pytikv.model.binding.automatic.earlier import (
-    Past,
+from pytikv.model.binding.automatic.legacy import (
+    LegacyMetadata,
     described_fields,
     fields_for,
     noted_classes,
     omitted_options,
     type_conflicts,
 )
-from pytikv.model.binding.automatic.earlier_messages import check_numbers
-from pytikv.model.binding.automatic.earlier_types import comparable, without_records
+from pytikv.model.binding.automatic.legacy_messages import check_numbers
+from pytikv.model.binding.automatic.legacy_types import comparable, without_records
 from pytikv.model.binding.binding import shared_rows
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.errors import RowError, SchemaError, shown
@@ -44,7 +44,7 @@ from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.fields import AlterField, DropField, SetMissing
 from pytikv.model.migrations.steps.tables import CreateTable
-from pytikv.model.reflection.managed import description_of
+from pytikv.model.reflection.from_schema import description_of
 from pytikv.model.rows.expiry import is_expired
 from pytikv.model.schema.catalog import groups
 from pytikv.model.schema.catalog.index_forms import IndexForm, difference
@@ -61,7 +61,7 @@ from pytikv.model.schema.definition.text import type_text
 from pytikv.model.storage.stored_rows import StoredRow
 from pytikv.model.storage.upgrades import UpgradeFunction, plain_fields
 from pytikv.model.storage.walk import Found, Pace
-from pytikv.model.upkeep.claims import Claims
+from pytikv.model.upkeep.entry_owners import EntryOwners
 from pytikv.model.upkeep.table_job import TableJob
 
 logger: Final = logging.getLogger("pytikv")
@@ -75,11 +75,11 @@ Functions = Mapping[int, UpgradeFunction]
 _REPAIRS: Final = (Backfill, Run, AlterField, SetMissing, DropField)
 
 
-async def read_past(reader: Reader, schema: StoredSchema) -> Past:
+async def read_past(reader: Reader, schema: StoredSchema) -> LegacyMetadata:
     """Read the catalog row, the description and any automatic schema of a table. Raises SchemaError."""
     row, stored = CatalogRow.decode(await reader.get(schema.place.catalog_key)), await read_stored(reader, schema.place)
     automatic = await read_schema(reader, schema.place) if row.is_automatic else None
-    return Past(row, stored, automatic)
+    return LegacyMetadata(row, stored, automatic)
 
 
 def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
@@ -127,12 +127,12 @@ async def _scan(db: AsyncTransactionClient, schema: StoredSchema, make_test: Cal
     return await Scan(db, schema, make_test, pace, None).faults_in([prefix_range(schema.place.rows_head)])
 
 
-async def _has_due_rows(db: AsyncTransactionClient, step: CreateTable, past: Past, pace: Pace) -> bool:
+async def _has_due_rows(db: AsyncTransactionClient, step: CreateTable, past: LegacyMetadata, pace: Pace) -> bool:
     test = functools.partial(_is_not_due, step.schema, step.upgrade, past)
     return bool(step.upgrade and await _scan(db, step.schema, test, pace))
 
 
-def _is_not_due(schema: StoredSchema, functions: Functions, past: Past) -> RowTest:
+def _is_not_due(schema: StoredSchema, functions: Functions, past: LegacyMetadata) -> RowTest:
     upgrade = RowUpgrade(schema, functions, past)
 
     def test(row: StoredRow) -> None:
@@ -143,7 +143,7 @@ def _is_not_due(schema: StoredSchema, functions: Functions, past: Past) -> RowTe
 
 
 def _after_upgrade(
-    schema: StoredSchema, functions: Functions, past: Past, make_test: Callable[[Past], RowTest]
+    schema: StoredSchema, functions: Functions, past: LegacyMetadata, make_test: Callable[[LegacyMetadata], RowTest]
 ) -> RowTest:
     """Return a test of the rows as some functions would store them."""
     if not functions:
@@ -156,7 +156,7 @@ def _after_upgrade(
 
 
 async def _unconverted_rows(
-    db: AsyncTransactionClient, schema: StoredSchema, past: Past, upgrade: Functions, pace: Pace
+    db: AsyncTransactionClient, schema: StoredSchema, past: LegacyMetadata, upgrade: Functions, pace: Pace
 ) -> str:
     """Describe the rows that still await a conversion after `upgrade`, or return an empty string."""
     test = functools.partial(PendingConversions, schema)
@@ -165,7 +165,7 @@ async def _unconverted_rows(
     return await _scan(db, schema, functools.partial(_after_upgrade, schema, upgrade, past, test), pace)
 
 
-def _of_writers(past: Past) -> Description | None:
+def _of_writers(past: LegacyMetadata) -> Description | None:
     """Describe the fields that the running programs write."""
     return past.description if past.schema is None else description_of(past.schema)
 
@@ -188,7 +188,7 @@ def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> 
 async def _faults_of_rows(
     db: AsyncTransactionClient,
     schema: StoredSchema,
-    past: Past,
+    past: LegacyMetadata,
     upgrade: Functions,
     repair: MigrationStep | None,
     pace: Pace,
@@ -216,7 +216,7 @@ async def _faults_of_rows(
     return ""
 
 
-def _least_demand(schema: StoredSchema, past: Past, repair: MigrationStep | None) -> Demand:
+def _least_demand(schema: StoredSchema, past: LegacyMetadata, repair: MigrationStep | None) -> Demand:
     if repair is not None:
         return "readable" if isinstance(repair, Backfill) else "nothing"
     if _fits_running_release(schema, past):
@@ -226,7 +226,7 @@ def _least_demand(schema: StoredSchema, past: Past, repair: MigrationStep | None
     return "types"
 
 
-def _fits_running_release(schema: StoredSchema, past: Past) -> bool:
+def _fits_running_release(schema: StoredSchema, past: LegacyMetadata) -> bool:
     """Return True if a schema requires no field that the description lacks, and narrows no type of the newest class."""
     written_by = _of_writers(past)
     if written_by is None:
@@ -259,7 +259,7 @@ def _matches(known: Mapping[tuple[str, str], FieldDescription], record: str, fie
 # --- the catalog row and the description ------------------------------------------------------------------------------
 
 
-def _differences(schema: StoredSchema, past: Past, upgrade: Functions) -> Iterator[str]:
+def _differences(schema: StoredSchema, past: LegacyMetadata, upgrade: Functions) -> Iterator[str]:
     row, described, automatic = past
     if automatic is not None:
         yield from _of_automatic_schema(schema, automatic)
@@ -358,7 +358,9 @@ class EarlierRows:
     The values must also meet the `demand`, unless the row has expired by `now`. Nobody could correct such a row.
     """
 
-    def __init__(self, schema: StoredSchema, past: Past, demand: Demand, now: datetime.datetime | None = None) -> None:
+    def __init__(
+        self, schema: StoredSchema, past: LegacyMetadata, demand: Demand, now: datetime.datetime | None = None
+    ) -> None:
         row, described, _ = past
         self._schema = schema
         self._rows = shared_rows(schema)
@@ -437,13 +439,13 @@ class _CodedIndexes(TableJob):
         return "".join(found)
 
     async def _missing(self, name: str, db: object, snapshot: AsyncSnapshot, found: list[Found]) -> list[str]:
-        held = await Claims(self._rows, snapshot, name).of_rows(key for key, _ in found)
+        held = await EntryOwners(self._rows, snapshot, name).of_rows(key for key, _ in found)
         wanted = {entry.key: row_key for row_key, of_row in held.items() for entry in of_row.entries}
         there = await snapshot.batch_get(wanted)
         return [self._text(name, row_key) for key, row_key in wanted.items() if key not in there]
 
     async def _surplus(self, name: str, db: object, snapshot: AsyncSnapshot, found: list[Found]) -> list[str]:
-        claims, values = Claims(self._rows, snapshot, name), dict(found)
+        claims, values = EntryOwners(self._rows, snapshot, name), dict(found)
         dangling = await claims.dangling(found, trusts_unknown=True)
         return [self._text(name, claims.owner(key, values[key]) or key) for key in dangling]
 

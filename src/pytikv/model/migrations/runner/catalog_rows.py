@@ -18,7 +18,7 @@ from pytikv.model.schema.catalog.index_forms import widened
 from pytikv.model.schema.catalog.links import Link, Target
 from pytikv.model.schema.catalog.row import MISSING, READY, CatalogRow
 from pytikv.model.schema.catalog.stored_schema import write_schema
-from pytikv.model.schema.catalog.transitions import claim
+from pytikv.model.schema.catalog.transitions import claim_index_keys
 from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.schema import Reference, StoredSchema
 from pytikv.model.storage.location import TableLocation
@@ -83,7 +83,7 @@ class CatalogEdit:
             row.indexes = dict.fromkeys(schema.indexes, READY)
         elif place in old.schemas:
             added = schema.indexes.keys() - old.schemas[place].indexes.keys()
-            await claim(self._txn, declaration.schema, added)
+            await claim_index_keys(self._txn, declaration.schema, added)
             if place in old.empty and record.running is None:
                 row.indexes |= dict.fromkeys(sorted(added), READY)
 
@@ -98,7 +98,7 @@ class CatalogEdit:
 
     async def _create(self, schema: StoredSchema, declaration: Declaration, *, is_closed: bool) -> CatalogRow:
         """Start a new row. The table may have one from a query, or from before the steps that it was closed for."""
-        await claim(self._txn, declaration.schema, schema.indexes)
+        await claim_index_keys(self._txn, declaration.schema, schema.indexes)
         children = self._rows[schema.place].children
         row = self._rows[schema.place] = CatalogRow(dict.fromkeys(schema.indexes, READY), {}, children=children)
         if is_closed:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pytikv.model.binding.automatic.earlier import MIGRATE_POSITION, Past, migrated_version, upgraded_version
+from pytikv.model.binding.automatic.legacy import MIGRATE_POSITION, LegacyMetadata, migrated_version, upgraded_version
 from pytikv.model.binding.binding import shared_rows
 from pytikv.model.errors import RowError
 from pytikv.model.records.framing import Framing
@@ -24,7 +24,7 @@ class PendingConversions:
     The catalog does not record whether a `migrate` had `convert`, so each unfinished one counts as a conversion.
     """
 
-    def __init__(self, schema: StoredSchema, past: Past) -> None:
+    def __init__(self, schema: StoredSchema, past: LegacyMetadata) -> None:
         row, described, _ = past
         self._version = schema.version
         self._codec = shared_rows(schema).codec

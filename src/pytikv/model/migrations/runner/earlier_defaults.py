@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any, Final
 
-from pytikv.model.binding.automatic.earlier import Past, earlier_fields
+from pytikv.model.binding.automatic.legacy import LegacyMetadata, earlier_fields
 from pytikv.model.errors import RowError
 from pytikv.model.schema.definition.field_types import TOP
 from pytikv.model.schema.definition.fields import Field, Record, by_name, records_in
@@ -20,7 +20,7 @@ _EARLIER_DEFAULT: Final = "that field needs its earlier default as missing="
 class EarlierDefaults:
     """Compares the missing values of a schema with the defaults of the classes that have written the table."""
 
-    def __init__(self, schema: StoredSchema, past: Past) -> None:
+    def __init__(self, schema: StoredSchema, past: LegacyMetadata) -> None:
         # A message has protobuf's own defaults.
         self._earlier = {} if schema.codec == "protobuf" else earlier_fields(past, schema)
         self._nested_remedies: dict[str, str] = {}

@@ -346,7 +346,7 @@ class Runner:
         backend = backend_of(self._db)
         # In a cluster, the leases of all tables end within one wait.
         for place in places if leases.is_alone(backend) else places[:1]:
-            await leases.Leases.of(backend, place.catalog_key).outwait(backend)
+            await leases.Leases.of(backend, place.catalog_key).wait_for_expiry(backend)
 
     async def _end_creation(self, state: State, task: Task) -> None:
         await self._wait_for_leases(list(state.records))

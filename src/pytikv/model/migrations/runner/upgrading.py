@@ -16,7 +16,7 @@ from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import backend_of, write_all
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.binding.automatic.earlier import MIGRATE_POSITION, Past
+from pytikv.model.binding.automatic.legacy import MIGRATE_POSITION, LegacyMetadata
 from pytikv.model.binding.binding import shared_rows
 from pytikv.model.records import wire
 from pytikv.model.records.codecs import RowCodec
@@ -33,7 +33,7 @@ from pytikv.model.storage.walk import Found, Pace, repeatable
 class RowUpgrade:
     """Converts single rows. No I/O."""
 
-    def __init__(self, schema: StoredSchema, functions: Mapping[int, UpgradeFunction], past: Past) -> None:
+    def __init__(self, schema: StoredSchema, functions: Mapping[int, UpgradeFunction], past: LegacyMetadata) -> None:
         rows = shared_rows(schema)
         renamed = {old: field.name for field in schema.fields.values() for old in field.older_stored_names}
         self._schema = schema
@@ -111,6 +111,6 @@ async def upgrade_rows(db: AsyncTransactionClient, schema: StoredSchema, upgrade
         return len(due)
 
     await repeatable(db, edit_catalog, None)
-    await Leases.of(backend_of(db), place.catalog_key).outwait(backend_of(db))
+    await Leases.of(backend_of(db), place.catalog_key).wait_for_expiry(backend_of(db))
     in_caller = dataclasses.replace(pace, executor=None, jobs=1 if place.is_text else pace.jobs)
     await Walk(db, in_caller, place=place, calls_program=True).run([prefix_range(place.rows_head)], step)

@@ -30,7 +30,7 @@ from pytikv.model.migrations.steps.base import RowWork
 from pytikv.model.migrations.steps.data import Backfill
 from pytikv.model.migrations.steps.references import AddReference
 from pytikv.model.migrations.steps.rules import AddIndex
-from pytikv.model.schema.catalog.linking import Linking
+from pytikv.model.schema.catalog.linking import LinkTransitions
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import READY, CatalogRow
 from pytikv.model.schema.catalog.transitions import is_empty
@@ -196,7 +196,7 @@ class Work:
         row, progress = await self._catalog_row(schema.place), NO_ROWS
         kept = [link_of(schema, ref) for ref in schema.refs]
         if not all(link.among(kept) for link in row.links_of(schema.place)):
-            await Linking(self.rows.catalog.declaration, backend_of(for_deleting(self._db))).keep_only(kept)
+            await LinkTransitions(self.rows.catalog.declaration, backend_of(for_deleting(self._db))).keep_only(kept)
         maintenance = Maintenance(for_deleting(self._db), self.rows, self._pace, self._on_progress)
         # After an interruption, an index may have entries although the catalog no longer lists it.
         for name in sorted({*row.index_states, *self._schema.indexes} - schema.indexes.keys()):

@@ -219,7 +219,7 @@ class Loader(Generic[R]):
             return False
 
         # The row has changed since the entry was read, or the entry is stale. It counts if it is still in the ranges.
-        await self._rows.catalog.doubt(self._txn, entries.index.name)
+        await self._rows.catalog.report_wrong_entry(self._txn, entries.index.name)
         in_ranges = list(filter(self._plan.holds, present))
         if not in_ranges or reads_newest(self._txn):
             return bool(in_ranges)
@@ -281,7 +281,7 @@ class Loader(Generic[R]):
         plan, encoded_key = self._plan, entries.encoded_keys[at]
         present = self._present_keys(entries, at, record)
         if entries.pairs[at][0] not in present and not self._is_outdated(entries, at):
-            await self._rows.catalog.doubt(self._txn, entries.index.name)
+            await self._rows.catalog.report_wrong_entry(self._txn, entries.index.name)
         found = list(filter(plan.holds, present))
         choose = max if plan.reverse else min
         first = choose(found, key=lambda key: plan.rank(key[plan.head_size :]), default=None)

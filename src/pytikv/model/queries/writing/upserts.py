@@ -188,7 +188,7 @@ class Upsert(Generic[R]):
 
         stored = await self._updated(txn, self._update_of(encoded, insert, if_it_has_the_entry))
         if is_outdated:
-            await self._rows.catalog.doubt(txn, index.name)
+            await self._rows.catalog.report_wrong_entry(txn, index.name)
         elif stored is not None:
             return stored
         # With read committed, the entry may have changed since the first read.

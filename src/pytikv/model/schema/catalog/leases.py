@@ -131,7 +131,7 @@ class Leases:
         """The commits that are running and rely on a view."""
         self.introduced: set[str] = set()
         """The identities of the declarations that have already been checked against the catalog row."""
-        self.doubted: set[str] = set()
+        self.warned_indexes: set[str] = set()
         """The indexes for which a warning about a wrong entry has already been issued."""
         self.read_beside: Sequence[bytes] = ()
         """Keys to fetch with the first read of the row, which saves a new process a round trip; see `value_at`."""
@@ -233,7 +233,7 @@ class Leases:
         """Invalidate all views of this table that were read through this cache."""
         self.generation += 1
 
-    async def outwait(self, backend: TxnBackend, step: Hashable = None) -> None:
+    async def wait_for_expiry(self, backend: TxnBackend, step: Hashable = None) -> None:
         """Wait until all views read before this call have expired in every process. Raises DeadlineExceeded.
 
         A call with the same `step` as the previous call continues that call's wait, so that a caller with a short

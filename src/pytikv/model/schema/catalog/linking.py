@@ -23,7 +23,7 @@ from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.storage.location import TableLocation
 
 
-class Linking:
+class LinkTransitions:
     """Changes the stored foreign keys of one declared table, in its own transactions."""
 
     def __init__(self, declaration: Declaration, backend: TxnBackend, transitions: Transitions | None = None) -> None:
@@ -47,7 +47,7 @@ class Linking:
         with contextlib.suppress(Followed):
             if await is_empty(snapshot, self._declaration.layout.everything()):
                 announced = await self.announce(list(due))
-                await self.outwait(announced)
+                await self.wait_for_expiry(announced)
                 await self.finish(announced, None)
             elif lost := [one.link for one in due.values() if one and (not one.is_listed or one.link.known == UNDATED)]:
                 await self.announce(lost)
@@ -100,12 +100,12 @@ class Linking:
             leases = Leases.of(self._backend, place.catalog_key)
             leases.revoke()
             if is_alone(self._backend):
-                await leases.outwait(self._backend)
+                await leases.wait_for_expiry(self._backend)
 
-    async def outwait(self, links: Sequence[Link], step: str = "known") -> None:
+    async def wait_for_expiry(self, links: Sequence[Link], step: str = "known") -> None:
         """Wait for one lease, unless `links` is empty. After `announce`, all writers then enforce the links."""
         if links:
-            await Leases.of(self._backend, self._place.catalog_key).outwait(self._backend, (step, *links))
+            await Leases.of(self._backend, self._place.catalog_key).wait_for_expiry(self._backend, (step, *links))
 
     async def finish(self, links: Sequence[Link], since: int | None) -> bool:
         """Mark `links` as ready, unless they were reset to unchecked meanwhile. Return True if all are ready.
@@ -132,7 +132,7 @@ class Linking:
             return await self._keep(txn, row, kept)
 
         await self._revoke(await self._transitions.change(remove))
-        await Leases.of(self._backend, self._place.catalog_key).outwait(self._backend)
+        await Leases.of(self._backend, self._place.catalog_key).wait_for_expiry(self._backend)
 
     async def remove_all(self) -> None:
         """Remove all links from and to the table."""

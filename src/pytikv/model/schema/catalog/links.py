@@ -115,10 +115,10 @@ class Link(NamedTuple):
         """Return the JSON object to store."""
         place, descending, shards = self.target
         return {
-            "child": place_text(self.child),
+            "child": encode_location(self.child),
             "fields": self.fields,
             "names": self.names,
-            "parent": place_text(place),
+            "parent": encode_location(place),
             "descending": descending,
             "shards": shards,
             "on_delete": self.on_delete,
@@ -131,10 +131,10 @@ class Link(NamedTuple):
     def decode(held: Any) -> Link:
         """Return the link for a JSON object that `encode` has produced."""
         return Link(
-            child=place_in(held["child"]),
+            child=decode_location(held["child"]),
             fields=tuple(held["fields"]),
             names=tuple(map(tuple, held["names"])),
-            target=Target(place_in(held["parent"]), tuple(held["descending"]), held["shards"]),
+            target=Target(decode_location(held["parent"]), tuple(held["descending"]), held["shards"]),
             on_delete=held["on_delete"],
             known=UNDATED if held["known"] is None else held["known"],
             began=held["began"],
@@ -142,12 +142,12 @@ class Link(NamedTuple):
         )
 
 
-def place_text(place: TableLocation) -> str:
+def encode_location(place: TableLocation) -> str:
     """Return a table's name, followed by `@` and its prefix in hex if it has one."""
     return f"{place.name}@{place.prefix.hex()}".removesuffix("@")
 
 
-def place_in(text: str) -> TableLocation:
+def decode_location(text: str) -> TableLocation:
     """Parse a table location that `encode_location` has produced."""
     name, _, prefix = text.partition("@")
     return TableLocation(name, bytes.fromhex(prefix), is_text=False)

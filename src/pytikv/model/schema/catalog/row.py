@@ -24,7 +24,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from pytikv.model.schema.catalog.index_forms import IndexForm
-from pytikv.model.schema.catalog.links import Link, place_in, place_text
+from pytikv.model.schema.catalog.links import Link, decode_location, encode_location
 from pytikv.model.schema.definition.stored_description import without_empty
 from pytikv.model.storage.location import TableLocation
 
@@ -134,7 +134,7 @@ class CatalogRow:
             facts = {name: fact for name, fact in facts.items() if name not in _OF_ALL_ROWS}
         others.update(stored_memory=memory, stored_facts=facts)
         others["links"] = list(map(Link.decode, held.pop("links", ())))
-        others["children"] = set(map(place_in, held.pop("children", ())))
+        others["children"] = set(map(decode_location, held.pop("children", ())))
         others["closed"] = held.pop("closed", "")
         others["is_automatic"] = held.pop("automatic", False)
         others["new_fields"] = held.pop("new_fields", [])
@@ -161,7 +161,7 @@ class CatalogRow:
             | ({_SEAL: self.description} if self.stored_facts.keys() & _OF_ALL_ROWS else {}),
             "facts": self.stored_facts,
             "links": [link.encode() for link in self.links],
-            "children": sorted(map(place_text, self.children)),
+            "children": sorted(map(encode_location, self.children)),
             "original": self.original,
             "closed": self.closed,
             _PROTOBUF_SCHEMA if self.is_protobuf and not self.lockout else "schema": self.schema,

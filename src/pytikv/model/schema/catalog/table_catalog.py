@@ -153,7 +153,7 @@ class Catalog:
     def known_write_plan(self, txn: AsyncTransaction) -> WritePlan | None:
         """Return the write plan for `txn` if it is available without a request, and otherwise None."""
         conditions = conditions_of(txn)
-        if isinstance(guard := conditions.get(self), _Guard):
+        if isinstance(guard := conditions.get(self), _WritePlanCondition):
             return guard.write_plan
         backend = backend_of(txn)
         if self.ignored is not None:
@@ -166,7 +166,7 @@ class Catalog:
         write_plan = self.rules.known_write_plan(view, self.write_plan_of(view))
         if write_plan is None or write_plan.schema != self.declaration.digest:
             return None
-        conditions[self] = _Guard(self, backend, leases, view, write_plan)
+        conditions[self] = _WritePlanCondition(self, backend, leases, view, write_plan)
         return write_plan
 
     async def write_plan(self, txn: AsyncTransaction) -> WritePlan:
@@ -178,7 +178,7 @@ class Catalog:
         view, write_plan = await self.rules.prepare_writes(backend, view, self.write_plan_of(view))
         if write_plan.schema != self.declaration.digest:
             raise _changed("schema", self._schema.name)
-        conditions_of(txn)[self] = _Guard(self, backend, Leases.of(backend, self.key), view, write_plan)
+        conditions_of(txn)[self] = _WritePlanCondition(self, backend, Leases.of(backend, self.key), view, write_plan)
         return write_plan
 
     async def read(self, txn: AsyncTransaction) -> CatalogRow:
@@ -190,7 +190,7 @@ class Catalog:
         await txn.put(self.key, row.encode())
         # Any other change of the row now conflicts with the transaction, so the commit needs no lease.
         guard = conditions_of(txn).pop(self, None)
-        if isinstance(guard, _Guard):
+        if isinstance(guard, _WritePlanCondition):
             guard.check(self.declaration.write_plan(row))
 
     # --- readers ------------------------------------------------------------------------------------------------------
@@ -302,17 +302,17 @@ class Catalog:
         error = SchemaError(f"index {index!r} of table {table!r} is {state}, because {status.reason}. {advice}")
         return free_of_values(error)
 
-    async def doubt(self, txn: Reader, index: str) -> None:
+    async def report_wrong_entry(self, txn: Reader, index: str) -> None:
         """Raise SchemaError because an entry of `index` does not match its row. With `strict=False`, warn once."""
         if reads_newest(txn) or has_writes(txn):
             return  # the row may have changed since the entry was read
         backend = backend_of(txn)
-        doubted = Leases.of(backend, self.key).doubted
-        if backend.config.strict or index not in doubted:
+        warned_indexes = Leases.of(backend, self.key).warned_indexes
+        if backend.config.strict or index not in warned_indexes:
             text = self._wrong_entry(index)
             error = SchemaError(f"{text}. To read past such entries, use db.with_options(strict=False)")
             report(Hazard.WRONG_ENTRY, free_of_values(error), strict=backend.config.strict, text=text)
-            doubted.add(index)
+            warned_indexes.add(index)
 
     def _wrong_entry(self, index: str) -> str:
         return (
@@ -354,7 +354,7 @@ class Catalog:
         return [name for name in self._schema.indexes if row.indexes.get(name) == READY]
 
 
-class _Guard(LeasedCondition):
+class _WritePlanCondition(LeasedCondition):
     """Lets a writer commit only if the current catalog requires no more than the write plan that it followed."""
 
     __slots__ = ("_backend", "_catalog", "write_plan")

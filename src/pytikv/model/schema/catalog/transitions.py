@@ -19,7 +19,7 @@ from pytikv.model.schema.catalog.followed import Followed, is_followed, refuse_f
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import BUILDING, LEAVING, MISSING, READY, CatalogRow, is_catalog
-from pytikv.model.schema.catalog.write_plans import Declaration, first_rows
+from pytikv.model.schema.catalog.write_plans import Declaration, initial_catalog_rows
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.table_schema import DeclaredTable
 from pytikv.model.storage.text_layout import overlap
@@ -119,8 +119,8 @@ class Transitions:
             return dataclasses.replace(wiped, work={}, description="", schema=schema, is_automatic=False)
         # An abandoned restore may leave index entries without rows.
         if has_no_rows and await is_empty(txn, declaration.schema.place.data_ranges[1:]):
-            rows = first_rows(await self._new_family(txn), int(txn.start_ts))
-            await claim(txn, declaration.schema, declaration.forms)
+            rows = initial_catalog_rows(await self._new_related_tables(txn), int(txn.start_ts))
+            await claim_index_keys(txn, declaration.schema, declaration.forms)
             row = rows.pop(declaration.schema.place)
             for place, other in rows.items():
                 await txn.put(place.catalog_key, other.encode())
@@ -130,7 +130,7 @@ class Transitions:
             row.indexes = dict.fromkeys(declaration.forms, READY)
         return row
 
-    async def _new_family(self, txn: AsyncTransaction) -> dict[TableLocation, Declaration]:
+    async def _new_related_tables(self, txn: AsyncTransaction) -> dict[TableLocation, Declaration]:
         """Return this table, and all tables without data or catalog row that foreign keys connect with it."""
         family = {self._declaration.schema.place: self._declaration}
         seen, waiting = set(family), self._declaration.relatives
@@ -163,7 +163,7 @@ class Transitions:
                 row.rows = declaration.rows
             known = set(row.indexes)
             declaration.note(row)
-            await claim(txn, declaration.schema, row.indexes.keys() - known)
+            await claim_index_keys(txn, declaration.schema, row.indexes.keys() - known)
             return unready if is_new else []
 
         with contextlib.suppress(Followed):
@@ -188,13 +188,13 @@ class Transitions:
                     row.forget(name)
             declaration.note(row)
             wanted = [name for name in names if row.indexes.get(name) != READY]
-            await claim(txn, declaration.schema, wanted)  # a build deletes the entries that it does not know
+            await claim_index_keys(txn, declaration.schema, wanted)  # a build deletes the entries that it does not know
             return {name: row.enter(name, BUILDING, int(txn.start_ts)) for name in wanted}
 
         while (began := await self.change(enter)) is None:
             await self.retire(in_the_way)
         if began:
-            await self._leases.outwait(self._backend, (BUILDING, *began.items()))
+            await self._leases.wait_for_expiry(self._backend, (BUILDING, *began.items()))
         return began
 
     async def finish(
@@ -235,7 +235,7 @@ class Transitions:
                     row.reset(name, MISSING)
 
         if began := await self.change(leave):
-            await self._leases.outwait(self._backend, (LEAVING, *began.items()))
+            await self._leases.wait_for_expiry(self._backend, (LEAVING, *began.items()))
             await self.change(end)
 
     async def remove(self, name: str) -> None:
@@ -261,7 +261,7 @@ class Transitions:
             return
         while not await self.change(forget):
             await self.retire(release)
-        await self._leases.outwait(self._backend)
+        await self._leases.wait_for_expiry(self._backend)
 
     async def add_groups(self) -> None:
         """Record the declared field groups in the catalog, and wait until all processes have seen them."""
@@ -277,7 +277,7 @@ class Transitions:
             row.rows = groups.settled(row.rows, new)
 
         if new := await self.change(announce):
-            await self._leases.outwait(self._backend, ("groups", new))
+            await self._leases.wait_for_expiry(self._backend, ("groups", new))
             await self.change(settle)
 
 
@@ -295,7 +295,7 @@ def _without_index(row: CatalogRow, link: Link, index: str) -> Link:
 # A table cannot add or build such an index. Tables that share one already stay in use, since their rows are right.
 
 
-async def sharers(reader: Reader, schema: DeclaredTable, indexes: Collection[str]) -> dict[str, str]:
+async def overlapping_indexes(reader: Reader, schema: DeclaredTable, indexes: Collection[str]) -> dict[str, str]:
     """Map each of `indexes` whose text keys overlap with an index of another table to the name of that table."""
     found: dict[str, str] = {}
     if not schema.is_text or not indexes:
@@ -309,13 +309,13 @@ async def sharers(reader: Reader, schema: DeclaredTable, indexes: Collection[str
     return found
 
 
-async def claim(txn: AsyncTransaction, schema: DeclaredTable, indexes: Collection[str]) -> None:
+async def claim_index_keys(txn: AsyncTransaction, schema: DeclaredTable, indexes: Collection[str]) -> None:
     """Raise SchemaError if the text keys of one of `indexes` overlap with an index of another table."""
     if not schema.is_text or not indexes:
         return
     # Two tables that claim at once write different rows, so only this lock makes them conflict.
     await txn.lock_keys([TableLocation("", schema.prefix, is_text=True).catalog_key])
-    for index, table in (await sharers(txn, schema, indexes)).items():
+    for index, table in (await overlapping_indexes(txn, schema, indexes)).items():
         raise SchemaError(
             f"the text keys of index {index!r} of table {schema.name!r} overlap with those of an index of table "
             f"{table!r}: rename it with Index(..., name='{schema.name}_{index}'), or give the table a prefix"

@@ -275,7 +275,7 @@ class Declaration:
         )
 
 
-def first_rows(family: Mapping[TableLocation, Declaration], now: int) -> dict[TableLocation, CatalogRow]:
+def initial_catalog_rows(family: Mapping[TableLocation, Declaration], now: int) -> dict[TableLocation, CatalogRow]:
     """Return the initial catalog rows of related empty tables, with their indexes and mutual links ready.
 
     Every writer creates the catalog row of its table first. So if related tables get their rows in one transaction, no

@@ -202,7 +202,7 @@ _STORED_ALIKE: Final = ({"record", "dict"}, {"tuple", "list"})
 
 def misreadings(old: Type, new: Type) -> Iterator[str]:
     """Yield each reason why values stored with the type `old` could be misread under the type `new`."""
-    for before, after in _places(old, new):
+    for before, after in _type_pairs(old, new):
         if after == ANY and _needs_type(before):
             yield "only the old type knows what the stored values mean"
         texts, new_texts = _stored_as_text(before), _stored_as_text(after)
@@ -216,7 +216,7 @@ def misreadings(old: Type, new: Type) -> Iterator[str]:
 
 def lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:
     """Yield (changed, kept) for each record that a union gains or loses and that could be decoded as a kept one."""
-    for place in _places(old, new):
+    for place in _type_pairs(old, new):
         before, after = map(_records, place)
         records = before | after
         for changed in sorted(before.keys() ^ after.keys()):
@@ -227,7 +227,7 @@ def lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:
 
 def new_lookalikes(old: Type, new: Type) -> Iterator[tuple[str, str]]:
     """Yield the names of two records of a union, at any depth, if the first is now easier to mistake for the second."""
-    for place in _places(old, new):
+    for place in _type_pairs(old, new):
         before, after = map(_records, place)
         kept = sorted(before.keys() & after.keys())
         for name in kept:
@@ -252,13 +252,13 @@ def _likeness(record: Record, other: Record) -> tuple[bool, bool]:
     return passes, passes and record.fields.keys() <= other.fields.keys()
 
 
-def _places(old: Type, new: Type) -> Iterator[tuple[Type, Type]]:
+def _type_pairs(old: Type, new: Type) -> Iterator[tuple[Type, Type]]:
     """Yield (`old`, `new`), and then the pairs of element types of their matching containers, at any depth."""
     yield old, new
     for one, other in itertools.product(arms_of(old), arms_of(new)):
         if kind_of(one) == kind_of(other):
             for inner in zip(inner_types(one), inner_types(other), strict=True):
-                yield from _places(*inner)
+                yield from _type_pairs(*inner)
 
 
 def _needs_type(type_: Type) -> bool:

@@ -270,7 +270,7 @@ def paired_records(declared: Type, stored: Type, scopes: tuple[Scope, Scope]) ->
                     yield from paired_records(own_inner, other_inner, scopes)
 
 
-def rivals(declared: Type, stored: Type) -> Iterator[tuple[str, str, str]]:
+def ambiguous_records(declared: Type, stored: Type) -> Iterator[tuple[str, str, str]]:
     """If a union gains records, yield the names of each stored record and two classes that match it equally well."""
     mine, theirs = records_in(declared), records_in(stored)
     for other in theirs if len(mine) > len(theirs) else ():

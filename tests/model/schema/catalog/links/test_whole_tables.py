@@ -6,7 +6,7 @@ import datetime
 import pytest
 
 from pytikv.model import Desc, Index, Ref, ReferenceViolation, SchemaError, Table, columns
-from pytikv.model.schema.catalog.linking import Linking
+from pytikv.model.schema.catalog.linking import LinkTransitions
 from pytikv.model.schema.definition.description import RefDescription
 from pytikv.model.storage.dispatch import on_whole_table
 from pytikv.model.upkeep.dropping import drop_table
@@ -78,7 +78,7 @@ def test_an_orphan_keeps_a_reference_from_becoming_ready(db, migrations, jobs):
 @pytest.mark.long(after=1, on_tikv=True)
 def test_a_check_of_a_reference_does_not_outlast_a_restore(db, migrations, monkeypatch):
     posts = filled(db, *release())[1]
-    finish = Linking.finish
+    finish = LinkTransitions.finish
 
     async def restored_meanwhile(self, links, since):
         async def restore(txn, row):
@@ -87,7 +87,7 @@ def test_a_check_of_a_reference_does_not_outlast_a_restore(db, migrations, monke
         await self._transitions.change(restore)
         return await finish(self, links, since)
 
-    monkeypatch.setattr(Linking, "finish", restored_meanwhile)
+    monkeypatch.setattr(LinkTransitions, "finish", restored_meanwhile)
     with pytest.raises(SchemaError, match="again"):
         deploy(db, migrations, release("restrict"))
     assert not any(states(db, posts).values())

@@ -11,11 +11,11 @@ from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.participants import read_to_write
 from pytikv.model.storage.layout import Entry
-from pytikv.model.storage.stored_rows import Held, Read, StoredRow
+from pytikv.model.storage.stored_rows import ExistingEntries, Read, StoredRow
 from pytikv.model.storage.walk import Found
 
 
-class Claims:
+class EntryOwners:
     """Looks up the rows that the entries of one index point to, and the entries that these rows should have.
 
     In a transaction, the rows are read for update.
@@ -56,7 +56,7 @@ class Claims:
         found = await self._read(wanted) if wanted else {}
         return [self._stored.at(*pair) for pair in found.items()]
 
-    async def of_rows(self, row_keys: Iterable[bytes | None]) -> dict[bytes, Held]:
+    async def of_rows(self, row_keys: Iterable[bytes | None]) -> dict[bytes, ExistingEntries]:
         """Read the rows at `row_keys`, and map the key of each existing row to the entries that it should have."""
         rows = await self.rows_at(row_keys)
         held = await self._stored.held(self._read, self._layout, rows, [self.index.name])

@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from pytikv.model.binding.automatic import earlier_types
+from pytikv.model.binding.automatic import legacy_types
 from pytikv.model.schema.catalog.row import BUILDING, READY, CatalogRow, marked_version
 from pytikv.model.schema.catalog.write_plans import Declaration
 from pytikv.model.schema.definition.description import Description, FieldDescription
@@ -42,7 +42,7 @@ FieldName = tuple[str, str]
 """The name of a record, which is empty for the row itself, and the stored name of one of its fields."""
 
 
-class Past(NamedTuple):
+class LegacyMetadata(NamedTuple):
     """The catalog row and the legacy description of a table that no migration owns."""
 
     row: CatalogRow
@@ -62,7 +62,7 @@ def convert_advice(version: int) -> str:
 # --- reads ------------------------------------------------------------------------------------------------------------
 
 
-def misreads(declaration: Declaration, own: StoredSchema | None, past: Past) -> Iterator[str]:
+def read_conflicts(declaration: Declaration, own: StoredSchema | None, past: LegacyMetadata) -> Iterator[str]:
     """Yield a message for each reason why the class would read wrong values from the existing rows.
 
     `own` is the schema of the class, or None if no schema can express its fields.
@@ -81,25 +81,25 @@ def misreads(declaration: Declaration, own: StoredSchema | None, past: Past) -> 
         yield from _changed_defaults(own, past)
 
 
-def type_conflicts(schema: StoredSchema, past: Past, described: Description) -> Iterator[str]:
+def type_conflicts(schema: StoredSchema, past: LegacyMetadata, described: Description) -> Iterator[str]:
     """Yield a message for each field of `described` whose stored values `schema` would misinterpret.
 
     Only `table apply` replaced a description. So a type that a later class has used on the table is accepted too.
     """
     if described.codec == "protobuf":
-        from pytikv.model.binding.automatic.earlier_messages import message_differences
+        from pytikv.model.binding.automatic.legacy_messages import message_differences
 
         yield from message_differences(schema, _recorded_classes(past, schema.place))
     elif described.has_meanings:
-        yield from earlier_types.conflicts(schema, _recorded_classes(past, schema.place))
+        yield from legacy_types.conflicts(schema, _recorded_classes(past, schema.place))
 
 
-def _recorded_classes(past: Past, place: TableLocation) -> list[Description]:
+def _recorded_classes(past: LegacyMetadata, place: TableLocation) -> list[Description]:
     """Return the described class, and then those that were used after it, in the order of their first use."""
     return list(filter(None, [past.description, *noted_classes(past.row, place, only_newer=True)]))
 
 
-def _of_names(own: StoredSchema, past: Past, described: Description) -> Iterator[str]:
+def _of_names(own: StoredSchema, past: LegacyMetadata, described: Description) -> Iterator[str]:
     names = {name for field in own.fields.values() for name in field.stored_names}
     for old, new in (past.row.renamed | described.renames).items():
         if new in names and old not in names and _may_lack(past.row, described, (TOP, new)):
@@ -112,7 +112,7 @@ def _of_names(own: StoredSchema, past: Past, described: Description) -> Iterator
         )
 
 
-def _changed_defaults(own: StoredSchema, past: Past) -> Iterator[str]:
+def _changed_defaults(own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
     """Yield a message for each field that some rows may lack, and whose constant default has changed."""
     for _, field, old in _fields_that_rows_may_lack(own, past):
         if old.default and _has_constant_default(field) and old.default != field.missing:
@@ -126,7 +126,9 @@ def _has_constant_default(field: Field) -> bool:
     return bool(field.missing) and not has_computed_default(field)
 
 
-def _fields_that_rows_may_lack(own: StoredSchema, past: Past) -> Iterator[tuple[str, Field, FieldDescription]]:
+def _fields_that_rows_may_lack(
+    own: StoredSchema, past: LegacyMetadata
+) -> Iterator[tuple[str, Field, FieldDescription]]:
     """Yield the record name, the field and the legacy description of each field that some rows may not store."""
     # A message has protobuf's own defaults.
     if own.codec == "protobuf" or past.description is None:
@@ -156,7 +158,7 @@ def _may_lack(row: CatalogRow, described: Description, name: FieldName) -> bool:
 # --- writes -----------------------------------------------------------------------------------------------------------
 
 
-def unfinished_conversions(past: Past, place: TableLocation) -> Iterator[str]:
+def unfinished_conversions(past: LegacyMetadata, place: TableLocation) -> Iterator[str]:
     """Yield a message if some rows may still await an upgrade or a legacy `migrate`.
 
     A stored schema ignores the versions of rows, so such rows would never be converted.
@@ -176,7 +178,7 @@ def _awaits_upgrade(version: int) -> str:
     return f"rows may await the upgrade to version {version}: {advice}"
 
 
-def with_earlier_defaults(own: StoredSchema, past: Past) -> StoredSchema:
+def with_earlier_defaults(own: StoredSchema, past: LegacyMetadata) -> StoredSchema:
     """Return `own` adjusted for old rows that lack a field for which the class has no constant default.
 
     Such rows keep the recorded default. If there is none, the field may be absent, and the class computes its value.
@@ -204,7 +206,7 @@ def with_earlier_defaults(own: StoredSchema, past: Past) -> StoredSchema:
     return own.with_record(edited(own.record, TOP)) if changed else own
 
 
-def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> Iterator[str]:
+def write_conflicts(declaration: Declaration, own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
     """Yield a message for each reason why `own` cannot become the table's schema, although the class can read it."""
     yield from _of_indexes(declaration, past.row)
     yield from _of_links(declaration, past.row)
@@ -233,11 +235,11 @@ def disagreements(declaration: Declaration, own: StoredSchema, past: Past) -> It
 
 def _narrower_fields(own: StoredSchema, classes: list[Description]) -> Iterator[str]:
     if own.codec == "protobuf":
-        from pytikv.model.binding.automatic.earlier_messages import narrower_message_fields
+        from pytikv.model.binding.automatic.legacy_messages import narrower_message_fields
 
         yield from narrower_message_fields(own, classes)
     elif classes[0].has_meanings:
-        yield from earlier_types.narrower_fields(own, classes)
+        yield from legacy_types.narrower_fields(own, classes)
 
 
 def _of_options(own: StoredSchema, classes: list[Description]) -> Iterator[str]:
@@ -250,7 +252,7 @@ def _of_options(own: StoredSchema, classes: list[Description]) -> Iterator[str]:
         yield f"expires={own.expires!r} is new, and would delete rows: {_ADOPT_AS_STORED}"
 
 
-def _ambiguous_defaults(own: StoredSchema, past: Past) -> Iterator[str]:
+def _ambiguous_defaults(own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
     """Yield a message for each field that rows may lack, and for which earlier classes had different defaults."""
     recorded = [dict(described_fields(cls)) for cls in _recorded_classes(past, own.place)]
     for record, field, old in _fields_that_rows_may_lack(own, past):
@@ -314,7 +316,7 @@ def unchecked_references(declaration: Declaration, row: CatalogRow) -> Iterator[
             yield f"the reference of {link.name!r} is new, so stored rows may lack their parents: {ADOPT}"
 
 
-def added_names(own: StoredSchema, past: Past) -> list[str]:
+def added_names(own: StoredSchema, past: LegacyMetadata) -> list[str]:
     """Return the stored names of the top-level fields that are new to the table, or contain a new nested field."""
     fields = own.fields.values() if past.description else ()
     new = _new_fields(own, past) if fields else []
@@ -355,7 +357,7 @@ def noted_classes(row: CatalogRow, place: TableLocation, *, only_newer: bool = F
     return [decode(json.dumps(form).encode(), place) for form in forms]
 
 
-def earlier_fields(past: Past, own: StoredSchema) -> dict[FieldName, FieldDescription]:
+def earlier_fields(past: LegacyMetadata, own: StoredSchema) -> dict[FieldName, FieldDescription]:
     """Return the fields of all classes that have used the table, each with the default that old rows rely on.
 
     If the classes since the description had several defaults for a field, the default of `own` is preferred.
@@ -389,23 +391,23 @@ def retired_names(row: CatalogRow) -> dict[str, list[str]]:
     return found
 
 
-def _written_fields(past: Past) -> set[FieldName]:
+def _written_fields(past: LegacyMetadata) -> set[FieldName]:
     undescribed = past.row.stored_memory.get("undescribed", {})
     written = {(record, name) for record, names in undescribed.items() for name in names}
     return written.union(dict(described_fields(past.description)) if past.description else ())
 
 
-def _new_fields(own: StoredSchema, past: Past) -> list[Field]:
+def _new_fields(own: StoredSchema, past: LegacyMetadata) -> list[Field]:
     """Return the fields of `own` that no earlier writer had, except those inside a nested record that is new too."""
     written = _written_fields(past)
     records = {record for record, _ in written}
-    names = earlier_types.described_names(own, past.description) if past.description else {}
+    names = legacy_types.described_names(own, past.description) if past.description else {}
     named = [(record if record in records else names.get(record), field) for record, field in schema_fields(own)]
     fields = [(record, field) for record, field in named if record in records]
     return [field for record, field in fields if written.isdisjoint((record, name) for name in field.stored_names)]
 
 
-def _omitted_fields(own: StoredSchema, past: Past) -> list[str]:
+def _omitted_fields(own: StoredSchema, past: LegacyMetadata) -> list[str]:
     """Return the paths of the fields that earlier writers had and `own` lacks."""
     known: dict[str, set[str]] = {TOP: set(own.tag)}
     for record, field in schema_fields(own):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any
 
-from pytikv.model.binding.automatic.earlier_types import without_records
+from pytikv.model.binding.automatic.legacy_types import without_records
 from pytikv.model.errors import RowError
 from pytikv.model.records import wire
 from pytikv.model.schema.definition.description import Description
