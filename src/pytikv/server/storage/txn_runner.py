@@ -183,7 +183,8 @@ class TxnRunner:
             if INSERT in ops or CHECK_NOT_EXISTS in ops:
                 self.concurrency.update_max_ts(start_ts)
             first = self._first if len(keys) < _MANY_KEYS else self.engine.steady_seeker(CF_WRITE)
-            if are_free(MvccReader(self.engine, first), start_ts, mutations):
+            reader = MvccReader(self.engine, first)
+            if are_free(reader, start_ts, mutations):
                 if CHECK_NOT_EXISTS in ops:
                     mutations = without_checks(mutations)
                     keys = [mutation.key for mutation in mutations]
@@ -193,7 +194,7 @@ class TxnRunner:
                 least_ts = self.concurrency.publish(keys, lock)
                 commit_ts = least_ts if validate is None else validate(least_ts)
                 if commit_ts is not None and not 0 < props.max_commit_ts < commit_ts:
-                    batch = commit_records(mutations, start_ts, commit_ts, props.txn_source)
+                    batch = commit_records(reader, mutations, start_ts, commit_ts, props.txn_source)
                     if is_limited:
                         check_entry(batch)
                     ticket = self.write(batch, cost)

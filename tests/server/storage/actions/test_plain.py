@@ -79,11 +79,17 @@ class Store:
             return max(lock.min_commit_ts, max_ts + 1)
 
         is_one_pc = props.commit_kind is CommitKind.ONE_PC and not props.is_pessimistic
-        if self.is_quick and is_one_pc and plain.are_free(reader, props.start_ts, mutations):
+        # These are the conditions of `simple_one_pc`.
+        if (
+            self.is_quick
+            and is_one_pc
+            and not props.skip_constraint_check
+            and plain.are_free(reader, props.start_ts, mutations)
+        ):
             commit_ts = max(props.min_commit_ts, props.start_ts + 1, max_ts + 1)
             if not 0 < props.max_commit_ts < commit_ts:
                 txn.batch = plain.commit_records(
-                    plain.without_checks(mutations), props.start_ts, commit_ts, props.txn_source
+                    reader, plain.without_checks(mutations), props.start_ts, commit_ts, props.txn_source
                 )
                 return commands.PrewriteResult(one_pc_commit_ts=commit_ts)
         return commands.prewrite_all(txn, reader, props, mutations, secondaries, publish)
@@ -138,6 +144,13 @@ RARE_CASES = {
     "an insert over an older value": [put(1), put(5, op=Op.Insert)],
     "an insert over a deletion": [put(1), put(3, op=Op.Del, value=None), put(5, op=Op.Insert)],
     "an insert over a rollback above a value": [put(1), put(3, "rollback"), put(5, op=Op.Insert)],
+    **{
+        f"locks of a key with a value and one without, {kind.value}": [
+            put(1),
+            *(put(ts, keys=(b"a", b"b"), op=Op.Lock, value=None, commit_kind=kind) for ts in (3, 5)),
+        ]
+        for kind in CommitKind
+    },
     "only checks": [put(1, op=Op.CheckNotExists, value=None, commit_kind=CommitKind.ONE_PC)],
     "a conflict on a key below the first one": [put(5), put(1, keys=(b"b", b"a"))],
     "a false assertion": [put(1, assertion=kvrpcpb.Exist, assertion_level=kvrpcpb.AssertionLevel.Strict)],

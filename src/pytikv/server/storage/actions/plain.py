@@ -4,9 +4,9 @@ Checking and encoding each key by itself costs ten times as much as reading its 
 transaction's records share are computed once. The functions give up, without changes, as soon as a key is not simple.
 The caller then uses the general code (`prewrite`, `commit`), which would have had the same result here.
 
-*A simple prewrite* is optimistic and writes or deletes keys without assertions. It may also check that further keys do
-not exist. The keys have no lock and no record above start_ts, and keys that must not exist have no value.
-*A simple lock* was written by such a prewrite.
+*A simple prewrite* is optimistic and writes, deletes or locks keys without assertions. It may also check that further
+keys do not exist. The keys have no lock and no record above start_ts, and keys that must not exist have no value.
+*A simple lock* is that of a put or delete in such a prewrite.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from pytikv.server.mvcc.keys import TS_BYTES, TS_MAX, data_key, encode_ts
 from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import SHORT_VALUE_MAX, Lock, LockType, Write, WriteType, decode_lock, decode_write
 from pytikv.server.mvcc.txn import MvccTxn
+from pytikv.server.storage.actions.common import NOT_EXIST, next_last_change
 from pytikv.server.storage.actions.model import (
     CHECK_NOT_EXISTS,
     INSERT,
@@ -31,7 +32,8 @@ from pytikv.server.storage.actions.model import (
     TransactionProperties,
 )
 
-_OPS: Final = frozenset((kvrpcpb.Op.Put, kvrpcpb.Op.Del, INSERT, CHECK_NOT_EXISTS))
+_LOCK: Final = kvrpcpb.Op.Lock
+_OPS: Final = frozenset((kvrpcpb.Op.Put, kvrpcpb.Op.Del, _LOCK, INSERT, CHECK_NOT_EXISTS))
 _MUST_NOT_EXIST: Final = frozenset((INSERT, CHECK_NOT_EXISTS))
 _SIMPLE: Final = (b"P", b"D")
 _SHORT_VALUE: Final = ord("v")
@@ -68,7 +70,7 @@ def are_free(reader: MvccReader, start_ts: int, mutations: Sequence[Mutation]) -
 
 
 def without_checks(mutations: Iterable[Mutation]) -> list[Mutation]:
-    """Return those simple mutations that write or delete their key."""
+    """Return those simple mutations that leave a record."""
     return [mutation for mutation in mutations if mutation.op != CHECK_NOT_EXISTS]
 
 
@@ -77,13 +79,29 @@ def _is_rollback(record: bytes) -> bool:
     return write.write_type is WriteType.ROLLBACK or write.has_overlapped_rollback
 
 
-def commit_records(mutations: Iterable[Mutation], start_ts: int, commit_ts: int, txn_source: int) -> WriteBatch:
-    """Return the records of a transaction that commits simple puts and deletes without locks (1PC)."""
+def commit_records(
+    reader: MvccReader, mutations: Sequence[Mutation], start_ts: int, commit_ts: int, txn_source: int
+) -> WriteBatch:
+    """Return the records of a transaction that commits simple mutations, except checks, in one step (1PC)."""
     batch = WriteBatch()
     before, after = Write(WriteType.PUT, start_ts, txn_source=txn_source).frame()
     suffix = data_key(b"", commit_ts)
-    batch.put_all(CF_WRITE, [(one.key + suffix, _record(batch, one, start_ts, before, after)) for one in mutations])
+    pairs = []
+    for one in mutations:
+        if one.op == _LOCK:
+            write = Write(WriteType.LOCK, start_ts, txn_source=txn_source)
+            write.last_change_ts, write.versions_to_last_change = _last_change(reader, one.key, start_ts)
+            pairs.append((one.key + suffix, write.encode()))
+        else:
+            pairs.append((one.key + suffix, _record(batch, one, start_ts, before, after)))
+    batch.put_all(CF_WRITE, pairs)
     return batch
+
+
+def _last_change(reader: MvccReader, key: bytes, start_ts: int) -> tuple[int, int]:
+    """Return the position of the newest put or delete, which a key that is only locked keeps in its record."""
+    newest = reader.seek_write(key, TS_MAX)
+    return NOT_EXIST if newest is None else next_last_change(reader, key, newest, start_ts)
 
 
 def prewrite_plainly(
@@ -121,7 +139,12 @@ def prewrite_plainly(
     before, after = lock.frame()
     primary = memcomparable.encode(props.primary) if secondaries else b""
     for mutation in mutations:
-        record = _record(txn.batch, mutation, start_ts, before, after)
+        if mutation.op == _LOCK:
+            only_lock = dataclasses.replace(lock, lock_type=LockType.LOCK)
+            only_lock.last_change_ts, only_lock.versions_to_last_change = _last_change(reader, mutation.key, start_ts)
+            record = only_lock.encode()
+        else:
+            record = _record(txn.batch, mutation, start_ts, before, after)
         if secondaries and mutation.key == primary:
             record = dataclasses.replace(decode_lock(record), secondaries=secondaries).encode()
         txn.batch.put(CF_LOCK, mutation.key, record)
