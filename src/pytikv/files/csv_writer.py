@@ -102,6 +102,9 @@ class CsvWriter:
     def _cell(self, text: str | None, is_alone: bool) -> str:
         if text is None:
             return self._null
+        # Most cells begin with a letter or a digit, so they are neither formulas nor blank.
+        if text[:1].isalnum() and not is_alone:
+            return _quoted(text) if text in self._nulls or self._must_quote(text) else text
         if self._mark is None:
             self.formulas += is_formula(text)
         elif (safe := self._mark(text)) != text:

@@ -558,11 +558,13 @@ def _each(read: Reader, texts: Sequence[str]) -> list[Any]:
 
 
 def _cell(value: Any) -> str | None:
+    if type(value) is int:
+        return str(value)
     return value if value is None or isinstance(value, str) else _json(value)
 
 
-def _json(value: Any) -> str:
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+# With options, `json.dumps` would create an encoder for each value.
+_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 def has_decimals(field: Field) -> bool:
