@@ -12,7 +12,7 @@ from typing import Final
 
 _SHORT: Final = {
     *((command,) for command in ("get", "put", "delete", "scan", "backups")),
-    *(("table", command) for command in ("get", "put", "update", "delete", "ls", "show")),
+    *(("table", command) for command in ("get", "put", "update", "delete", "query", "ls", "show")),
     ("schema", "status"),
 }
 """Commands that scripts call often."""
@@ -21,7 +21,7 @@ _SHORT: Final = {
 def tune_collector(words: Sequence[str]) -> None:
     """Set up the collector for the command that `words` begin with. This affects the whole process."""
     if _SHORT.intersection([tuple(words[:1]), tuple(words[:2])]):
-        gc.set_threshold(200_000)
+        gc.set_threshold(500_000)
     elif tuple(words[:1]) == ("backup",):
         # The libraries of S3 are as large, but a follower runs for weeks, and so needs the collector more often.
         gc.set_threshold(20_000)
