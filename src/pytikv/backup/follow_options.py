@@ -11,7 +11,7 @@ from pytikv.errors import InvalidArgument, WrongType
 
 @dataclasses.dataclass(kw_only=True, eq=False)
 class Follow:
-    """How `backup` and `copy` follow their source, and the way to stop them.
+    """Options for a `backup` or `copy` that keeps following new commits, and the handle that stops it.
 
     Attributes:
         hold_gc: Seconds for which garbage collection is held back after the follower's last progress.
@@ -19,8 +19,8 @@ class Follow:
             256 times as much.
         api_v1: Allow a source with API v1, where a raw put into a watched region can crash TiKV.
         any_version: Allow the versions of TiKV that a watch can crash, for builds that have the fix.
-        hand_over: For `backup`: if a newer log in a folder beside this one is running at the stop, end this log for
-            good, so that it no longer holds back garbage collection. False keeps the log open.
+        hand_over: For `backup`: when it stops while a newer log is being written in a sibling folder, close this log
+            permanently, so that it no longer holds back garbage collection. False keeps the log resumable.
     """
 
     hold_gc: float = 86_400.0
@@ -40,16 +40,16 @@ class Follow:
         check_flag("hand_over", self.hand_over)
 
     def stop(self) -> None:
-        """Let the call return when it has all commits up to now. Any thread or signal handler may call this."""
+        """Make the call return once it has stored all commits up to now. Safe in any thread or signal handler."""
         self.is_stopped = True
 
     def pause(self) -> None:
-        """Let the call raise Paused soon, without catching up or finishing a copy. Otherwise like `stop`."""
+        """Make the call raise Paused soon, without catching up or finishing a copy. Safe wherever `stop` is."""
         self.is_paused = True
 
 
 def follow_options(follow: bool | Follow) -> Follow | None:
-    """Return what the argument `follow` means. Raises WrongType."""
+    """Convert the argument `follow` to a `Follow`, or to None if it is False. Raises WrongType."""
     if isinstance(follow, bool):
         return Follow() if follow else None
     if not isinstance(follow, Follow):

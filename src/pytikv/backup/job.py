@@ -1,4 +1,4 @@
-"""One run of a backup, restore, verify or copy: its limits and its report.
+"""Limits, progress counting and the report of one backup, restore, verify or copy.
 
 `store/passes.py` moves the data, as a job of `pytikv.jobs`. The threads of `Job.run` only compare and read files.
 """
@@ -29,14 +29,14 @@ T = TypeVar("T")
 STEP_EVERY_S: Final = 1.0
 
 _ESTIMATE_FROM: Final = 0.01
-"""The share of the work that must be done before its speed says something about the rest."""
+"""The fraction of the work that must be done before the remaining time is estimated."""
 _ESTIMATE_SPREAD: Final = 2.0
 
 logger: Final = logging.getLogger("pytikv.backup")
 
 
 def warn(*warnings: str) -> None:
-    """Log the warnings of a plan, except for empty ones."""
+    """Log each warning that is not an empty string."""
     for warning in filter(None, warnings):
         logger.warning("%s", warning)
 
@@ -90,11 +90,11 @@ class Report:
 
     @property
     def pairs(self) -> int:
-        """Number of pairs of both kinds."""
+        """The number of transactional and raw pairs together."""
         return self.txn_pairs + self.raw_pairs
 
     def add(self, kind: Kind, pairs: int, size: int) -> None:
-        """Count pairs that have `size` bytes together."""
+        """Add `pairs` key-value pairs of one kind, with a total of `size` bytes, to the counts."""
         if kind == "txn":
             self.txn_pairs += pairs
         else:
@@ -106,17 +106,18 @@ OnProgress = Callable[[Report], None]
 
 
 class Amount(NamedTuple):
-    """So many pairs, with `size` bytes together."""
+    """A number of key-value pairs, and their total size in bytes."""
 
     pairs: int = 0
     size: int = 0
 
 
 def time_left(seconds: float, done: Amount, least: Amount, most: Amount) -> float | None:
-    """Estimate the remaining time of work that is between `least` and `most` in all, or return None.
+    """Estimate the remaining seconds, given that `done` took `seconds` and the total is between `least` and `most`.
 
-    Small pairs take time by their number and large ones by their size, so the truth lies between the two estimates.
-    If these are far apart, the remaining data is unlike the data so far, and nothing can be said.
+    The time for small pairs depends on their number, and for large pairs on their size, so both are extrapolated.
+    Returns None if too little is done, or if the estimates disagree because the remaining data is unlike the data so
+    far.
     """
     if not all(done) or any(part < whole * _ESTIMATE_FROM for part, whole in zip(done, most, strict=True)):
         return None
@@ -135,15 +136,15 @@ def _added(amount: Amount, parts: Sequence[BackupPart]) -> Amount:
 
 
 Fetched = dict[str, bytes]
-"""The contents of the files that a piece has read from its folder, by name."""
+"""The contents of the backup files that were already read for a piece, by file name."""
 
 
 class Piece(NamedTuple):
-    """One unit of work for a pass.
+    """A key range that one worker processes in a pass.
 
-    `span` is the key range that is left of the piece `number`, and `detail` is whatever else the pass needs. `steps`
-    counts the earlier steps of this piece that had a `rest`. With an executor, `fetched` travels with the piece from
-    worker to worker, so that the folder is not read again for each turn.
+    `span` is the unprocessed remainder of the range, and `detail` is any other input of the pass. `steps` counts the
+    earlier steps after which the piece could be resumed. With an executor, `fetched` is sent along to the next worker,
+    so that each time slice does not read the same files again.
     """
 
     number: int
@@ -154,9 +155,9 @@ class Piece(NamedTuple):
 
 
 class BlockOutcome(NamedTuple):
-    """The outcome of a pass for one block.
+    """What a pass reports after it has processed one block.
 
-    If `rest` is set, another process could continue the piece with that span. `result` is sent to the caller.
+    If `rest` is set, any worker can resume the piece with that span. `result` is sent to the calling process.
     """
 
     kind: Kind
@@ -171,7 +172,7 @@ class _Stopped(Exception):
 
 
 class Job:
-    """One run. Raises InvalidArgument and WrongType for the arguments that all four operations share."""
+    """The concurrency, rate limit and progress of one run. Bad limits raise InvalidArgument or WrongType."""
 
     def __init__(
         self, jobs: int, rate: float | None, on_progress: OnProgress | None, executor: Executor | None = None
@@ -187,7 +188,7 @@ class Job:
         self.rate = rate
         self.report = Report()
         self.check: Callable[[], None] = lambda: None
-        """Is called after each piece of work, and may end the run with an error."""
+        """Called after each unit of work. It may raise an error to abort the run."""
         self._on_progress = on_progress
         self._expected: tuple[Amount, Amount] | None = None
         self._lock = threading.Lock()
@@ -200,12 +201,12 @@ class Job:
         return Job, (self.jobs, self.rate, None)
 
     def describe(self, ts: int | None, files: Sequence[BackupPart | File]) -> None:
-        """Put the timestamp and the parts of a backup into the report."""
+        """Record the backup's timestamp, and the number and size of its part files, in the report."""
         self.report.ts = None if ts is None else Timestamp(ts)
         self.report.parts, self.report.stored_bytes = len(files), sum(file.size for file in files)
 
     def expect(self, tasks: Iterable[tuple[BackupPart, Span]]) -> None:
-        """Say which spans of which parts are about to be worked on, so that reports can tell the time left."""
+        """Set the expected work from `(part, span)` tasks, so that reports can estimate the remaining time."""
         least = most = Amount()
         for wave in waves(tasks):
             parts = {part: span == part.span and not part.expiring for part, span in wave}
@@ -215,7 +216,7 @@ class Job:
         self._expected_at = monotonic()
 
     def run(self, work: Callable[[T], None], tasks: Iterable[T]) -> None:
-        """Call `work` with each task. The first error stops the others and is raised."""
+        """Call `work` with each task, in up to `jobs` threads. The first error stops the rest and is raised."""
         for wave in waves(tasks):
             self._run_wave(work, wave)
 
@@ -240,7 +241,10 @@ class Job:
                 raise
 
     def step(self, name: str) -> Job:
-        """Return a job for work that writes no pairs. It reports through this one, which must have no running tasks."""
+        """Return a job for an auxiliary phase, such as deleting, whose progress appears as `Report.step`.
+
+        This job must have no running tasks meanwhile.
+        """
         due = monotonic() + STEP_EVERY_S
 
         def show(done: Report) -> None:
@@ -254,7 +258,7 @@ class Job:
         return step
 
     def count(self, kind: Kind, pairs: int, size: int) -> None:
-        """Count work that is done, and report it."""
+        """Add finished pairs to the report, and call `on_progress`."""
         self.check()
         with self._lock:
             self.report.add(kind, pairs, size)
@@ -264,19 +268,19 @@ class Job:
                 self._on_progress(self.report)
 
     def advance(self, kind: Kind, pairs: int, size: int) -> None:
-        """Count work that a task of `run` has done, then wait as long as the rate requires."""
+        """Call `count` for a task of `run`, then sleep as long as the rate limit requires."""
         self.count(kind, pairs, size)
         with self._lock:
             now = monotonic()
             if self.rate is not None:
-                # After a pause, the tasks may catch up on one second at most.
+                # After an idle period, allow a burst of at most one second's worth of bytes.
                 self._free_at = max(self._free_at, now - 1) + size / self.rate
             pause = self._free_at - now
         if self._stop.wait(max(pause, 0)):
             raise _Stopped
 
     def follow(self, position: Timestamp, lag: float) -> None:
-        """Report how far a follower has come."""
+        """Report a follower's position and its lag in seconds."""
         self.check()
         self.report.position, self.report.lag = position, lag
         self._measure()
@@ -292,7 +296,7 @@ class Job:
         return now
 
     def finish(self) -> Report:
-        """Return the result."""
+        """Update the duration and rate one last time, and return the report."""
         self._measure()
         self.report.seconds_left = 0.0
         return self.report

@@ -1,4 +1,4 @@
-"""What a listing says about a backup."""
+"""`BackupInfo`, the entry that `list_backups` returns for each backup."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class BackupInfo:
 def newest_backup(
     found: Iterable[BackupInfo], *, allow_empty: bool = False
 ) -> tuple[BackupInfo, datetime.datetime] | None:
-    """Return the complete backup that reaches the latest moment, with its log if it has one, and that moment."""
+    """Return the complete backup that can restore the latest time, counting its log, together with that time."""
     states = ("complete", "empty") if allow_empty else ("complete",)
     ends = [(info, end) for info in found if info.state in states and (end := info.until or info.time)]
     return max(reversed(ends), key=lambda one: one[1], default=None)

@@ -68,7 +68,7 @@ RESERVED: Final = [Span(kind, MARKER_PREFIX, prefix_end(MARKER_PREFIX)) for kind
 
 
 class State(enum.Enum):
-    """Where a run stands."""
+    """The state of a restore or copy, according to its marker."""
 
     ABSENT = "there is no marker"
     DELETING = "the run deletes what is in its way, so no other run can continue it"
@@ -78,7 +78,7 @@ class State(enum.Enum):
 
 
 class Event(enum.Enum):
-    """What a run does to a marker."""
+    """An action of a restore or copy that changes the state of its marker."""
 
     CLAIM = enum.auto()
     CLEAR = enum.auto()
@@ -108,7 +108,7 @@ TRANSITIONS: Final = {
     (State.FOLLOWING, Event.DISCARD): State.DELETING,
     (State.FOLLOWING, Event.FINISH): State.ABSENT,
 }
-"""Every change of a marker, apart from the progress that a run saves within a state."""
+"""The allowed state changes. Saving progress does not change the state, and so is not listed."""
 
 
 class Unfinished(msgspec.Struct, frozen=True):
@@ -148,9 +148,9 @@ class Unfinished(msgspec.Struct, frozen=True):
     # Only a copy that follows stores these.
     last_commit: int | UnsetType = UNSET
     untouched_until: int | UnsetType = UNSET
-    # Only a restore stores this: whether its moment was named `latest`.
+    # Stored only by a restore: whether it restores to the end of the log, rather than to a given time.
     is_latest: bool | UnsetType = UNSET
-    # Only a copy that has a part of a restore stores this.
+    # Stored only by a copy whose source was itself in the middle of a restore or copy.
     source_holds: str | UnsetType = UNSET
     # Only a copy whose follower has lost changes stores this.
     ended: str | UnsetType = UNSET
@@ -162,7 +162,7 @@ class Unfinished(msgspec.Struct, frozen=True):
 
     @property
     def advice(self) -> str:
-        """How to get rid of the marker."""
+        """The action that an error message recommends for finishing this restore or copy."""
         if state_of(self) is State.DELETING:
             return f"it was stopped while it deleted keys, so run that {self.operation} again with --start-over"
         if self.ended:
@@ -178,17 +178,17 @@ class Unfinished(msgspec.Struct, frozen=True):
 
 
 def hash_of(spans: Sequence[Span]) -> bytes:
-    """Return the part of a reserved key that stands for the spans of a run."""
+    """Return the hash of `spans` that appears in the keys of their marker, restore record and receipts."""
     return hashlib.sha256(msgspec.json.encode(spans)).hexdigest()[:16].encode()
 
 
 def job_name(marker: Unfinished) -> str:
-    """Return the name of a run among the jobs of its target."""
+    """Return the name under which `pytikv jobs ls` lists this restore or copy."""
     return f"{marker.operation}:{hash_of(marker.spans)[:8].decode()}"
 
 
 def state_of(marker: Unfinished | None) -> State:
-    """Return the state that the stored fields stand for."""
+    """Derive the state from the fields of `marker`. None means that there is no marker."""
     if marker is None:
         return State.ABSENT
     if not marker.identity:
@@ -201,7 +201,7 @@ def state_of(marker: Unfinished | None) -> State:
 
 
 def next_state(marker: Unfinished | None, event: Event) -> State:
-    """Look up a transition. One that the table lacks is a bug."""
+    """Return the state of `marker` after `event`. Raises AssertionError if `TRANSITIONS` does not allow the event."""
     state = state_of(marker)
     if (state, event) not in TRANSITIONS:
         raise AssertionError(f"a marker in the state {state.name} has no transition for {event.name}")
@@ -209,9 +209,9 @@ def next_state(marker: Unfinished | None, event: Event) -> State:
 
 
 def in_state(marker: Unfinished, state: State) -> Unfinished:
-    """Return a marker with the stored fields that stand for a state."""
+    """Return a copy of `marker` with its fields changed so that `state_of` returns `state`."""
     if state is State.DELETING:
-        # No release continues from a marker without an identity.
+        # Clearing the identity keeps every release, including older ones, from resuming this run.
         return replace(marker, identity="", done=[], is_stopped=False, position=None, source_holds=UNSET, ended=UNSET)
     if state is State.FOLLOWING:
         return replace(marker, position=marker.position or marker.ts, is_stopped=False)

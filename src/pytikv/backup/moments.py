@@ -1,4 +1,4 @@
-"""Past moments, as callers name them and as messages show them."""
+"""Converts and formats *moments*: points in time that the caller gives as a timestamp or a datetime."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ LogMoment = Moment | Literal["latest", "backup"]
 _EPOCH: Final = datetime.datetime.fromtimestamp(0, datetime.UTC)
 _EARLIEST: Final = Timestamp.compose(946_684_800_000)
 _LATEST: Final = Timestamp.compose(32_503_680_000_000)
-"""The years 2000 and 3000. Unix times in seconds, milliseconds or microseconds, read as timestamps, lie before them."""
+"""Accepted moments are between the years 2000 and 3000. So a Unix time that is passed by mistake is rejected."""
 
 
 def to_timestamp(moment: Moment) -> Timestamp:
@@ -33,12 +33,12 @@ def to_timestamp(moment: Moment) -> Timestamp:
 
 
 def show(ts: int) -> str:
-    """Return a timestamp with its time, for messages."""
+    """Format a timestamp for a message, as the number followed by its UTC time."""
     return f"{int(ts)} ({Timestamp(ts).datetime:%Y-%m-%d %H:%M:%S} UTC)"
 
 
 def check_log_moment(to: LogMoment | None) -> None:
-    """Check the argument `to`. Raises like `to_timestamp`."""
+    """Raise WrongType or InvalidArgument unless `to` is None, "latest", "backup" or a valid moment."""
     if to in (None, "latest", "backup"):
         return
     if isinstance(to, str):

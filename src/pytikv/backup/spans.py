@@ -1,4 +1,4 @@
-"""Ranges of keys of one kind, and calculations with them. An empty end means no limit."""
+"""`Span`, a range of transactional or raw keys, and set operations on spans. An empty end means no limit."""
 
 from __future__ import annotations
 
@@ -34,24 +34,24 @@ class Span(msgspec.Struct, frozen=True, order=True, gc=False):
         return self.start <= key and (not self.end or key < self.end)
 
     def within(self, start: bytes, end: bytes) -> Span | None:
-        """Return the part that lies in `[start, end)`, or None if there is none."""
+        """Return the intersection with `[start, end)`, or None if it is empty."""
         low, high = max(self.start, start), min(self.end or end, end or self.end)
         return Span(self.kind, low, high) if not high or low < high else None
 
     def overlap(self, other: Span) -> Span | None:
-        """Return the keys that both have in common, or None if there are none."""
+        """Return the intersection with `other`, or None if it is empty or the kinds differ."""
         return self.within(other.start, other.end) if self.kind == other.kind else None
 
     def overlaps(self, other: Span) -> bool:
-        """Return whether both have a key in common."""
+        """Return True if this span and `other` have a key in common."""
         return self.overlap(other) is not None
 
     def after(self, end: bytes) -> Span | None:
-        """Return the rest after a first part that ends at `end`, or None if there is none."""
+        """Return the remainder of this span from the key `end` on, or None if the span ends there."""
         return None if end == self.end else Span(self.kind, end, self.end)
 
     def without(self, others: Iterable[Span]) -> list[Span]:
-        """Return the parts that none of `others` covers, in order."""
+        """Subtract `others` from this span, and return the remaining spans in key order."""
         found: list[Span] = []
         start = self.start
         for other in sorted(filter(self.overlaps, others)):
@@ -64,7 +64,7 @@ class Span(msgspec.Struct, frozen=True, order=True, gc=False):
 
 
 def meet(some: Iterable[Span], others: Sequence[Span]) -> bool:
-    """Return whether two groups of spans have a key in common."""
+    """Return True if any span in `some` overlaps any span in `others`."""
     return any(one.overlaps(other) for one in some for other in others)
 
 
@@ -74,7 +74,7 @@ def of_kind(kind: Kind, spans: Iterable[Span]) -> list[Span]:
 
 
 def joined(spans: Iterable[Span]) -> list[Span]:
-    """Sort spans that do not overlap, and join those that touch."""
+    """Sort disjoint spans, and merge those that are adjacent."""
     found: list[Span] = []
     for span in sorted(spans):
         if found and span.start and (found[-1].kind, found[-1].end) == (span.kind, span.start):
@@ -84,7 +84,7 @@ def joined(spans: Iterable[Span]) -> list[Span]:
 
 
 def chosen_range(prefix: bytes | None, start: bytes | None, end: bytes | None) -> KeyRange:
-    """Return the range that a caller's arguments select. Raises InvalidArgument."""
+    """Return the key range given by either `prefix`, or `start` and `end`. Raises InvalidArgument."""
     low, high = check_range(start, end)
     if prefix is not None:
         check_bytes("prefix", prefix)
@@ -103,7 +103,7 @@ def check_kind(kind: Kind | None) -> None:
 
 
 def pieces(spans: Sequence[Span]) -> list[Span]:
-    """Cut spans at each other's bounds. Each piece lies wholly inside or wholly outside each of them."""
+    """Split the union of `spans` at all their bounds, so that no resulting span straddles a bound."""
     found = []
     for kind in KINDS:
         own = of_kind(kind, spans)

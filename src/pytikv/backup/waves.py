@@ -1,4 +1,4 @@
-"""Takes the tasks of a large backup in *waves*, so that they need not all be in memory."""
+"""Processes the tasks of a large backup in batches, called *waves*, so that they need not all be in memory."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Final, Generic, TypeVar
 T = TypeVar("T")
 
 WAVE_TASKS: Final = 100_000
-"""With a task for each part, a wave has about 400 GB. So workers rarely wait for the end of one."""
+"""With one task per part, a wave covers about 400 GB, so workers are rarely idle between two waves."""
 
 
 def waves(tasks: Iterable[T]) -> Iterator[list[T]]:
-    """Divide tasks into waves."""
+    """Yield `tasks` in lists of at most `WAVE_TASKS`."""
     waiting = iter(tasks)
     while wave := list(itertools.islice(waiting, WAVE_TASKS)):
         yield wave
@@ -28,6 +28,6 @@ class _Recomputed(Generic[T]):
 
 
 def reiterable(compute: Callable[[], Iterator[T]]) -> Iterable[T]:
-    """Return the tasks of `compute` as a list if they fit into a wave. Otherwise each iteration computes them again."""
+    """Make the results of `compute` iterable many times: as a list if they fit in a wave, else by calling it again."""
     first = list(itertools.islice(compute(), WAVE_TASKS + 1))
     return first if len(first) <= WAVE_TASKS else _Recomputed(compute)

@@ -1,1 +1,1 @@
-"""One module for each public function. Each reads the facts, lets `plan` decide, and carries the decision out."""
+"""The public functions. Each gathers facts from the folder and database, lets `plan` decide, and carries that out."""

@@ -1,9 +1,9 @@
-"""Gives a folder to one backup run at a time, so that a run that reports success can be restored.
+"""Lets only one backup run use a folder at a time, so that a run that reports success can be restored.
 
-The plan file says whose folder it is. A new run creates it exclusively, and a run that starts over replaces it. Then
-the run looks for a manifest, and only if there is none does it delete the parts of earlier runs. A run that finishes
-creates the manifest exclusively, and then looks at the plan. So of two runs that overlap, at least one sees the other
-and fails, even on a server that ignores the request to be exclusive.
+The plan file identifies the owner. A new run creates it exclusively, and a run that starts over replaces it. The run
+then deletes the parts of earlier runs, but only if there is no manifest. A finishing run creates the manifest
+exclusively, and then rereads the plan. So of two overlapping runs, at least one sees the other and fails, even on a
+server that ignores exclusive creation.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def is_backup_file(name: str) -> bool:
 
 
 def remove_volumes(folder: Folder, names: Iterable[str]) -> None:
-    """Delete those of a folder's entries `names` that are volumes. Files of other programs stay."""
+    """Delete the backup files in each volume subfolder among `names`, and then the subfolder if it is empty."""
     for volume in map(folder.child, filter(VOLUME_NAME.fullmatch, names)):
         for name in filter(is_backup_file, volume.files()):
             volume.remove(name)
@@ -52,9 +52,9 @@ def remove_volumes(folder: Folder, names: Iterable[str]) -> None:
 
 
 class Claim:
-    """One run's use of a folder. Raises BackupError unless the folder is new, empty or holds an unfinished backup.
+    """One backup run's ownership of a folder. Nothing is changed before `begin` or `resume`.
 
-    Nothing is changed before `begin` or `resume`.
+    Raises BackupError unless the folder is new, is empty or holds an unfinished backup.
     """
 
     def __init__(self, folder: Folder) -> None:
@@ -104,14 +104,14 @@ class Claim:
         self.parts = set()
 
     def remove_drafts(self, volume: Volume, parts: Sequence[BackupPart]) -> None:
-        """Delete the temporary files that killed workers or runs have left of these parts."""
+        """Delete the temporary files that killed workers or runs left behind while writing `parts`."""
         stems, folder = {stem_of(part.file) for part in parts}, volume.within(self._folder)
         for name in filter(TEMPORARY.fullmatch, folder.files()):
             if volume.prefix + stem_of(final_name(name)) in stems:
                 folder.remove(name)
 
     def finish(self, manifest: bytes, parts: Sequence[BackupPart | File]) -> None:
-        """Write the manifest. Return only if a restore would find it, and all of `parts`."""
+        """Write the manifest, and raise BackupError unless it and all `parts` are then present in the folder."""
         if refusal := self._examine(parts, None):
             raise refusal
         if not self._folder.write_new(MANIFEST, manifest):
@@ -123,7 +123,7 @@ class Claim:
             raise refusal
 
     def _examine(self, parts: Sequence[BackupPart | File], manifest: bytes | None) -> BackupError | None:
-        """Return the reason why this run cannot succeed, if there is one."""
+        """Return an error if another run owns the folder or a written file is missing, else None."""
         sizes = self._folder.files()
         if PLAN in sizes and not self._holds(PLAN, self._plan):
             self._withdraw(parts, has_manifest=MANIFEST in sizes)
@@ -146,7 +146,7 @@ class Claim:
         return None
 
     def _withdraw(self, parts: Sequence[BackupPart | File], *, has_manifest: bool) -> None:
-        """Take this run's parts out of another run's folder, unless a complete backup needs them."""
+        """Delete this run's parts from a folder that another run has taken over, unless its manifest lists them."""
         with contextlib.suppress(BackupError):
             if not has_manifest or read_outline(self._folder).label.id != self._id:
                 self._remove(part.file for part in parts)

@@ -1,7 +1,7 @@
-"""Opens the file system of a URL, and guards those of which little is known.
+"""Opens the fsspec file system for a URL, and adds timeouts and reconnection where they may be missing.
 
-fsspec does not say whether a file system takes calls from several threads, connects again, or ever gives up waiting.
-That of SFTP does none of these. So all but a few get a connection and a thread of their own, which end at any error.
+fsspec does not say whether a file system is thread-safe, reconnects, or ever times out, and SFTP does none of these. So
+all but a few known file systems get their own connection and thread, which are discarded after any error.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ import fsspec  # type: ignore[import-untyped]  # it has no annotations
 from pytikv.backup.folder.s3 import S3FileSystem
 
 TIMEOUT_S: Final = 60.0
-"""The time for one request, apart from that for its data."""
+"""The timeout of one request, before the allowance for transferring its data."""
 _LISTING_S: Final = 240.0
-"""The time for the data of a listing, whose size is not known."""
+"""The extra time that is allowed for a listing, whose size is unknown."""
 _SLOWEST_BYTES_PER_S: Final = 16 << 10
 _CLOSING_S: Final = 5.0
 _TRUSTED: Final = ("file://", "local://", "memory://")
@@ -30,7 +30,7 @@ _S3: Final = ("s3://", "s3a://")
 _SFTP: Final = ("sftp://", "ssh://")
 _WITHOUT_OTHERS: Final = 0o770
 _OBJECT_STORES: Final = ("gs://", "gcs://", "abfs://", "az://")
-"""An object appears there only when it is complete, and renaming it would copy it."""
+"""On these object stores, writes are already atomic, and renaming would copy the object."""
 
 _Request = Callable[["_Connection"], Any]
 
@@ -48,7 +48,7 @@ def open_file_system(url: str, options: Mapping[str, Any]) -> tuple[Any, str]:
 
 
 class GuardedFileSystem:
-    """The methods of fsspec that a folder needs, one call at a time. It must be closed."""
+    """Wraps an fsspec file system: one call at a time, with a timeout, reconnecting after errors. It must be closed."""
 
     def __init__(self, url: str, options: Mapping[str, Any]) -> None:
         self._url = url
@@ -59,7 +59,7 @@ class GuardedFileSystem:
         self.async_impl: bool = self._run(lambda connection: connection.fs.async_impl)
 
     def close(self) -> None:
-        """End the connection. A later call opens another."""
+        """Close the connection. A later call reconnects."""
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.close()
@@ -95,7 +95,7 @@ class GuardedFileSystem:
         return self._run(lambda connection: connection.fs.cat_file(path, start=start, end=end), data_s)
 
     def pipe_file(self, path: str, data: bytes, **options: str) -> None:
-        """Write a file. If that is cut off, the contents that it replaces or the new ones can still be read."""
+        """Write a file so that, after an interruption, either the old or the new contents can still be read."""
         data_s = len(data) / _SLOWEST_BYTES_PER_S
         if options.get("mode") == "create" or self._url.startswith(_OBJECT_STORES):
             self._run(lambda connection: _write(connection.fs, path, data, **options), data_s)
@@ -196,7 +196,7 @@ def _is_sftp(fs: Any) -> bool:
 
 
 def _write(fs: Any, path: str, data: bytes, **options: str) -> None:
-    """Like `pipe_file`. On an SFTP server, other users lose their access before the file has any data."""
+    """Write a file like `fs.pipe_file`. With SFTP, first remove other users' permissions from the empty file."""
     if not _is_sftp(fs):
         fs.pipe_file(path, data, **options)
         return
@@ -210,7 +210,7 @@ def _write(fs: Any, path: str, data: bytes, **options: str) -> None:
 
 
 def _hang_up(fs: Any) -> None:
-    """Close the SSH client of SFTP. fsspec has no call for that, and others close when they are no longer used."""
+    """Close the SSH client of an SFTP file system. fsspec has no method for that, and other file systems need none."""
     if _is_sftp(fs):
         with contextlib.suppress(OSError, EOFError, AttributeError):
             fs.client.close()
@@ -220,16 +220,16 @@ def _hang_up(fs: Any) -> None:
 
 
 class Staging:
-    """The writes of one connection. The next one has other temporary names, so it spares what a failed write left."""
+    """Writes files through temporary names. The names differ for each connection, so a retry keeps earlier copies."""
 
     def __init__(self) -> None:
         self._number = secrets.randbits(32)
         self._can_rename = True
 
     def write(self, fs: Any, path: str, data: bytes) -> None:
-        """Write a file with a file system of fsspec."""
+        """Write `data` to a temporary file and rename it, or write `path` directly if the server cannot rename."""
         folder, name = posixpath.split(path)
-        # Only documents are replaced. The names of the other files have hashes, which show an incomplete write.
+        # Only JSON files are ever replaced. The other names contain hashes, which reveal an incomplete write.
         if not self._can_rename and not name.endswith(".json"):
             _write(fs, path, data)
             return
@@ -237,7 +237,7 @@ class Staging:
         _write(fs, temporary, data)
         if self._can_rename and self._rename(fs, temporary, path):
             return
-        # If this is cut off, the reader of a head takes the temporary file.
+        # If this write is interrupted, the reader of a log head falls back on the temporary file.
         _write(fs, path, data)
         # A backup need not have the right to delete.
         with contextlib.suppress(Exception):
@@ -247,7 +247,8 @@ class Staging:
         try:
             fs.mv(temporary, path)
         except Exception:
-            # Each library refuses with an error of its own. It was no refusal if the connection or the file is gone.
+            # The error for an unsupported rename varies by library. This call raises if the connection or file is gone
+            # instead.
             fs.info(temporary)
             self._can_rename = False
         return self._can_rename

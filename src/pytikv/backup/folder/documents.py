@@ -45,12 +45,12 @@ def read_manifest(folder: Folder) -> Manifest | Outline | PageList:
 
 
 def read_outline(folder: Folder) -> Outline:
-    """Read what the manifest says without any key. Raises like `read_plan`."""
+    """Read the manifest as an `Outline`, which needs no decryption. Raises the same errors as `read_plan`."""
     return outline_of(folder, read_manifest(folder))
 
 
 def find_manifest(folder: Folder, sizes: Mapping[str, int]) -> Manifest | Outline | PageList:
-    """Read the manifest of a folder that has the files `sizes`. Raises BackupError if there is none."""
+    """Read the manifest, given the folder's listing `sizes`. Raises BackupError if there is no manifest."""
     if MANIFEST in sizes or lost_manifest(folder, sizes):
         return read_manifest(folder)
     if PLAN in sizes:
@@ -60,14 +60,14 @@ def find_manifest(folder: Folder, sizes: Mapping[str, int]) -> Manifest | Outlin
 
 
 def lost_manifest(folder: Folder, names: Collection[str]) -> str | None:
-    """Return the problem if a backup without a manifest was once complete. A log begins only after the manifest."""
+    """Return an error message if the folder has a log but no manifest. A log proves that the manifest once existed."""
     if MANIFEST in names or not has_log(names):
         return None
     return f"{folder.path(MANIFEST)} is missing, although a log shows that the backup was complete"
 
 
 def size_problem(folder: Folder, sizes: FileSizes, part: BackupPart | File) -> str | None:
-    """Return what the listing `sizes` shows to be wrong with a part, if anything."""
+    """Return an error message if the listing `sizes` lacks the file of `part` or has another size for it, else None."""
     size = sizes.get(part.file)
     if size == part.size:
         return None
@@ -88,7 +88,7 @@ _CACHED_PAGES: Final = 16
 
 
 class ManifestWriter:
-    """Gets the parts of a backup in order, volume by volume, and makes its manifest."""
+    """Builds a backup's manifest from its parts, one volume at a time, and splits it into pages if it is large."""
 
     def __init__(self, folder: Folder, plan: BackupPlan, recipients: Recipients | None) -> None:
         self._folder = folder
@@ -97,12 +97,12 @@ class ManifestWriter:
         self._pages: list[Page] = []
 
     def add(self, parts: Sequence[BackupPart]) -> None:
-        """Write the pages for a volume that is not the last."""
+        """Write the manifest pages for the parts of one volume. The last volume goes to `finish` instead."""
         for at in range(0, len(parts), PAGE_PARTS):
             self._write_page(parts[at : at + PAGE_PARTS])
 
     def finish(self, parts: Sequence[BackupPart], finished: str) -> tuple[bytes, Sequence[BackupPart | File]]:
-        """Take the last volume. Return the contents of the file `MANIFEST`, and all parts that it stands for."""
+        """Add the parts of the last volume. Return the contents of `manifest.json`, and the entries of all parts."""
         if not self._pages:
             with contextlib.suppress(TooLarge):
                 return self._encode(Manifest(self._plan, parts, finished)), parts
@@ -134,7 +134,7 @@ class ManifestWriter:
 
 
 class Paged(Sequence[T]):
-    """The entries of all pages, which `read` fetches when they are needed. Any access may raise BackupDamaged."""
+    """The entries of a paged manifest, loaded on demand by `read`. Any access may raise BackupDamaged."""
 
     def __init__(self, pages: Sequence[Page], read: Callable[[Page], Sequence[T]]) -> None:
         self._pages = pages
@@ -162,7 +162,7 @@ class Paged(Sequence[T]):
 
 
 def read_page(folder: Folder, pages: PageList, page: Page) -> Manifest | Outline:
-    """Read and check one of the pages. Raises BackupDamaged."""
+    """Read one page of a paged manifest, and check it against the root `pages`. Raises BackupDamaged."""
     data, where = folder.read(page.file, page.size), folder.path(page.file)
     if hashlib.sha256(data).hexdigest() != page.sha256:
         raise BackupDamaged(f"{where} is damaged: its SHA-256 is wrong")
@@ -177,7 +177,7 @@ def read_page(folder: Folder, pages: PageList, page: Page) -> Manifest | Outline
 
 
 def outline_of(folder: Folder, found: Manifest | Outline | PageList) -> Outline:
-    """Return what a manifest of any form says without any key."""
+    """Convert a plain, encrypted or paged manifest to an `Outline`."""
     if not isinstance(found, PageList):
         return manifests.outline(found)
     files = Paged(found.pages, lambda page: manifests.outline(read_page(folder, found, page)).files)

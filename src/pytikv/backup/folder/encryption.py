@@ -43,7 +43,7 @@ class Recipients:
         return Recipients, (self.texts,)
 
     def encrypt(self, data: bytes) -> bytes:
-        """Return an age file that each recipient's identity decrypts."""
+        """Encrypt `data` in the age format, so that the secret key of any recipient can decrypt it."""
         return bytes(_pyrage().encrypt(data, self._keys))
 
 
@@ -63,7 +63,10 @@ def _recipient(text: str, number: int) -> Any:
 
 
 class Identity:
-    """The secret keys in a file of age or SSH, or in the text of an age file. Raises like `Recipients`."""
+    """The age or SSH secret keys that decrypt a backup, given as a file's path or as the key string itself.
+
+    Raises InvalidArgument, WrongType and ConfigError.
+    """
 
     def __init__(self, given: Location) -> None:
         if not isinstance(given, (str, os.PathLike)):
@@ -81,7 +84,7 @@ class Identity:
             ) from None
 
     def decrypt(self, data: bytes) -> bytes:
-        """Return the contents of an age file. Raises ValueError if it is damaged or for other identities."""
+        """Decrypt `data`. Raises ValueError if it is damaged, or was encrypted to other keys."""
         age = _pyrage()
         try:
             return bytes(age.decrypt(data, self._keys))

@@ -36,29 +36,29 @@ _FILE_URL: Final = "file://"
 _NO_LINKS: Final = frozenset({errno.EPERM, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL})
 _LOST_SLASH = re.compile(r"[a-z][a-z0-9]+:/(?!/)")
 _UNREADABLE = frozenset(getattr(errno, name, errno.EIO) for name in ("EIO", "EREMOTEIO", "EBADMSG", "EUCLEAN"))
-"""What disks, file systems with checksums and object stores report for contents that they have lost."""
+"""The error numbers with which disks, checksumming file systems and object stores report lost data."""
 _STORE_SCHEMES = ("tikv://", "embedded://", "k8s://")
 
 
 class Unreadable(BackupDamaged):
     """A file gives I/O errors while others can be read. It may be lost, or only its server may be down.
 
-    A restore or a check must go by what it can read now. Whoever can wait takes `as_outage` instead.
+    A restore or verify treats this as damage. A caller that can retry later converts it with `as_outage`.
     """
 
     def as_outage(self) -> BackupError:
-        """Return the same failure as one that may pass."""
+        """Return this failure as a plain BackupError, which followers retry."""
         return BackupError(str(self).replace(" is damaged: it cannot", " cannot"))
 
 
 def final_name(name: str) -> str:
-    """Return the name that a temporary file will get, and any other name as it is."""
+    """Return the name that the temporary file `name` will be renamed to. Other names are returned unchanged."""
     temporary = TEMPORARY.fullmatch(name)
     return temporary[1] if temporary else name
 
 
 def names_store(given: object) -> bool:
-    """Return whether an argument is the URL or the client of a store, and so no folder."""
+    """Return True if `given` is a database URL or client, rather than a backup folder."""
     if isinstance(given, str):
         return given.lower().startswith(_STORE_SCHEMES)
     return hasattr(given, "cluster_id")
@@ -76,7 +76,7 @@ class Folder:
     """Reads and writes whole files by their names. Threads may share a folder. `with` closes its connection."""
 
     def __init__(self, location: Location, options: Mapping[str, Any] | None = None) -> None:
-        """`options` go to the file system's class. Raises InvalidArgument, ConfigError, BackupError."""
+        """Open a path or URL with fsspec `options`. Raises InvalidArgument, ConfigError or BackupError."""
         if not isinstance(location, (str, os.PathLike)):
             raise WrongType(f"the folder of a backup must be a path or a URL, not {type(location).__name__}")
         text = os.fspath(location)
@@ -128,27 +128,27 @@ class Folder:
         return fs, root.rstrip("/")
 
     def check_name(self) -> None:
-        """Raise InvalidArgument if the name looks like a mistake. A backup that has such a name still opens."""
+        """Raise InvalidArgument if the folder's name looks like a typo. Existing backups skip this check."""
         if self._mistake is not None:
             raise InvalidArgument(self._mistake)
 
     def path(self, name: str) -> str:
-        """Return a file's name for messages."""
+        """Return the full path of the file `name`, without secrets, for use in messages."""
         if self.name.startswith(_FILE_URL):
             name = name.replace("%", "%25")
         return f"{self.name.rstrip('/')}/{name}"
 
     def split(self) -> tuple[str, str]:
-        """Return the path of the folder that holds this one, without the protocol, and this folder's name in it."""
+        """Return the parent folder's path, without the protocol, and this folder's name."""
         parent, _, name = self._root.rpartition("/")
         return parent, name
 
     def sibling(self, name: str) -> Folder:
-        """Return a folder beside this folder."""
+        """Return the folder `name` in this folder's parent. It shares this connection."""
         return self._at(self.path(f"../{name}"), f"{self.split()[0]}/{name}")
 
     def child(self, name: str) -> Folder:
-        """Return a folder in this folder."""
+        """Return the subfolder `name`. It shares this connection."""
         return self._at(self.path(name), f"{self._root}/{name}")
 
     def _at(self, name: str, root: str) -> Folder:
@@ -212,15 +212,15 @@ class Folder:
         return True
 
     def read(self, name: str, limit: int) -> bytes:
-        """Return a file. Raises BackupDamaged if it is missing, has more than `limit` bytes, or is `Unreadable`."""
+        """Return the contents of a file. Raises BackupDamaged if it is missing, unreadable or over `limit` bytes."""
         with self._reporting("read", self.path(name)):
             try:
                 return self._get(name, limit)
             except OSError as error:
-                # An error that hits the whole folder is no damage.
+                # If no other file can be read either, this is an outage and not damage.
                 if error.errno not in _UNREADABLE or not self._can_read_others(name):
                     raise
-            # Neither is an error that passes.
+            # Try once more, because a transient error is not damage either.
             try:
                 return self._get(name, limit)
             except OSError as error:
@@ -229,7 +229,7 @@ class Folder:
                 raise Unreadable(f"{self.path(name)} is damaged: it cannot be read: {self._reason(error)}") from None
 
     def _can_read_others(self, name: str) -> bool:
-        """Try a few files beside `name`. An object store whose data servers are down still lists them."""
+        """Return True if one of a few other files is readable. A listing may work with the data servers down."""
         entries = self.entries().items()
         others = sorted(other for other, entry in entries if other != name and entry.size and not entry.is_folder)
         middle = len(others) // 2
@@ -270,12 +270,12 @@ class Folder:
                 self._fs.makedirs(self._root, exist_ok=True)
 
     def write(self, name: str, data: bytes) -> None:
-        """Write a file. A local one appears at once and is on disk when this returns."""
+        """Write or replace a file. A local write is atomic, and is synced to disk before this returns."""
         with self._reporting("write", self.path(name)):
             self._put(name, data, exclusive=False)
 
     def write_new(self, name: str, data: bytes) -> bool:
-        """Write a file unless it exists. Return whether the file now holds `data`, which no other writer may have."""
+        """Create a file unless it exists. Return True if it now holds `data`, which must be unique to this run."""
         try:
             with self._reporting("write", self.path(name)):
                 self._put(name, data, exclusive=True)
@@ -349,7 +349,7 @@ def _create_local(folder: Path, mode: int) -> None:
 
 
 def _link(temporary: Path, path: Path) -> None:
-    """Give a local file its name. Raises FileExistsError instead of replacing a file."""
+    """Move the local file `temporary` to `path`. Raises FileExistsError instead of replacing a file."""
     try:
         os.link(temporary, path)
     except OSError as error:
@@ -371,7 +371,10 @@ _IF_LOCAL: Final = "begin with ./ for a local folder of that name"
 
 
 def path_mistake(path: str, protocols: Collection[str]) -> str | None:
-    """Return why `path` was probably not meant as a local folder. A backup would succeed where nobody looks for it."""
+    """Return an error message if `path` looks like a mistyped URL or remote path, else None.
+
+    Otherwise the backup would succeed in a local folder where nobody looks for it.
+    """
     if (scheme := _SCHEME.match(path)) and scheme[1].lower() in protocols:
         return f"a URL needs a colon and two slashes, as in {scheme[1].lower()}://...; {_IF_LOCAL}"
     if _REMOTE_PATH.match(path):
@@ -382,7 +385,7 @@ def path_mistake(path: str, protocols: Collection[str]) -> str | None:
 
 
 def decoded(url: str) -> str:
-    """Return a URL as fsspec must get it, which takes all that follows `file://` literally for a path."""
+    """Percent-decode a `file://` URL, because fsspec takes its path literally. Other URLs are returned unchanged."""
     if not url.startswith(_FILE_URL):
         return url
     path = re.sub(r"\Alocalhost/", "/", url.removeprefix(_FILE_URL))
@@ -390,7 +393,7 @@ def decoded(url: str) -> str:
 
 
 def url_mistake(url: str, *, is_object_store: bool) -> str | None:
-    """Return why the files under `url` would not get the names that its author expects."""
+    """Return an error message if `url` has a query, host or path that would misplace the files, else None."""
     if "?" in url:
         return (
             "the URL of a folder cannot have a query, which would become part of the files' names: "
@@ -405,7 +408,7 @@ def url_mistake(url: str, *, is_object_store: bool) -> str | None:
 
 
 def without_secrets(url: str) -> tuple[str, list[str]]:
-    """Return a URL without user and query, and the texts that messages must not contain, longest first."""
+    """Return `url` without credentials and query, and the secret strings to redact from messages, longest first."""
     user = _USER.search(url)
     shown = _USER.sub("***@", url).partition("?")[0]
     found = [value.partition("=")[2] for value in url.partition("?")[2].split("&")]

@@ -1,19 +1,17 @@
-"""The ledger of a backup's job. It is in the backup's folder, so that a backup writes nothing to its source.
+"""The progress file (ledger) of a running backup. It is in the folder, so that a backup never writes to its source.
 
-The file `LEDGER` has a part of `pytikv.jobs` for each region, with the descriptions of the region's finished files. It
-only saves work: the next run reads whichever files it does not list, and all of them if it is lost or damaged.
+`LEDGER` has one part of `pytikv.jobs` for each region, which lists the region's finished files. It only saves work: a
+resumed backup reads and verifies any file that is not listed, and all files if the ledger is lost or damaged. A listed
+file is trusted if it has the listed size and is older than the ledger.
 
-It covers the volume that is being written. Each finished volume has a copy of its last ledger under another name.
+The ledger covers the volume that is being written. The last ledger of each finished volume is kept under another name.
 
-Other programs limit or cancel the run in the file `ORDERS`. So each file has one writer, and the folder needs no lock.
+`backup-job.json` has the same envelope as the manifest, with the content `{"record": RECORD, "parts": [...]}`. In a
+part, `notes.files` describes the files as the manifest does. The ledger of an encrypted backup has only counts.
 
-`backup-job.json` has the same outer format as the manifest, with the content `{"record": RECORD, "parts": [...]}`.
-In a part, `notes.files` describes the files as the manifest does. The ledger of an encrypted backup has only counts.
-
-A continued backup trusts the description of a file if the file has the described size and is older than the ledger.
-
-`pytikv jobs` writes `backup-orders.json`, which has the ledger's record with another `rate`, or with `is_cancelled`.
-The file applies only to the call of `backup` that began at the record's `resumed_ts`.
+To limit or cancel the backup, `pytikv jobs` writes the *control file* `backup-orders.json`. So each file has one
+writer, and the folder needs no lock. The control file has the ledger's record with another `rate`, or with
+`is_cancelled`. It applies only to the call of `backup` that began at the record's `resumed_ts`.
 """
 
 from __future__ import annotations
@@ -44,10 +42,10 @@ from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 
 _UNLISTED_SHARE: Final = 1 / 32
-"""The ledger is replaced as a whole, so a large one is saved only when this share of the files is missing in it."""
+"""The ledger is rewritten as a whole, so it is saved only when this fraction of the files is not yet listed."""
 _SAVE_EVERY_S: Final = 5.0
 _SAVED_FILES_PER_S: Final = 2000
-"""For `pytikv jobs`, the ledger is also saved every few seconds. Each so many files in it add a second."""
+"""For `pytikv jobs`, the ledger is also saved every few seconds, plus one second for each this many files."""
 
 
 class _Stored(msgspec.Struct):
@@ -56,7 +54,7 @@ class _Stored(msgspec.Struct):
 
 
 def _now_ts() -> int:
-    """A folder has no cluster's clock."""
+    """Return a timestamp from the local clock, because a folder has no timestamp oracle."""
     return int(Timestamp.compose(int(time.time() * 1000)))
 
 
@@ -66,7 +64,7 @@ def _write(folder: Folder, name: str, state: State) -> None:
 
 
 def _read(folder: Folder, name: str) -> State | None:
-    """Return the job in a file, or None if the file is missing or cannot be read."""
+    """Return the job state in the ledger or control file `name`, or None if the file is missing or unreadable."""
     with contextlib.suppress(BackupError, ValueError, TypeError, LookupError):
         stored = manifests.decode_head(_Stored, folder.read(name, MAX_MANIFEST_BYTES), folder.path(name))
         return State(Record.from_json(stored.record), list(map(JobPart.from_json, stored.parts)))
@@ -74,7 +72,7 @@ def _read(folder: Folder, name: str) -> State | None:
 
 
 def _with_orders(folder: Folder, record: Record) -> Record:
-    """Return a record as another program has changed it. Orders apply to the call for which they were given."""
+    """Return the record in the control file if that applies to this call of `backup`, and otherwise `record`."""
     orders = _read(folder, ORDERS)
     if orders is None or (orders.record.identity, orders.record.resumed_ts) != (record.identity, record.resumed_ts):
         return record
@@ -82,7 +80,7 @@ def _with_orders(folder: Folder, record: Record) -> Record:
 
 
 class FolderLedger(MemoryLedger):
-    """The ledger of the backup with a plan. `chains` has the finished files of each region of one volume.
+    """Tracks the progress of the backup `plan`. `chains` has the finished parts of each region in the current volume.
 
     With `is_secret`, as for an encrypted backup, only counts are stored.
     """
@@ -114,7 +112,7 @@ class FolderLedger(MemoryLedger):
         return state.parts
 
     def open_volume(self, volume: Volume, entries: Mapping[str, Entry]) -> None:
-        """Fill `chains` with the files that an earlier run has listed, as far as the folder shows them unchanged."""
+        """Load into `chains` the parts of `volume` that an earlier run has listed, and whose files are unchanged."""
         self.chains = {region: [] for region in volume.regions}
         entries = {**self._entries, **entries}
         copy = _copy_name(volume)
@@ -131,18 +129,18 @@ class FolderLedger(MemoryLedger):
         self._record = self._record._replace(resumed_units=resumed)
 
     def close_volume(self, volume: Volume) -> None:
-        """Keep the ledger of a finished volume that is not the last."""
+        """Save a separate copy of the ledger for a finished volume, before the next volume begins."""
         self._copies.append(_copy_name(volume))
         self._save(_copy_name(volume))
         self._earlier_bytes += sum(map(_payload, self.chains.values()))
 
     def rest(self, region: int) -> Span | None:
-        """Return what is left of a region after its chain, or None if the chain is complete."""
+        """Return the key range of `region` that is not saved yet, or None if the region is complete."""
         span, chain = self._regions[region], self.chains[region]
         return span.after(chain[-1].span.end) if chain else span
 
     def add(self, link: Link) -> None:
-        """Append a file to its chain."""
+        """Record a finished part, and save the ledger if enough parts are not yet listed in it."""
         self.chains[link.region].append(link.part)
         self._files += 1
         self._unlisted += 1
@@ -151,7 +149,7 @@ class FolderLedger(MemoryLedger):
 
     async def begin(self, state: State, found: State | None) -> State:
         if self._record.resumed_ts:
-            # An order for this call also applies to its later volumes.
+            # A rate change or cancellation for this call also applies to its later volumes.
             return State(await self.poll(state.record), state.parts)
         self._record = self._record._replace(rate=state.record.rate, resumed_ts=_now_ts())
         self._save()
@@ -169,7 +167,7 @@ class FolderLedger(MemoryLedger):
         now_ts = _now_ts()
         parts = [self._part(region)._replace(updated_ts=now_ts) for region in self.chains]
         notes = {"regions": len(self._regions), "earlier_bytes": self._earlier_bytes}
-        # A folder that takes no files fails the run at its next part.
+        # The ledger is optional. If the folder is not writable, writing the next part reports that.
         with contextlib.suppress(BackupError):
             _write(self._folder, name, State(self._record._replace(notes=notes), parts))
         self._unlisted, self._saved_at = 0, monotonic()
@@ -184,7 +182,7 @@ class FolderLedger(MemoryLedger):
         return part._replace(start=span.start, end=span.end, position=position, notes={"files": files})
 
     def remove(self) -> None:
-        """Delete the ledger's files. A complete backup is sound with them too."""
+        """Delete the ledger and control files. Errors are ignored, because a complete backup tolerates these files."""
         with contextlib.suppress(BackupError):
             for name in (LEDGER, ORDERS, *self._copies):
                 self._folder.remove(name)
@@ -199,7 +197,7 @@ def _copy_name(volume: Volume) -> str:
 
 
 def _of_all_volumes(state: State) -> list[JobPart]:
-    """Return the parts of a ledger, with stand-ins for the regions of the earlier and the later volumes."""
+    """Return the ledger's job parts, with placeholders for the regions of all other volumes, to compute progress."""
     notes, parts = state.record.notes, state.parts
     if parts and (earlier := parts[0].number):
         each, rest = divmod(notes.get("earlier_bytes", 0), earlier)
@@ -209,7 +207,7 @@ def _of_all_volumes(state: State) -> list[JobPart]:
 
 
 def _is_unchanged(entries: Mapping[str, Entry], ledger: str, file: BackupPart) -> bool:
-    """Return whether a file has its size, and is older than the ledger by the folder's own clock."""
+    """Return True if `file` has its listed size, and was last modified before the ledger that lists it."""
     entry, listed_at = entries.get(file.file), entries[ledger].changed
     if entry is None or entry.changed is None or listed_at is None:
         return False
@@ -228,7 +226,7 @@ class FolderJobs:
         return [] if state is None else [status_of(state.record, state.parts, _now_ts())]
 
     def limit(self, name: str, rate: float | None) -> None:
-        """Change the rate until the backup is called again. None lifts the limit."""
+        """Limit the running call of the backup to `rate` bytes per second. None removes the limit."""
         self._order(name, rate=check_rate(rate, "bytes"))
 
     def cancel(self, name: str) -> None:

@@ -20,7 +20,7 @@ from pytikv.backup.plan.log_layout import Gap
 _ATTEMPTS: Final = 3
 
 OnSegment = Callable[[Extent, bytes], int]
-"""Takes a segment whose hash is right, and returns the number of its changes. Raises ValueError if it is damaged."""
+"""A callback that gets each intact segment and returns its number of changes. It raises ValueError for damage."""
 
 
 class Loss(NamedTuple):
@@ -32,7 +32,7 @@ class Loss(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """The result of reading a log. `problems` also has the damaged files whose segments were found elsewhere."""
+    """The result of reading a log. `problems` includes damaged files that caused no loss, thanks to another copy."""
 
     changes: int
     losses: list[Loss]
@@ -40,10 +40,10 @@ class Reading(NamedTuple):
 
 
 class Log:
-    """The log of the backup `backup_id`, in a folder that has the files `sizes`. Raises BackupDamaged for its head.
+    """A reader for the log of the backup `backup_id`. `sizes` is the folder's listing.
 
-    With `may_guess`, the names of the files stand in for a damaged head, and `doubt` says what is wrong with it.
-    `head` includes the segments that are later than the stored head, except with `as_stated`.
+    A damaged head raises BackupDamaged. With `may_guess`, the head is instead reconstructed from the file names, and
+    `doubt` says what was wrong. `head` includes segments that were written after the stored head, unless `as_stated`.
     """
 
     def __init__(
@@ -76,7 +76,7 @@ class Log:
         self.extents = [extent for extent in found if extent not in self._misfits]
 
     def _look_again(self) -> bool:
-        """List the folder, and return whether it has changed."""
+        """List the folder again, rebuild the layout, and return True if the listing has changed."""
         before = self._sizes
         self._arrange(self.folder.files())
         self.layout = log_layout.layout(self.head, self.start, self.extents)
@@ -100,18 +100,18 @@ class Log:
 
     @property
     def end(self) -> int:
-        """The last moment that is covered, as far as the listing shows."""
+        """The last timestamp before the first gap in the listed files."""
         return self.layout.gaps[0].after if self.layout.gaps else self.head.position
 
     @property
     def problem(self) -> str | None:
-        """What the listing shows to be missing or damaged, if anything."""
+        """A message about the first missing or damaged file that the listing reveals, or None."""
         if self.layout.gaps:
             return self._loss(self.layout.gaps[0], {}).problem
         return None
 
     def _loss(self, gap: Gap, damaged: Mapping[Extent, str], inner: Sequence[Extent] = ()) -> Loss:
-        """Describe a gap. `inner` has segments inside bundles, which may tell more exactly where it ends."""
+        """Describe the commits that are lost in `gap`. `inner` has salvaged segments, which may narrow it down."""
         later = [one.position for one in (*self.extents, *inner) if one.run == gap.run and one.first > gap.last]
         until = min([gap.until, *later])
         known = {file: f"{self.folder.path(file.file)} {how}" for file, how in self._misfits.items()} | dict(damaged)
@@ -122,9 +122,9 @@ class Log:
         return Loss(gap.after, until, f"{name}-*, a segment of the log, is missing")
 
     def read(self, ts: int | None, on_segment: OnSegment, job: Job) -> Reading:
-        """Pass on the sound segments that the moment `ts` needs (None: all), in any order and from any thread.
+        """Call `on_segment` for each intact segment up to `ts` (None: all), in any order and from any thread.
 
-        A file that fails may have been merged meanwhile. So after any failure, other files get their turn.
+        A file that cannot be read may have been merged meanwhile, so the folder is then listed again for a replacement.
         """
         self._warn_of_end(ts)
         step = job.step("reading the log")
@@ -149,7 +149,7 @@ class Log:
             warn(f"{self.reach.lost_head}. They are left out: put the file back, or restore with --skip-damaged")
 
     def _still_needed(self, ts: int | None, progress: _Progress) -> tuple[list[Extent], list[Gap]]:
-        """Return the files to read next for the moment `ts`, and the gaps that no sound file can close."""
+        """Return the files to read next to reach `ts`, and the gaps that no intact file can fill."""
         untried = [extent for extent in self.extents if extent not in progress.tried]
         files, gaps = log_layout.layout(self.head, self.start, [*progress.sound, *untried])
         gaps = [gap for gap in gaps if ts is None or gap.after < ts]
@@ -158,13 +158,13 @@ class Log:
             files = list(log_layout.needed_for(ts, self.start, files))
         if wanted := [file for file in files if file.file]:
             return wanted, gaps
-        # The last resort is what is left in bundles of the wrong size.
+        # As a last resort, salvage segments from bundles that have the wrong size.
         remains = [file for file in self._misfits if file.is_bundle and file not in progress.tried]
         return [file for file in remains if any(_overlaps(file, gap) for gap in gaps)], gaps
 
 
 class _Progress:
-    """The files that one reading has tried, and the segments that it has found sound."""
+    """The state of one `Log.read`: the files tried so far, and the intact segments found in them."""
 
     def __init__(self, folder: Folder, on_segment: OnSegment, step: Job) -> None:
         self.tried: set[Extent] = set()
@@ -177,7 +177,7 @@ class _Progress:
         self._new: list[Extent] = []
 
     def read(self, files: list[Extent]) -> bool:
-        """Read files, and return whether all were sound."""
+        """Read the segments in `files`, and return True if no file was damaged."""
         self._step.run(self._read_file, files)
         self.tried.update(files)
         self.sound, self._new = log_layout.coalesced([*self.sound, *self._new]), []
@@ -236,13 +236,13 @@ def _holds(outer: Extent, inner: Extent) -> bool:
 
 
 class Reach(NamedTuple):
-    """How far a log reaches.
+    """Where a log ends, according to its heads and according to its files.
 
     Attributes:
         stated: The furthest head, as it was written.
-        shown: That head, with the later segments that the folder has.
-        remarks: What a user of a moment from `stated.position` on should know.
-        lost_head: The problem, if even later segments are left out because no head says where their run began.
+        shown: That head, extended by the later segments in the folder.
+        remarks: Warnings for a restore to `stated.position` or later.
+        lost_head: An error message if still later segments are ignored, because their run's head is missing.
     """
 
     stated: Head
@@ -252,7 +252,7 @@ class Reach(NamedTuple):
 
 
 def find_reach(folder: Folder, names: Collection[str], backup_id: str, extents: Iterable[Extent]) -> Reach:
-    """Read the heads among `names`, and compare them with the log's other files. Raises BackupDamaged."""
+    """Find the end of the log from the heads among `names` and the segment files `extents`. Raises BackupDamaged."""
     heads = _current_heads(folder, names, backup_id)
     stated = log_layout.furthest(heads.values())
     later = [file for file in extents if file.position > stated.position]
@@ -281,7 +281,7 @@ def _lost_head(folder: Folder, unplaced: Collection[Extent]) -> str:
 
 
 def _was_cut_off(folder: Folder, file: Extent) -> bool:
-    """Return whether the last file of a run is what a failed write has left. Nobody was told that it is stored."""
+    """Return True if a run's last segment is incomplete after an interrupted write, and so was never acknowledged."""
     # A bundle has only segments that were stored before.
     if file.is_bundle:
         return False

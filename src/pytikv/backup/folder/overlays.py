@@ -1,7 +1,7 @@
-"""Turns the pairs of a backup into those of a later moment, with the changes of its log.
+"""Applies the changes in a log to the pairs of a full backup, for point-in-time restores.
 
-The *overlay* has the last change of each key in a temporary SQLite database, which sorts any number of them in little
-memory. Only the caller of a restore reads the log. A worker gets the *share* of the overlay that its task needs.
+The *overlay* keeps the last change of each key in a temporary SQLite database, which sorts any number of them in little
+memory. Only the calling process reads the log. A worker receives just the changes for its task, as a `Share`.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Overlay:
             raise BackupError(f"cannot sort the log in a temporary file ({error}): make room in TMPDIR") from None
 
     def add(self, changes: Iterable[Write], ts: int) -> int:
-        """Add those of some changes that were committed up to `ts`, and return their number. Any order will do."""
+        """Add the `changes` committed at or before `ts`, and return their number. Calls may come in any order."""
         wanted = [change for change in changes if change[0] <= ts]
         last = {change[1]: change for change in wanted}
         with self._using() as db:
@@ -69,7 +69,7 @@ class Overlay:
         return len(wanted)
 
     def catalogs(self, saved: Iterable[bytes]) -> list[bytes]:
-        """Return the keys of the catalog rows, given those of the backup."""
+        """Return the keys of the catalog rows after the changes. `saved` has those of the full backup."""
         with self._using() as db:
             kept = [key for key in saved if not db.execute("SELECT 1 FROM change WHERE key = ?", [key]).fetchone()]
             query = "SELECT key FROM change WHERE substr(value, 1, ?) = ?"
@@ -105,16 +105,16 @@ class Overlay:
         yield Span(span.kind, start, span.end)
 
     def pairs(self, span: Span, saved: Iterable[Pair]) -> Iterator[Pair]:
-        """Iterate over the pairs of `span`, given those of the backup."""
+        """Yield the pairs of `span` that result from applying the changes to the backup's pairs `saved`."""
         return _changed_pairs(saved, self.changes(span))
 
     def blocks(self, span: Span, saved: Iterable[Block]) -> Iterator[Block]:
-        """Iterate over the blocks of `span`, given those of the backup."""
+        """Yield the blocks of `span` that result from applying the changes to the backup's blocks `saved`."""
         return changed_blocks(span, saved, self.changes(span))
 
 
 class Share:
-    """The changes in one span. They become a list when they are pickled, so tasks that wait take no memory for them."""
+    """The overlay's changes in one span. They are loaded only when pickled, so queued tasks use no memory for them."""
 
     def __init__(self, overlay: Overlay, span: Span) -> None:
         self._overlay = overlay
@@ -135,7 +135,7 @@ def _changed_pairs(saved: Iterable[Pair], changes: Iterable[LastChange]) -> Iter
 
 
 def changed_blocks(span: Span, saved: Iterable[Block], changes: Iterator[LastChange]) -> Iterator[Block]:
-    """Iterate over the blocks of `span`, given those of the backup and the changes in `span`."""
+    """Apply the sorted `changes` to the backup's blocks `saved`, and yield the resulting blocks of `span`."""
     first = next(changes, None)
     if first is None:
         yield from saved

@@ -1,7 +1,7 @@
-"""The file system of a folder on S3. It corrects what s3fs concludes from the server's errors.
+"""Wraps s3fs so that server errors are not mistaken for missing or damaged files.
 
-s3fs takes every 404 for a missing file, and every error that it does not know for an I/O error, which to a `Folder`
-means damage. But a missing bucket gives a 404 too, and proxies answer 404, 429 or 502 while the data is sound.
+s3fs reports every 404 as a missing file, and every unknown error as an I/O error, which a `Folder` treats as damage.
+But a missing bucket gives a 404 too, and proxies answer 404, 429 or 502 while the data is intact.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ class S3FileSystem:
         return self._run(lambda fs: fs.ls(path, detail=detail))
 
     def ls_without_parts(self, path: str) -> list[dict[str, Any]]:
-        """Like `ls`, without times. The server skips most parts of a backup, so their number does not matter."""
+        """List a folder without modification times, skipping most part files, so that their number does not matter."""
         bucket, key, _ = self._fs.split_path(path)
         prefix = f"{key}/" if key else ""
         found: list[dict[str, Any]] = []

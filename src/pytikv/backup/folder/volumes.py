@@ -23,33 +23,33 @@ class Volume(NamedTuple):
 
     @property
     def prefix(self) -> str:
-        """What the names of its parts begin with."""
+        """The subfolder path that precedes the names of this volume's parts. Empty for the first volume."""
         return f"volume-{self.number:06}/" if self.number else ""
 
     def within(self, folder: Folder) -> Folder:
-        """Return its own folder, given that of the backup."""
+        """Return this volume's folder, given the backup's `folder`."""
         return folder.child(self.prefix.rstrip("/")) if self.number else folder
 
     def entries(self, folder: Folder) -> dict[str, Entry]:
-        """List its files, by their names in the backup."""
+        """List this volume's files, by their paths relative to the backup's `folder`."""
         return {self.prefix + name: entry for name, entry in self.within(folder).entries().items()}
 
 
 def volumes_of(regions: int) -> list[Volume]:
-    """Return the volumes of a plan with so many regions."""
+    """Return the volumes for a plan whose number of regions is `regions`."""
     starts = range(0, regions, VOLUME_REGIONS)
     return [Volume(number, range(start, min(start + VOLUME_REGIONS, regions))) for number, start in enumerate(starts)]
 
 
 def files_in_volumes(folder: Folder, names: Iterable[str]) -> Iterator[tuple[str, int]]:
-    """Yield the name and the size of each file in those of a folder's entries `names` that are volumes."""
+    """Yield the relative path and the size of each file in the volume subfolders among `names`."""
     for volume in filter(VOLUME_NAME.fullmatch, names):
         for name, size in folder.child(volume).files().items():
             yield f"{volume}/{name}", size
 
 
 class FileSizes:
-    """The sizes of a backup's files. `own` lists its folder. Only the listing of the latest subfolder is kept."""
+    """Looks up file sizes across volumes. `own` is the top folder's listing. One subfolder's listing is cached."""
 
     def __init__(self, folder: Folder, own: Mapping[str, int]) -> None:
         self._folder = folder

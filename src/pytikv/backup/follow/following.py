@@ -1,7 +1,7 @@
-"""The follower of `backup --follow` and `copy --follow`: it passes the commits of a range on to a `Target`.
+"""The follower of `backup --follow` and `copy --follow`, which forwards the commits in a key range to a `Target`.
 
-A target stores the changes together with its *position*, the timestamp up to which it has all of them. Every failure
-has the same remedy: ask the target for its position, and watch from there.
+A target stores the changes together with its *position*, the timestamp up to which it has all of them. Recovery is the
+same after every failure: ask the target for its position, and restart the watch from there.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ from pytikv.rt.clock import monotonic
 from pytikv.types import KeyRange, Timestamp
 
 PATIENCE_S: Final = 600.0
-"""A follower gives up if its requests have failed for so long, or if it is to stop and gets no further."""
+"""A follower gives up after this long without progress, if its requests fail or it has been asked to stop."""
 RETRY_AFTER_S: Final = 2.0
 CHORES_EVERY_S: Final = 5.0
-"""The interval at which a log closes its segment, and the barrier moves."""
+"""The interval at which the target is flushed and the GC barrier is advanced."""
 _COLLECTED: Final = "garbage collection has removed the later changes"
 _RANGE_DELETED: Final = "a range delete has removed keys of the source, which no watch sees, or the source was put back"
 
 
 class Target(Protocol):
-    """Where the changes go. Its methods may raise TakenOver."""
+    """The destination of a follower's changes: a log or a standby database. Its methods may raise TakenOver."""
 
     operation: str
     remedy: str
-    """What the user can do if changes are lost."""
+    """The advice for the error message if changes are lost."""
 
     @property
     def position(self) -> int:
@@ -61,23 +61,23 @@ class Target(Protocol):
         ...
 
     def resume(self) -> None:
-        """Forget what is not stored, and read the position."""
+        """Discard buffered changes and reload the stored position, before a watch starts."""
 
     def write(self, step: FollowStep) -> None:
-        """Take the next changes. They may be stored later."""
+        """Accept the next batch of changes. The target may buffer it."""
 
     def flush(self) -> None:
-        """Store what was taken."""
+        """Store all buffered changes."""
 
     def tidy(self) -> None:
-        """Do a little of the work that can wait."""
+        """Do a bounded amount of background work, such as merging log segments."""
 
     def save(self, ended: str = "") -> None:
-        """Store what was taken, because the follower stops. `ended`: why none can continue."""
+        """Store all buffered changes because the follower stops. A reason in `ended` closes the target permanently."""
 
 
 class Follower:
-    """Follows the transactional keys of a source. Raises what speaks against that, before anything is written."""
+    """Follows the transactional keys of a source. The constructor raises an error if they cannot be followed."""
 
     def __init__(self, source: Store, scope: Scope, options: Follow, job: Job) -> None:
         spans = source.spans_to_read(scope.kind, scope.keys)
@@ -108,7 +108,7 @@ class Follower:
 
     @property
     def changes(self) -> int:
-        """The number of changes that this run has passed on."""
+        """The number of changes that this run has forwarded to the target."""
         return self._job.report.changes
 
     def _check_paused(self) -> None:
@@ -134,7 +134,7 @@ class Follower:
         )
 
     def _require(self, found: Standing, target: Target) -> None:
-        """Raise unless the source is still what this follower left."""
+        """Raise TakenOver or ChangesLost unless the follower's note in the source is intact."""
         if found is Standing.TAKEN_OVER:
             raise TakenOver(f"another follower has taken over {target}, so this one has stopped")
         if found is Standing.PUT_BACK:
@@ -144,7 +144,7 @@ class Follower:
             raise self._lose(target, _COLLECTED if is_collected else _RANGE_DELETED)
 
     def _lose(self, target: Target, reason: str) -> ChangesLost:
-        """End the target for good, and return the error."""
+        """Close the target permanently with `reason`, release the GC barrier, and return the error to raise."""
         target.save(reason)
         self.note.release()
         return ChangesLost(f"{target} ends at {show(target.position)}, because {reason}: {target.remedy}")
@@ -152,7 +152,7 @@ class Follower:
     # --- following ----------------------------------------------------------------------------------------------------
 
     def follow(self, target: Target, follower_id: str, since: int, series: str = "", name: str = "") -> None:
-        """Take over from earlier runs, and pass changes on until `stop` was called and the target has caught up."""
+        """Take over from earlier runs, and forward changes until the target has caught up after `Follow.stop`."""
         self._position = target.position
         self.note.held = max(self.note.held, target.position)
         self.labels = (target.operation, str(target))
@@ -166,7 +166,7 @@ class Follower:
             RUNNING.discard(self)
 
     def _attempt(self, target: Target) -> bool:
-        """Follow from the target's position. Return False after an error that may pass."""
+        """Follow from the target's position. Return True after a clean stop, and False after a temporary error."""
         try:
             # A follower that was replaced must not begin a new run, which would delete the head of its successor.
             if (found := self.note.confirm(0)) is Standing.TAKEN_OVER:
@@ -186,7 +186,7 @@ class Follower:
             if isinstance(error, SnapshotTooOld) and oldest_moment(self._source) > target.position:
                 raise self._lose(target, _COLLECTED) from None
             if not isinstance(error, (TakenOver, ChangesLost)):
-                # The source may be lost for good, so nothing that has arrived is dropped.
+                # The source may never come back, so store every change that has arrived.
                 with contextlib.suppress(TikvError):
                     target.flush()
             if not _may_pass(error) or self._has_waited_enough():
@@ -196,13 +196,13 @@ class Follower:
         return True
 
     def _has_waited_enough(self) -> bool:
-        """Return whether it is time to give up. The first call after any progress starts the clock."""
+        """Return True if the retry time or the deadline is over. The first call after progress starts the clock."""
         now = monotonic()
         self._give_up_at = min(self._give_up_at, now + PATIENCE_S)
         return now >= min(self._give_up_at, current_deadline() or math.inf)
 
     def _steps(self, watch: Watch[Change], target: Target) -> Iterator[FollowStep]:
-        """Iterate over the steps up to the moment of `stop`, and report in between."""
+        """Yield batches of changes until the stop timestamp is reached, and report progress between them."""
         markers = Markers(self._source, [self.span])
         known = markers.restored(watch.start_ts)
         for step in steps_of(watch):
@@ -237,7 +237,7 @@ class Follower:
 
 
 def _may_pass(error: TikvError) -> bool:
-    """Return whether an error is that of a store or a folder that is out of reach."""
+    """Return True if `error` may be temporary, such as an unreachable database or folder."""
     return error.retryable or error.outcome is Outcome.UNDETERMINED or type(error) in (BackupError, SnapshotTooOld)
 
 
@@ -251,7 +251,7 @@ def _may_pass(error: TikvError) -> bool:
 
 
 class Standing(enum.Enum):
-    """What the stored note says about a follower."""
+    """The result of comparing a follower's note in the source with what the follower last wrote."""
 
     SOUND = enum.auto()
     GONE = enum.auto()
@@ -260,7 +260,7 @@ class Standing(enum.Enum):
 
 
 def standing(stored: Note | None, own: Note) -> Standing:
-    """Compare the stored note with the one that a running follower has left."""
+    """Compare the `stored` note with the follower's `own`, to detect a takeover, a range delete or a rewound source."""
     if stored is None:
         return Standing.GONE
     # A successor keeps `reached`, unless it is of an earlier release or has started over.
@@ -271,7 +271,7 @@ def standing(stored: Note | None, own: Note) -> Standing:
 
 
 class FollowerNote:
-    """The note and the barrier of one run of a follower, which holds garbage collection for `hold_gc` seconds."""
+    """The note and the GC barrier that a follower keeps in its source. The barrier lasts for `hold_gc` seconds."""
 
     def __init__(self, source: Store, keys: KeyRange, hold_gc: float) -> None:
         self.held = 0
@@ -282,7 +282,7 @@ class FollowerNote:
         self._note = Note(*keys, 0, run=uuid.uuid4().hex)
 
     def register(self, follower_id: str, since: int, *, is_new: bool) -> bool:
-        """Write the note before the snapshot at `since` is read. Return False if that of an earlier run is gone."""
+        """Write the note before the snapshot at `since` is read. Return False if a resumed run's note is gone."""
         if not is_new:
             return self.take_over(follower_id, since, 0) is Standing.SOUND
         self._id, self._note = follower_id, self._note._replace(since=int(since))
@@ -290,7 +290,7 @@ class FollowerNote:
         return True
 
     def take_over(self, follower_id: str, since: int, last_commit: int, series: str = "", name: str = "") -> Standing:
-        """Put this run's name into the note, if the source still has the target's `last_commit`."""
+        """Make this run the owner of the note, unless it is gone or older than the target's `last_commit`."""
         self._id, self._note = follower_id, self._note._replace(since=int(since), series=series, name=name)
 
         def write(txn: Transaction) -> Standing:
@@ -306,7 +306,7 @@ class FollowerNote:
         return self._source.transact(write)
 
     def confirm(self, commit_ts: int) -> Standing:
-        """Check the note, and store in it that the commits up to `commit_ts` are about to be passed on."""
+        """Check the note, and record in it that the commits up to `commit_ts` are about to be forwarded."""
         if commit_ts <= self._note.reached:
             return standing(self._read(self._source.txn.snapshot()), self._note)
         note = self._note._replace(reached=commit_ts)
@@ -317,7 +317,7 @@ class FollowerNote:
                 txn.put(_key(self._id), note.encode())
             return found
 
-        # In one phase, a follower that is killed leaves no lock in the way of the source's readers.
+        # With one-phase commit, a killed follower leaves no lock that would block the source's readers.
         found = self._source.txn.run(write, one_pc=True, txn_source=HIDDEN_SOURCE)
         if found is Standing.SOUND:
             self._note = note
@@ -328,10 +328,10 @@ class FollowerNote:
         return None if value is None else decode_note(_key(self._id), value)
 
     def hold(self, ts: int) -> None:
-        """Keep the history after `ts`.
+        """Move the GC barrier to `ts`, and renew it.
 
-        Call this only after the target has stored progress. Then a follower that is stuck, or that could not even
-        begin, does not keep garbage collection waiting.
+        Call this only after the target has stored progress, so that a stuck follower does not block garbage collection
+        indefinitely.
         """
         # PD refuses a barrier below the safe point. The watch notices if it lacks changes because of that.
         with contextlib.suppress(InvalidArgument):
@@ -339,14 +339,14 @@ class FollowerNote:
         self.held = ts
 
     def release(self, follower_id: str | None = None) -> None:
-        """Remove the note and the barrier of this or another follower. If that fails, they do little harm."""
+        """Remove the note and the GC barrier of `follower_id`, by default this follower's. Errors are ignored."""
         name = follower_id or self._id
         with contextlib.suppress(TikvError):
             self._source.txn.delete_gc_barrier(_barrier(name))
             self._source.txn.run(lambda txn: txn.delete(_key(name)))
 
     def successors(self) -> list[str]:
-        """Return the names of the later followers of the same series. They may be long gone."""
+        """Return the folder names of newer logs with this range and parent folder, including stopped ones."""
         pairs = patiently(lambda: list(self._source.txn.snapshot().scan_prefix(NOTE_PREFIX)))
         notes = [decode_note(*pair) for pair in pairs]
         return [note.name for note in notes if note.series == self._note.series and note.since > self._note.since]

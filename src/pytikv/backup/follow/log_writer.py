@@ -34,11 +34,11 @@ SUCCESSOR_WAIT_S: Final = 20.0
 _SUCCESSOR_LAG_MS: Final = 120_000
 _LOOK_EVERY_S: Final = 0.25
 _CHANGE_BYTES: Final = 50
-"""Makes tiny changes count, so that their number in a segment has a limit."""
+"""An overhead that is added to the size of each change, to bound the number of tiny changes in a segment."""
 
 
 class LogWriter:
-    """`Target` for a folder with the files `sizes`, whose backup has the timestamp `start`.
+    """The `Target` that appends to the log of a backup with the timestamp `start`. `sizes` is the folder's listing.
 
     Raises BackupDamaged and ChangesLost.
     """
@@ -69,13 +69,13 @@ class LogWriter:
         return self._head.last_commit
 
     def _open(self, sizes: Mapping[str, int]) -> Log | None:
-        """Return the log in the folder. Raises BackupDamaged if the listing shows that going on would be in vain."""
+        """Return the folder's log, or None if it has none. Raises BackupDamaged for missing or damaged files."""
         if MANIFEST not in sizes:
             raise BackupDamaged(f"{self._folder.path(MANIFEST)} is missing: {self.remedy}")
         if not logs.has_log(sizes):
             return None
         try:
-            # Only a head names the last commit, which shows whether the source was put back. So a run begins there.
+            # Resume at the stored head, because only it has the last commit, which reveals a rewound source.
             log = Log(self._folder, sizes, self._head.backup, self._start, as_stated=True)
         except Unreadable as error:
             raise error.as_outage() from None
@@ -135,7 +135,7 @@ class LogWriter:
             self._write_head(is_stopped=False)
 
     def tidy(self) -> None:
-        """See `Target`. Now and then, this lists the folder: to notice lost files, and to find what to merge."""
+        """Merge segments for a short time. Periodically list the folder, to notice lost files and to plan merges."""
         now = monotonic()
         is_due = self._new_segments >= log_layout.FANOUT or now >= self._looked_at + CHECK_EVERY_S
         if is_due and not self._merger.is_busy and (log := self._look()) is not None:
@@ -144,13 +144,13 @@ class LogWriter:
         self._tidied_at = monotonic()
 
     def _look(self) -> Log | None:
-        """List the folder, unless that has taken too much of the time lately. Raises BackupDamaged."""
+        """List the folder and return its log, or None if a slow listing was too recent. Raises BackupDamaged."""
         began = monotonic()
         if began < self._rest_until:
             return None
         log = self._open(self._folder.files())
         self._looked_at, self._new_segments = monotonic(), 0
-        # Without the right to delete, the folder keeps growing.
+        # Without permission to delete, the folder keeps growing, so limit the time spent on listing it.
         if (seconds := self._looked_at - began) > _SLOW_LISTING_S:
             self._rest_until = self._looked_at + 100 * seconds
         return log
@@ -162,7 +162,7 @@ class LogWriter:
             self._look()
 
     def is_replaced_by(self, name: str) -> bool:
-        """Wait for the log in the sibling folder `name` to pass this log's end. Return False if it does not."""
+        """Return True if the log in the sibling folder `name` reaches this log's end within `SUCCESSOR_WAIT_S`."""
         folder, limit = self._folder.sibling(name), monotonic() + SUCCESSOR_WAIT_S
         with contextlib.suppress(BackupError):
             label = read_outline(folder).label
@@ -208,7 +208,7 @@ class LogWriter:
 
 
 def _leftovers(names: Collection[str]) -> list[str]:
-    """Return the heads of earlier runs, and then their temporary files, which an incomplete head needs."""
+    """Return the files to delete: the heads of earlier runs, and after them the temporary files that back them up."""
     temporary = [name for name in names if final_name(name) != name and logs.is_log_file(final_name(name))]
     return [*filter(HEAD_NAME.match, names), *temporary]
 
@@ -216,11 +216,11 @@ def _leftovers(names: Collection[str]) -> list[str]:
 # --- merging ----------------------------------------------------------------------------------------------------------
 
 _REMEMBERED_BYTES: Final = 64 << 10
-"""Only smaller segments are packed again. For larger ones, separate compression and encryption cost little."""
+"""Only segments up to this size are recompressed together. Larger ones gain little from it."""
 
 
 class Merger:
-    """Works through the merges that one listing calls for. Its failures are warnings, because they lose nothing."""
+    """Merges log segments into bundles, a few requests at a time. Failures are only logged, because no data is lost."""
 
     def __init__(self, folder: Folder, backup_id: str, encrypt: Cipher | None) -> None:
         self._folder = folder
@@ -229,32 +229,35 @@ class Merger:
         self._remembered: dict[str, list[Write]] = {}
         self._damaged: set[Extent] = set()
         self._unreadable: set[Extent] = set()
-        """Those of the damaged files that get another chance after the next listing."""
+        """The files in `_damaged` that only gave I/O errors. They are retried after the next listing."""
         self._requests: Iterator[None] | None = None
         self._may_delete = True
         self._has_warned = False
 
     @property
     def is_busy(self) -> bool:
-        """Whether work is left."""
+        """Whether planned merges remain."""
         return self._requests is not None
 
     def remember(self, file: str, changes: list[Write], size: int) -> None:
-        """Keep the changes of a new segment. Small ones can then become one segment, even if they are encrypted."""
+        """Cache the changes of a small new segment, so that it can be repacked with others without decryption."""
         if size <= _REMEMBERED_BYTES:
             self._remembered[file] = changes
         if len(self._remembered) > 3 * log_layout.FANOUT:
             del self._remembered[next(iter(self._remembered))]
 
     def begin(self, log: Log, open_run: str) -> None:
-        """Plan the merges of a log. Before `work`, write a head in the present format, which older releases refuse."""
+        """Plan the merges of `log`.
+
+        Before calling `work`, write a head in the current format, so that older releases refuse the log.
+        """
         self._may_delete = True
         self._damaged -= self._unreadable
         self._unreadable.clear()
         self._requests = self._merge_all(log, open_run)
 
     def work(self, seconds: float) -> None:
-        """Make at least one request, and continue for about `seconds`."""
+        """Merge for about `seconds`, making at least one request."""
         end = monotonic() + seconds
         try:
             for _ in self._requests or ():
@@ -265,7 +268,7 @@ class Merger:
         self._requests = None
 
     def _merge_all(self, log: Log, open_run: str) -> Iterator[None]:
-        """Do the work, and yield after each request."""
+        """Delete redundant files and perform all due merges, yielding after each request to the folder."""
         # These were left by a follower that was killed between writing a bundle and deleting its files.
         for file, outranked in log_layout.leftovers(log.extents):
             yield from self._retire(outranked, file)
@@ -276,7 +279,7 @@ class Merger:
             files = log_layout.layout(log.head, log.start, files).files
 
     def _merge(self, group: Sequence[Extent]) -> Generator[None, None, list[Extent]]:
-        """Write a bundle in place of some files, and return the new files: none if one of them is damaged."""
+        """Replace the files in `group` with a bundle. Return `[bundle]`, or `[]` if a file is damaged."""
         segments: list[Packed] = []
         for is_remembered, some in groupby(group, lambda file: file.file in self._remembered):
             if is_remembered:
@@ -300,7 +303,7 @@ class Merger:
         return logs.pack(self._id, logs.joined(files), changes, self._encrypt)
 
     def _retire(self, files: Sequence[Extent], successor: Extent) -> Iterator[None]:
-        """Delete files, if the one that outranks them is sound."""
+        """Delete `files`, but only after `successor`, which contains their segments, was read back intact."""
         if not self._may_delete or successor in self._damaged or self._read(successor) is None:
             return
         for file in files:

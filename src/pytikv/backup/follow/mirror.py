@@ -1,7 +1,7 @@
-"""The target of `copy --follow`: a store that gets whole transactions in commit order.
+"""The target of `copy --follow`: a standby database that receives whole transactions in commit order.
 
-Each transaction also writes the position into the copy's marker. So the position always fits the data, and a run
-that has lost the marker cannot commit.
+Each transaction also writes the position into the copy's marker. So the position always matches the data, and a run
+that no longer owns the marker cannot commit.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from pytikv.types import KeyRange, Timestamp
 
 
 class Mirror:
-    """`Target` for a store whose `marker` has a position. Creating it takes the marker over. Raises TakenOver."""
+    """The `Target` that applies changes to a standby. The constructor takes over `marker`, or raises TakenOver."""
 
     operation = "copy"
     remedy = "run the copy again with --start-over"
@@ -44,7 +44,7 @@ class Mirror:
         self._store = store
         self._markers = Markers(store, marker.spans)
         self._large: Transaction | None = None
-        """The pipelined transaction that collects the portions of a commit."""
+        """The pipelined transaction for a source commit that is too large for one step."""
         self._is_pipelined = True
         self._others = OtherWriters(store, buffer_bytes)
         self.marker = self._markers.take(marker, uuid.uuid4().hex)
@@ -61,7 +61,7 @@ class Mirror:
         return self.marker.last_commit or 0
 
     def resume(self) -> None:
-        """See `Target`. Writing the marker also decides a commit whose response was lost."""
+        """Reload the position. Rewriting the marker also settles an earlier commit whose outcome was unknown."""
         self._roll_back()
         self.marker = self._markers.take(self.marker, self.marker.run)
         self._others.begin(self.marker)
@@ -88,7 +88,7 @@ class Mirror:
         write_all(txn, writes)
 
     def _after(self, step: FollowStep) -> Unfinished:
-        """Return the marker that fits the store after a step."""
+        """Return the marker to store together with the changes of `step`."""
         return replace(
             self.marker,
             position=step.position,
@@ -98,7 +98,7 @@ class Mirror:
         )
 
     def _send_portion(self, writes: Mapping[bytes, bytes | None]) -> bool:
-        """Add writes to the pipelined transaction. Return False if the store has none."""
+        """Add `writes` to the pipelined transaction. Return False if the target does not support pipelining."""
         if self._large is None:
             self._large = self._store.txn.begin(**write_options() | {"pipelined": True})
         try:
@@ -114,10 +114,10 @@ class Mirror:
         return self._is_pipelined
 
     def flush(self) -> None:
-        """See `Target`. All whole steps are stored already."""
+        """Do nothing, because `write` has already committed every complete step."""
 
     def tidy(self) -> None:
-        """See `Target`. Nothing is left for later."""
+        """Do nothing, because a standby needs no background work."""
 
     def save(self, ended: str = "") -> None:
         self._roll_back()
@@ -128,12 +128,12 @@ class Mirror:
             self.marker = marker
 
     def close(self) -> None:
-        """Release what the mirror holds in the store."""
+        """Roll back any open transaction, and stop watching the target."""
         self._roll_back()
         self._others.close()
 
     def _roll_back(self) -> None:
-        """Drop the portions of an incomplete commit."""
+        """Roll back the pipelined transaction, if one is open."""
         txn, self._large = self._large, None
         if txn is not None:
             with contextlib.suppress(TikvError):
@@ -174,11 +174,14 @@ _NOTES_EVERY_S: Final = 1.0
 
 
 class OtherWriters:
-    """Watches a store from the `untouched_until` of a marker. If that fails for good, any key may have been written."""
+    """Watches a standby for writes by other processes, so that the final check need compare only those keys.
+
+    If the watch fails permanently, any key may have been written.
+    """
 
     def __init__(self, store: Store, buffer_bytes: int) -> None:
         self.untouched_until = 0
-        """Up to this timestamp of the store, only the copy has written. 0 if no such moment is known."""
+        """The target's timestamp up to which only the copy has written, or 0 if that is unknown."""
         self._store = store
         self._buffer_bytes = buffer_bytes
         self._watch: Watch[Change] | None = None
@@ -186,11 +189,11 @@ class OtherWriters:
         self._has_warned = False
         self._spans: list[Span] = []
         self._undeleted_until = 0
-        """No range delete has come up to this timestamp."""
+        """The timestamp up to which the target is known to have had no range delete."""
         self._notes_due_at = 0.0
 
     def begin(self, marker: Unfinished) -> None:
-        """Forget what was seen, and watch from the moment in `marker`."""
+        """Forget the keys seen so far, and restart the watch from `marker.untouched_until`."""
         self.close()
         self.untouched_until, self._keys = marker.untouched_until or 0, set()
         if not self.untouched_until:
@@ -221,14 +224,14 @@ class OtherWriters:
             logger.warning("finishing the copy in %s will compare all pairs, because %s", self._store, reason)
 
     def look(self, wait_s: float = 0.0) -> None:
-        """Take the changes that have arrived."""
+        """Record the keys of foreign writes that the watch has received, waiting up to `wait_s` for the first."""
         with self._watching():
             while self._watch is not None and (changes := next_changes(self._watch, wait_s)):
                 self._note([one.key for one in changes if one.source != RESTORE_SOURCE])
                 wait_s = 0.0
         if monotonic() >= self._notes_due_at:
             self._look_for_range_delete()
-        # The keys are not stored, so the next run must see their commits again.
+        # The keys are kept only in memory, so once there are any, the next run must watch from before their commits.
         if self._watch is not None and not self._keys:
             self.untouched_until = min(int(self._watch.resume_ts), self._undeleted_until)
 

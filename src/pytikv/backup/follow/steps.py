@@ -1,4 +1,4 @@
-"""Cuts the changes of a follower's watch into steps of a bounded size."""
+"""Groups the changes from a follower's watch into batches of bounded size, called steps."""
 
 from __future__ import annotations
 
@@ -20,10 +20,12 @@ from pytikv.rt.clock import monotonic
 
 STEP_BYTES: Final = 2 << 20
 WHOLE_BYTES: Final = 8 << 20
-"""A commit that is larger than this is passed on in portions."""
+"""A commit that is larger than this is split across several steps."""
 JOINED_BYTES: Final = step_size.STEP_BYTES // 2
-"""A step is one transaction of a copy's target. So it joins only as many commits as suit a watch of that target, which
-also holds the values that they replace."""
+"""The limit for commits that are combined into one step, which becomes one transaction in a standby.
+
+It must suit a watch of the standby, which also holds the old values.
+"""
 WAIT_S: Final = 0.2
 IDLE_EVERY_S: Final = 1.0
 
@@ -31,16 +33,16 @@ _commit_ts: Final = itemgetter(0)
 
 
 class FollowStep(NamedTuple):
-    """The next changes in commit order. With them, the target has all changes up to `position`.
+    """A batch of changes in commit order. After it, the target has all changes up to `position`.
 
-    If the step is not whole, it has a portion of the next commit after `position`.
+    If `is_whole` is false, the batch holds only some changes of the next commit after `position`.
     """
 
     changes: list[Write]
     position: int
     is_whole: bool = True
     restored: Sequence[Span] = ()
-    """Where a restore or copy into the source has begun or finished since the previous step."""
+    """The spans in which a restore or copy into the source has begun or finished since the previous step."""
     source_holds: str = ""
     """The restores and copies into the source that are unfinished at `position`."""
 
@@ -51,12 +53,12 @@ class FollowStep(NamedTuple):
 
 
 def size_of(changes: list[Write]) -> int:
-    """Return about the bytes that changes take in memory."""
+    """Estimate the memory that `changes` use, in bytes."""
     return sum(step_size.CHANGE_BYTES + len(key) + len(value or b"") for _, key, value in changes)
 
 
 def _whole_steps(changes: list[Write], position: int, replaced: Counter[int]) -> Iterator[FollowStep]:
-    """Join whole commits into steps. This removes them from `replaced`, which has the bytes of their old values."""
+    """Group complete commits into steps, and pop the size of their old values from `replaced`."""
     joined: list[Write] = []
     joined_size = 0
     for commit_ts, group in groupby(changes, _commit_ts):
@@ -71,7 +73,7 @@ def _whole_steps(changes: list[Write], position: int, replaced: Counter[int]) ->
 
 
 def steps_of(watch: Watch[Change]) -> Iterator[FollowStep | None]:
-    """Iterate without end. None comes after each wait that has led to no step."""
+    """Yield steps from `watch` forever. Yield None whenever a wait produces no step, so that the caller can react."""
     pending: list[Write] = []
     replaced: Counter[int] = Counter()
     size, position = 0, int(watch.start_ts)

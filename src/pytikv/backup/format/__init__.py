@@ -1,1 +1,1 @@
-"""The stored formats, as bytes and values. No I/O."""
+"""Encodes and decodes the files of a backup, without I/O: `parts`, `manifests` and `logs`."""

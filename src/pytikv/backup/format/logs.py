@@ -1,10 +1,12 @@
-"""The files of a log: the commits after a backup's timestamp. `docs/reference/backup-format.md` has the format.
+"""The file formats of a log, which holds the commits after a backup's timestamp.
 
 Each *run* of a follower writes its own numbered *segments*, and its own *head*, which lists the runs that make up the
 log. So a run that was replaced and wakes up late does no harm, even where the file system has no conditional writes.
 
-A *bundle* takes the place of consecutive segments of one run. It holds them as they are, so making one needs no secret.
-Its name says which ones it holds, so it serves every head that lists them.
+A *bundle* is one file that replaces consecutive segments of a run. It contains them unchanged, so bundling needs no
+decryption key. Its name gives their numbers, so no head has to be rewritten.
+
+`docs/reference/backup-format.md` has the details.
 """
 
 from __future__ import annotations
@@ -37,24 +39,24 @@ Packed = tuple[str, bytes]
 
 
 class Head(msgspec.Struct, frozen=True):
-    """The log has all commits up to `position`. `runs` has each run's name and the number of its segments."""
+    """The index file of a log. The log is complete up to `position`. `runs` has each run's id and segment count."""
 
     backup: str
     position: manifests.Ts
     runs: list[tuple[Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{12}$")], Count]]
     is_stopped: bool = False
     ended: str = ""
-    """Why no follower can continue."""
+    """The reason why the log was closed permanently, or empty if a follower can resume it."""
     last_commit: Count = 0
     """The timestamp of the newest change, or 0 if that is not known."""
     before_restore: Count = 0
-    """If a restore or copy into the source was unfinished at `position`: a moment before it began. Otherwise 0."""
+    """If a restore or copy into the source was unfinished at `position`: a timestamp before it began. Otherwise 0."""
 
 
 class Extent(NamedTuple):
-    """The segments `first` to `last` of a run, and the file that holds them, if there is one.
+    """A range of segments, `first` to `last`, of one follower run, and the file that holds them, if any.
 
-    With them, the log has all commits up to `position`, and perhaps a portion of the next.
+    After these segments the log is complete up to `position`. They may also hold some changes of the next commit.
     """
 
     run: str
@@ -66,7 +68,7 @@ class Extent(NamedTuple):
 
     @property
     def stem(self) -> str:
-        """The name of a file with these segments, up to its hash."""
+        """The beginning of the file name for these segments, without the hash, size and extension."""
         last = f"_{self.last:09}" if self.last != self.first else ""
         return f"log-{self.run}-{self.first:09}{last}-{self.position}"
 
@@ -97,7 +99,7 @@ def encode_head(head: Head) -> bytes:
 
 
 def is_log_file(name: str) -> bool:
-    """Return whether a follower writes files with this name."""
+    """Return True if `name` is the file name of a segment, a bundle or a log head."""
     return bool(_FILE_NAME.match(name) or HEAD_NAME.match(name))
 
 
@@ -107,7 +109,7 @@ def has_log(names: Iterable[str]) -> bool:
 
 
 def extent_of(name: str, size: int) -> Extent | None:
-    """Return what a file holds according to its name, or None if it is neither a segment nor a bundle."""
+    """Parse the file name of a segment or bundle. Return None for any other name."""
     if (match := _FILE_NAME.match(name)) is None:
         return None
     first = int(match["first"])
@@ -115,12 +117,12 @@ def extent_of(name: str, size: int) -> Extent | None:
 
 
 def states_size(extent: Extent) -> bool:
-    """Return whether the name of a file has its size, as it does from format 3 on."""
+    """Return True if the extent's file name includes the file's size, as it does from format 3 on."""
     return _field(extent.file, "size") is not None
 
 
 def size_problem(extent: Extent) -> str | None:
-    """Return what the size of a file shows to be wrong with it. The names of earlier releases state no size."""
+    """Return an error message if the file is empty, or its size differs from the size in its name, else None."""
     stated = _field(extent.file, "size")
     if stated and int(stated) != extent.size:
         return f"it has {extent.size:,} bytes instead of {int(stated):,}"
@@ -128,7 +130,7 @@ def size_problem(extent: Extent) -> str | None:
 
 
 def check_hash(name: str, data: bytes) -> None:
-    """Raise ValueError unless the contents of a file fit its name."""
+    """Raise ValueError unless `data` has the hash that is part of the file name `name`."""
     if _field(name, "hash") != _hash(data):
         raise ValueError("its SHA-256 is wrong")
 
@@ -147,7 +149,7 @@ def _named(extent: Extent, data: bytes, suffix: str) -> Packed:
 
 
 def pack(backup_id: str, extent: Extent, changes: list[Write], encrypt: Cipher | None) -> Packed:
-    """Return a segment. Inside a bundle, it may stand for several."""
+    """Encode `changes` as a segment, and return its file name and contents. `extent` may cover several numbers."""
     data = compress([msgspec.msgpack.encode(_Content(backup_id, extent.stem, changes))])
     if encrypt is None:
         return _named(extent, data, "zst")
@@ -165,22 +167,22 @@ def unpack(backup_id: str, extent: Extent, data: bytes, decrypt: Cipher | None) 
 
 
 def joined(extents: Sequence[Extent]) -> Extent:
-    """Return the extent of consecutive ones."""
+    """Return one extent, without a file, that covers the consecutive `extents`."""
     return Extent(extents[0].run, extents[0].first, extents[-1].last, extents[-1].position)
 
 
 def bundle(extent: Extent, segments: list[Packed]) -> Packed:
-    """Return a bundle."""
+    """Pack `segments` into a bundle, and return its file name and contents."""
     return _named(extent, msgspec.msgpack.encode(segments), "bundle")
 
 
 def segments_in(file: Extent, data: bytes) -> list[Packed]:
-    """Return the segments in a file, whose hashes are not checked yet. Raises ValueError with the reason."""
+    """Return the segments of a segment or bundle file, without checking their hashes. Raises ValueError."""
     return _BUNDLE.decode(data) if file.is_bundle else [(file.file, data)]
 
 
 def sound_segments(data: bytes) -> Iterator[Packed]:
-    """Search what is left of a bundle for the segments whose hashes are right."""
+    """Salvage a damaged bundle: yield each segment in `data` whose hash is still correct."""
     at = 0
     while match := _IN_BUNDLE.search(data, at):
         name = match["name"].decode()

@@ -19,20 +19,20 @@ from pytikv.backup.spans import Kind, Span
 
 FORMAT: Final = 1
 ENCRYPTED_FORMAT: Final = 2
-"""Only encrypted backups have it, so that all others stay readable for versions that know only format 1."""
+"""Used only for encrypted backups, so that releases that know only format 1 can still read the others."""
 LOG_FORMAT: Final = 3
-"""Only the heads of logs have it. Versions that would take merged segments for missing ones ask for an upgrade."""
+"""Used only for log heads, so that older releases ask for an upgrade and do not report bundles as gaps."""
 PAGED_FORMAT: Final = 4
-"""Only the manifests of large backups have it; see `folder/documents.py`."""
+"""Used only for manifests that are split into pages; see `folder/documents.py`."""
 PAGE_NAME: Final = re.compile(r"manifest-[0-9]{6,12}-[0-9a-f]{16}\.json\Z")
 PLAN: Final = "backup-plan.json"
 MANIFEST: Final = "manifest.json"
 LEDGER: Final = "backup-job.json"
 ORDERS: Final = "backup-orders.json"
 VOLUME_LEDGER: Final = re.compile(r"backup-job-[0-9]{6}\.json")
-"""Only an unfinished backup needs these three; see `folder/ledger.py`."""
+"""The files that track the progress of an unfinished backup; see `folder/ledger.py`."""
 MAX_MANIFEST_BYTES: Final = 256 << 20
-"""The limit of each JSON file."""
+"""The maximum size of each JSON file."""
 
 Ts = Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)]
 
@@ -44,13 +44,13 @@ class NewerFormat(BackupError):
 
 
 class TooLarge(BackupError):
-    """A document does not fit into one file."""
+    """A plan or manifest would exceed `MAX_MANIFEST_BYTES`."""
 
     code = "BackupError"
 
 
 class Origin(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The store that was read. `url` has no options, and so no secrets. `cf` is empty for the default family."""
+    """The source database of a backup. `url` has no options or secrets. `cf` is empty for the default family."""
 
     url: str
     cluster_id: int
@@ -60,12 +60,12 @@ class Origin(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def identity(self) -> str:
-        """The same for all URLs of one keyspace and column family."""
+        """A string that identifies the cluster, keyspace and column family, whichever URL was used."""
         return f"{self.cluster_id}/{self.keyspace or 'DEFAULT'}" + (f"?cf={self.cf}" if self.cf else "")
 
 
 class Heading(msgspec.Struct, frozen=True):
-    """Which backup this is: what a plan and a label both begin with."""
+    """The fields that identify a backup. `BackupPlan` and `Label` share them."""
 
     id: str
     pytikv: str
@@ -75,23 +75,23 @@ class Heading(msgspec.Struct, frozen=True):
 
 
 class BackupPlan(Heading, frozen=True):
-    """What a backup holds. `spans` has one entry for each kind, and `regions` divides them as the store did."""
+    """The key ranges to back up. `spans` has one for each kind, and `regions` splits them by region."""
 
     spans: Annotated[list[Span], msgspec.Meta(min_length=1, max_length=2)]
     regions: list[Span]
-    # Only a backup of a chosen moment stores this: what tells its GC barrier from others at that moment.
+    # Stored only by a backup with `at`: an id that distinguishes its GC barrier from others at the same timestamp.
     barrier: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class Manifest(msgspec.Struct, frozen=True):
-    """A complete backup. The parts are in key order within each kind. No two runs have the same `finished`."""
+    """The list of all parts of a complete backup, in key order within each kind. `finished` is unique to the run."""
 
     plan: BackupPlan
     parts: Sequence[BackupPart]
     finished: str = ""
 
     def gaps(self) -> list[str]:
-        """Describe each place where the parts do not cover the plan exactly once."""
+        """Return a message for each gap or overlap in the parts' coverage of the planned key ranges."""
         found = []
         rest: dict[str, Span | None] = {span.kind: span for span in self.plan.spans}
         for part in self.parts:
@@ -106,7 +106,10 @@ class Manifest(msgspec.Struct, frozen=True):
 
 
 class Label(Heading, frozen=True):
-    """What a plan says, without any key. `bounds` is empty for a whole keyspace, and otherwise a hash of the range."""
+    """A backup plan with all database keys removed, so that it can be stored unencrypted.
+
+    `bounds` is empty for a whole keyspace, and otherwise a hash of the key range.
+    """
 
     kinds: list[Kind]
     bounds: str
@@ -114,7 +117,7 @@ class Label(Heading, frozen=True):
 
 
 class File(msgspec.Struct, frozen=True):
-    """What a manifest says about a part, without any key."""
+    """The manifest entry of a part, with all database keys removed."""
 
     file: PartName
     size: PartSize
@@ -124,7 +127,7 @@ class File(msgspec.Struct, frozen=True):
 
 
 class Outline(msgspec.Struct, frozen=True):
-    """What a manifest says, without any key. In an encrypted backup, `sealed` is the manifest as an age file."""
+    """A manifest with all database keys removed. In an encrypted backup, `sealed` is the full manifest, encrypted."""
 
     label: Label
     files: Sequence[File]
@@ -133,7 +136,7 @@ class Outline(msgspec.Struct, frozen=True):
 
 
 class Page(msgspec.Struct, frozen=True):
-    """A file with the manifest of so many `parts`."""
+    """A reference to one file of a paged manifest. `parts` is the number of parts that the file lists."""
 
     file: Annotated[str, msgspec.Meta(pattern="^" + PAGE_NAME.pattern)]
     size: Annotated[int, msgspec.Meta(ge=0, le=MAX_MANIFEST_BYTES)]
@@ -142,7 +145,7 @@ class Page(msgspec.Struct, frozen=True):
 
 
 class PageList(msgspec.Struct, frozen=True):
-    """What a large backup has in place of its manifest. It contains no key."""
+    """The root of a paged manifest, which a large backup has. It lists the page files, and contains no database key."""
 
     label: Label
     pages: Annotated[list[Page], msgspec.Meta(min_length=1)]
@@ -150,19 +153,19 @@ class PageList(msgspec.Struct, frozen=True):
 
 
 def is_encrypted(found: Manifest | Outline | PageList) -> bool:
-    """Tell whether the file `MANIFEST` is that of an encrypted backup."""
+    """Return True if the decoded manifest file `found` belongs to an encrypted backup."""
     return bool(found.label.recipients) if isinstance(found, PageList) else isinstance(found, Outline)
 
 
 def label(plan: BackupPlan, recipients: list[str]) -> Label:
-    """Return the label of a plan."""
+    """Return the `Label` for `plan`, which omits the database keys."""
     kinds: list[Kind] = [span.kind for span in plan.spans]
     bounds = bounds_of(plan.spans[0], plan.origin)
     return Label(plan.id, plan.pytikv, plan.started, plan.origin, plan.ts, kinds, bounds, recipients)
 
 
 def bounds_of(span: Span, origin: Origin) -> str:
-    """Return the `bounds` of a label."""
+    """Return the hash of a key range for `Label.bounds`, or an empty string if the range is unbounded."""
     if span.start or span.end:
         return _hash_bounds(span.start, span.end, origin.identity)
     return ""
@@ -170,12 +173,12 @@ def bounds_of(span: Span, origin: Origin) -> str:
 
 @functools.lru_cache(64)
 def _hash_bounds(start: bytes, end: bytes, salt: str) -> str:
-    # A slow hash, because the bounds of a range are often short.
+    # The hash is deliberately slow, because short bounds could otherwise be guessed by brute force.
     return hashlib.scrypt(msgspec.json.encode([start, end]), salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()
 
 
 def outline(manifest: Manifest | Outline, recipients: list[str] | None = None) -> Outline:
-    """Return the outline of a manifest."""
+    """Return the `Outline` for `manifest`, which omits the database keys."""
     if isinstance(manifest, Outline):
         return manifest
     files = [File(part.file, part.size, part.sha256, part.pairs, part.payload) for part in manifest.parts]
@@ -192,12 +195,12 @@ class _Envelope(_Version):
 
 
 def encode(document: BackupPlan | Manifest | Label | Outline) -> bytes:
-    """Return the contents of the file."""
+    """Serialize a plan or manifest as the contents of its file."""
     return wrap(document, ENCRYPTED_FORMAT if isinstance(document, (Label, Outline)) else FORMAT)
 
 
 def wrap(document: msgspec.Struct, version: int) -> bytes:
-    """Return a document with its format and its hash."""
+    """Serialize `document` as JSON, inside an envelope with the format version and a SHA-256. Raises TooLarge."""
     content = msgspec.json.encode(document)
     data = msgspec.json.encode(_Envelope(version, hashlib.sha256(content).hexdigest(), msgspec.Raw(content)))
     if len(data) >= MAX_MANIFEST_BYTES:
@@ -206,12 +209,12 @@ def wrap(document: msgspec.Struct, version: int) -> bytes:
 
 
 def decode_manifest(data: bytes, where: str) -> Manifest | Outline:
-    """Like `decode_plan`, for a manifest."""
+    """Decode an unpaged manifest from the file `where`. Raises the same errors as `decode_plan`."""
     return _decode(data, Manifest, Outline, where)
 
 
 def decode_manifest_or_pages(data: bytes, where: str) -> Manifest | Outline | PageList:
-    """Like `decode_plan`, for the file `MANIFEST`."""
+    """Decode `manifest.json`, which may be the root of a paged manifest. Raises the same errors as `decode_plan`."""
     with as_damage(where):
         version = msgspec.json.decode(data, type=_Version).format
     if version < PAGED_FORMAT:
@@ -220,7 +223,7 @@ def decode_manifest_or_pages(data: bytes, where: str) -> Manifest | Outline | Pa
 
 
 def decode_plan(data: bytes, where: str) -> BackupPlan | Label:
-    """Read the contents of the file `where`. Raises BackupDamaged, and BackupError for a newer format."""
+    """Decode a plan file. `where` names it in errors. Raises BackupDamaged, or BackupError for a newer format."""
     return _decode(data, BackupPlan, Label, where)
 
 
@@ -229,7 +232,7 @@ EncryptedT = TypeVar("EncryptedT")
 
 
 def decode_head(kind: type[PlainT], data: bytes, where: str) -> PlainT:
-    """Like `decode_plan`, for the head of a log or a ledger, which are never encrypted."""
+    """Decode a log head or a ledger as the class `kind`. Raises the same errors as `decode_plan`."""
     return _decode(data, kind, kind, where, LOG_FORMAT)
 
 

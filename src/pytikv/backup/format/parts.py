@@ -1,6 +1,6 @@
-"""Parts: the files that hold the pairs of a backup. `docs/reference/backup-format.md` describes their format.
+"""The format of parts, the files that hold a backup's key-value pairs. See `docs/reference/backup-format.md`.
 
-A part holds *blocks*. A block is what one request reads.
+A part is a sequence of *blocks*, each of which is the result of one scan request.
 """
 
 from __future__ import annotations
@@ -26,8 +26,10 @@ from pytikv.errors import format_key
 BLOCK_BYTES: Final = 1 << 20
 BLOCK_PAIRS: Final = 1024
 STEP_PAIRS: Final = 4096
-"""Small blocks are written and checked together, up to so many pairs and `BLOCK_BYTES`. That saves requests,
-while more pairs would cost more in garbage collection and page faults."""
+"""To save requests, small blocks are written and checked together, up to this many pairs and `BLOCK_BYTES`.
+
+More pairs would cost more in garbage collection and page faults.
+"""
 PART_BYTES: Final = 4 << 20
 """A part ends with the block that brings the part to this size, before compression."""
 MAX_PART_BYTES: Final = 64 << 20
@@ -40,7 +42,7 @@ PART_NAME: Final = re.compile(r"(?:volume-[0-9]{6}/)?(txn|raw)-[0-9]{6,12}-[0-9]
 CATALOG_START: Final = b'{"indexes"'
 _MAX_CATALOGS: Final = 100
 _KEPT_PAIRS: Final = 100_000
-"""A part with more pairs is decoded again after its check, because each decoded pair takes 100 bytes more memory."""
+"""A part with more pairs is decoded twice instead of being kept, because a decoded pair takes 100 extra bytes."""
 _LEVEL: Final = 1
 _COLUMN: Final = Meta(max_length=MAX_BLOCK_PAIRS)
 Count = Annotated[int, Meta(ge=0)]
@@ -62,7 +64,7 @@ class Block(msgspec.Struct, array_like=True, dict=True):
 
     @property
     def size(self) -> int:
-        """The bytes of keys and values. The block must not grow after the first use."""
+        """The total size of the keys and values. It is cached, so do not add pairs after reading it."""
         # Unlike `cached_property` in Python 3.11, this takes no lock that all blocks share.
         known: dict[str, int] = vars(self)
         if "size" not in known:
@@ -88,7 +90,7 @@ class Block(msgspec.Struct, array_like=True, dict=True):
         return Block(end, self.keys[low:high], self.values[low:high], self.expires[low:high])
 
     def select(self, wanted: list[int]) -> Block:
-        """Return the pairs at the positions `wanted`."""
+        """Return a block with only the pairs at the indexes in `wanted`."""
         expires = [self.expires[at] for at in wanted] if self.expires else []
         return Block(self.end, [self.keys[at] for at in wanted], [self.values[at] for at in wanted], expires)
 
@@ -122,9 +124,10 @@ def _as_one(blocks: list[Block], size: int) -> Block:
 
 
 class BackupPart(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """A part as the manifest describes it. `size` and `sha256` are those of the file, `payload` counts the pairs.
+    """The manifest entry of a part. `size` and `sha256` describe the file, and `payload` is the size of its pairs.
 
-    `catalogs` has the keys of the first catalog rows, so that their tables can be named even if the file is lost.
+    `catalogs` has the keys of the part's first catalog rows, so that their tables can be named even if the file is
+    lost.
     """
 
     file: PartName
@@ -138,7 +141,7 @@ class BackupPart(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @property
     def may_have_unlisted(self) -> bool:
-        """Whether `catalogs` may be incomplete: it is full, or the part only stands in for a lost file."""
+        """Whether `catalogs` may be incomplete: it is at its limit, or this is a placeholder for a lost file."""
         return len(self.catalogs) >= _MAX_CATALOGS or not self.file
 
 
@@ -151,7 +154,7 @@ class PartBuilder:
     """Collects the blocks of one part."""
 
     def __init__(self, backup_id: str, span: Span) -> None:
-        """`span` begins where the part does."""
+        """Start an empty part at `span.start`. Each added block moves the end."""
         self._backup_id = backup_id
         self._span = span
         self._records: list[bytes] = []
@@ -161,11 +164,11 @@ class PartBuilder:
 
     @property
     def is_full(self) -> bool:
-        """Whether the part should end."""
+        """Whether the part has reached `PART_BYTES`, and should be finished."""
         return self._size >= PART_BYTES
 
     def add(self, block: Block) -> None:
-        """Append the next block. Raises BackupError for a pair that no restore could write."""
+        """Append the next block. Raises BackupError if a pair is too large to be restored."""
         size = block.size
         if size > MAX_PAIR_BYTES:
             key = format_key(block.keys[-1])
@@ -177,12 +180,12 @@ class PartBuilder:
         self._pairs += len(block.keys)
         self._payload += size
         self._expiring += block.expiring
-        # Searching the record first spares most blocks the look at each value.
+        # One search of the encoded block avoids checking each value in most blocks.
         if CATALOG_START in record:
             self._catalogs += block.catalogs()
 
     def finish(self, stem: str, encrypt: Cipher | None = None) -> tuple[BackupPart, bytes]:
-        """Return the description and the contents of the file, whose name begins with `stem`."""
+        """Return the part's manifest entry and file contents. The file name begins with `stem`."""
         head = msgspec.msgpack.encode(_Head(self._backup_id, self._span))
         data = compress([len(head).to_bytes(4), head, *self._records])
         self._records.clear()
@@ -199,7 +202,7 @@ def _listed(span: Span, catalogs: list[bytes]) -> tuple[bytes, ...]:
 
 
 def compress(pieces: list[bytes]) -> bytes:
-    """Return one zstd frame that states its size."""
+    """Compress the concatenation of `pieces` into one zstd frame whose header has the uncompressed size."""
     # Piece by piece, because joining them would take another copy of large values.
     out = io.BytesIO()
     packer = zstandard.ZstdCompressor(level=_LEVEL)
@@ -210,7 +213,7 @@ def compress(pieces: list[bytes]) -> bytes:
 
 
 def backup_id_of(data: bytes, decrypt: Cipher | None) -> str:
-    """Return the id of the backup that a part says it belongs to. Raises ValueError with the reason."""
+    """Return the backup id in the header of the part file `data`. Raises ValueError if it cannot be decoded."""
     plain = decompress(data if decrypt is None else decrypt(data))
     return msgspec.msgpack.decode(next(_records(plain), b""), type=_Head).backup
 
@@ -227,7 +230,7 @@ def stem_of(name: str) -> str:
 
 @contextlib.contextmanager
 def as_damage(where: str) -> Iterator[None]:
-    """Raise BackupDamaged if the block cannot decode the file `where`."""
+    """Turn a decoding error inside the `with` block into BackupDamaged for the file `where`."""
     try:
         yield
     except (ValueError, RecursionError) as error:
@@ -237,9 +240,9 @@ def as_damage(where: str) -> Iterator[None]:
 def unpack(
     name: str, data: bytes, backup_id: str, decrypt: Cipher | None = None, *, lists_catalogs: bool = True
 ) -> tuple[BackupPart, Iterator[Block]]:
-    """Check a whole file. Return its description and its blocks. Raises ValueError with the reason.
+    """Validate a part file, and return its manifest entry and its blocks. Raises ValueError if it is damaged.
 
-    The search for catalog rows takes as long as the hash, so leave it out if the manifest lists them.
+    Searching for catalog rows takes as long as hashing, so pass `lists_catalogs=False` if the manifest lists them.
     """
     sha256 = hashlib.sha256(data).hexdigest()
     if name != _name(stem_of(name), sha256, is_encrypted=decrypt is not None):
@@ -272,7 +275,7 @@ def unpack(
 
 
 def decompress(data: bytes) -> bytes:
-    """Undo `compress`. Raises ValueError with the reason."""
+    """Decompress one zstd frame. Raises ValueError if it is damaged or too large."""
     try:
         # The decompressor allocates the size that the frame states, and fails if there is more.
         if not 0 <= zstandard.frame_content_size(data) <= MAX_PART_BYTES:
@@ -299,7 +302,7 @@ def _blocks(plain: bytes) -> Iterator[Block]:
 
 
 def _follow(rest: Span | None, block: Block) -> Span | None:
-    """Check that `block` is the beginning of `rest`, and return the remainder."""
+    """Check that `block` covers the start of the span `rest` with sorted keys, and return the span that remains."""
     keys = block.keys
     if len(block.values) != len(keys) or len(block.expires) not in (0, len(keys)):
         raise ValueError("the columns of a block differ in length")

@@ -1,4 +1,4 @@
-"""Decides whether a backup may continue what its folder holds."""
+"""Decides whether a backup may resume the unfinished backup, or extend the log, that is already in its folder."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAX_REGIONS_BYTES: Final = 128 << 20
 
 
 def fitting_regions(regions: list[Span]) -> list[Span]:
-    """Return the regions for a plan. If they are too many for its file, neighbours count as one region."""
+    """Merge adjacent region ranges until the list is small enough for the plan file."""
     while len(regions) > 3 and len(msgspec.json.encode(regions)) > MAX_REGIONS_BYTES:
         regions = [span for at in range(0, len(regions), 2) for span in _as_one(regions[at : at + 2])]
     return regions
@@ -31,12 +31,15 @@ def _as_one(neighbours: list[Span]) -> list[Span]:
 def plan_to_continue(
     folder: str, plan: BackupPlan | Label, origin: Origin, spans: list[Span], at: int | None, *, is_encrypted: bool
 ) -> BackupPlan | None:
-    """Return the plan of an unfinished backup, or None if it must begin again. Raises BackupError."""
+    """Return `plan` if its unfinished backup can be resumed, or None if it must start over, as encrypted ones do.
+
+    Raises BackupError if the unfinished backup has another source, range, timestamp or encryption setting.
+    """
     if isinstance(plan, Label) != is_encrypted:
         how = "an encrypted" if isinstance(plan, Label) else "an unencrypted"
         raise BackupError(f"{folder} holds {how} unfinished backup: {_OR_DISCARD}")
     if isinstance(plan, Label) and plan.origin.identity == origin.identity:
-        # Where the parts end is secret, and so is all else that this run would need.
+        # The key ranges of the finished parts are encrypted, and this run has only the public key.
         return None
     if isinstance(plan, Label) or (plan.origin.identity, plan.spans) != (origin.identity, spans):
         held = "" if isinstance(plan, Label) else f"{' and '.join(map(str, plan.spans))} of "
@@ -53,7 +56,10 @@ def plan_to_continue(
 
 
 def log_start(folder: str, label: Label, origin: Origin, span: Span, recipients: Sequence[str]) -> int:
-    """Return the timestamp of a complete backup. Raises BackupError unless a follower of `span` may write its log."""
+    """Return the timestamp at which the log of a complete backup starts.
+
+    Raises BackupError if the backup has another source, range or list of recipients than the follower.
+    """
     is_same = (label.origin.identity, label.kinds, label.bounds) == (origin.identity, ["txn"], bounds_of(span, origin))
     if not is_same or not label.ts:
         raise BackupError(f"{folder} already holds a complete backup of other data: use a new folder")

@@ -1,4 +1,4 @@
-"""How a restore or a copy enters its target: which run it continues, and what it deletes first."""
+"""Plans the start of a restore or copy: whether it resumes an interrupted run, and what it deletes first."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ OLD_COPY_S: Final = 3600
 
 
 class TargetFacts(NamedTuple):
-    """What a store has in and around the spans of a run.
+    """What was observed in the target database before a restore or copy.
 
     Attributes:
-        name: Its URL, for messages.
-        identity: The same for all URLs of its keyspace.
-        markers: The unfinished runs that overlap the spans.
-        keys: Some of its keys. Of each range that matters to the run and has data, the first key is among them.
-        tables: The tables to restore, as the store has them now.
-        text_tables: The tables with text keys that have the prefix of one of them.
-        other_kind: Why a store with API v1 cannot take this kind of data, or empty.
-        last_restore: When a run last wrote into the spans, or 0.
-        is_promoted: Whether the marker of a copy that followed into the spans was deleted by hand.
+        name: The target's URL, for messages.
+        identity: A string that identifies the target's keyspace, whichever URL was used.
+        markers: The markers of unfinished runs that overlap the spans to write.
+        keys: The first existing key of each range that the run might write or delete.
+        tables: The tables to restore, as they currently exist in the target.
+        text_tables: The tables with text keys that share a key prefix with one of `tables`.
+        other_kind: An error message if the target uses API v1 and holds the other kind of data, else empty.
+        last_restore: The timestamp at which a restore or copy last wrote into the spans, or 0.
+        is_promoted: Whether the target was a standby whose marker was deleted by hand, as in a failover.
     """
 
     name: str
@@ -42,7 +42,7 @@ class TargetFacts(NamedTuple):
     is_promoted: bool = False
 
     def first_data(self, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
-        """Return the first of `spans` that has a key outside `ignored`, and that key."""
+        """Return the first of `spans` in which the target has a key outside `ignored`, together with that key."""
         for span in spans:
             for rest in span.without(ignored):
                 for kind, key in self.keys:
@@ -52,14 +52,14 @@ class TargetFacts(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """The plan that `Writer` carries out.
+    """How a restore or copy starts. `Writer` carries this plan out.
 
     Attributes:
-        marker: The earlier run's marker if the run `continues`, and otherwise a new one.
-        discarded: The runs whose markers and data are deleted first.
+        marker: The interrupted run's marker if `continues` is true, and otherwise a new marker.
+        discarded: The unfinished runs whose markers and data are deleted first.
         clears: Further spans that are deleted first.
-        deletes_data: Whether any of these has data.
-        last_restore: As it was observed. If it changes, another run has come in between.
+        deletes_data: Whether the spans to delete contain any key.
+        last_restore: `TargetFacts.last_restore` at planning time. If it has changed, another run has intervened.
     """
 
     marker: Unfinished
@@ -70,15 +70,18 @@ class Entry(NamedTuple):
     last_restore: int = 0
 
     def left(self, span: Span) -> list[Span]:
-        """Return the parts of a span that are still to be written."""
+        """Return the ranges within `span` that the marker does not yet record as written."""
         inside = filter(None, map(span.overlap, self.marker.spans))
         return [rest for each in inside for rest in each.without(self.marker.done)]
 
 
 def plan_entry(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts, *, start_over: bool) -> Entry:
-    """Plan the run that `wanted` describes, and that may delete `clears`. Raises BackupError."""
+    """Decide whether the run `wanted` resumes an interrupted run or starts anew, after deleting `clears`.
+
+    Raises BackupError if existing data or another unfinished run is in the way.
+    """
     for marker in target.markers:
-        # Starting over would end the follower and delete all its tables, for the sake of one.
+        # Starting over would stop the follower and delete all its tables, only to restore one table.
         if wanted.tables and state_of(marker) is State.FOLLOWING:
             raise BackupError(f"{target.name} holds {marker}, which follows: restore the table into another store")
     earlier = None if start_over else _own_marker(wanted, clears, target)
@@ -95,7 +98,7 @@ def plan_entry(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts, 
 
 
 def _own_marker(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts) -> Unfinished | None:
-    """Return the marker to continue from. Raises BackupError if that of another run is in the way."""
+    """Return the marker of the interrupted run that `wanted` resumes, or None. Raises BackupError for another run."""
     for marker in target.markers:
         if marker.spans == wanted.spans and marker.identity == wanted.identity:
             return marker
@@ -109,7 +112,7 @@ def _own_marker(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts)
 
 
 def data_in_the_way(store: str, wanted: Unfinished, span: Span, key: bytes) -> BackupError:
-    """Return the refusal of a new run whose `span` has a key."""
+    """Return the error for a new run whose target already has `key` in `span`."""
     if wanted.tables:
         where = "in " + " or ".join(f"table {name!r}" for name in wanted.tables)
         instead = "restore it under another name with --as"
@@ -133,14 +136,14 @@ def plan_copy(
             f"{target.name} was a standby until a failover, so its data may be newer than the source's. To delete that "
             "data and make it a standby again, run this copy once with --replace --start-over"
         )
-    # With another identity, no copy without a follower takes the marker for its own.
+    # A separate identity keeps a plain copy from resuming a copy that follows.
     identity = f"{origin.identity} follow" if follows else origin.identity
     wanted = Unfinished("copy", origin.url, spans, identity, follows=follows)
     return plan_entry(wanted, spans if replace else [], target, start_over=start_over)
 
 
 def judge_age(marker: Unfinished, now: float, *, allow_old: bool) -> str:
-    """Say how old the copy is that continues. Raises BackupError if it is too old."""
+    """Return a warning with the age of a resumed copy. Raises BackupError if it is too old, unless `allow_old`."""
     began = marker.began if marker.ts is None else Timestamp(marker.ts).physical_ms / 1000
     if began is None:
         return ""
@@ -154,7 +157,7 @@ def judge_age(marker: Unfinished, now: float, *, allow_old: bool) -> str:
 
 
 def _age_text(seconds: float) -> str:
-    """Return a duration in its largest unit of which it has at least two."""
+    """Format a duration in days, hours, minutes or seconds, whichever is the largest with a count of at least two."""
     for unit, size in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * size:
             return f"{seconds // size:,.0f} {unit}"

@@ -1,7 +1,7 @@
-"""Which files make up a log, which are left over, and which should be merged.
+"""Decides from file names which files make up a log, which are redundant, and which should be merged.
 
-One rule makes merging safe without any lock: a file is deleted only after one that *outranks* it was read back. So each
-segment is always in some file, whichever followers run and wherever they are killed.
+Merging needs no lock, because a file is deleted only after a higher-ranked file with the same segments was read back.
+So every segment is always in some file, even if several followers run or one is killed.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from pytikv.backup.format import logs
 from pytikv.backup.format.logs import Extent, Head
 
 FANOUT: Final = 64
-"""So many files of one level become one of the next. A change is written again for each level."""
+"""This many files of one level are merged into one file of the next. Each level rewrites a change once."""
 BUNDLE_BYTES: Final = 4 << 20
 
 
 class Gap(NamedTuple):
-    """The segments `first` to `last` of a run, which no file holds. They had commits in `(after, until]`."""
+    """The missing segments `first` to `last` of a follower run. They held commits in `(after, until]`."""
 
     run: str
     first: int
@@ -38,12 +38,12 @@ class Layout(NamedTuple):
 
 
 def _rank(extent: Extent) -> tuple[int, int, bool, str]:
-    """Order extents that hold the same segment. The widest wins, then one that has no file because it was read."""
+    """Return the sort key for extents with a common segment: the widest ranks highest, then one already read."""
     return extent.last, -extent.first, not extent.file, extent.file
 
 
 def _by_run(extents: Iterable[Extent]) -> dict[str, list[Extent]]:
-    """Group extents, each run in the order of `first`, and with equal `first` by falling rank."""
+    """Group extents by follower run. Each list is sorted by first segment, and then by descending rank."""
     runs: dict[str, list[Extent]] = defaultdict(list)
     for extent in sorted(extents, key=lambda one: (-one.first, _rank(one)), reverse=True):
         runs[extent.run].append(extent)
@@ -51,7 +51,7 @@ def _by_run(extents: Iterable[Extent]) -> dict[str, list[Extent]]:
 
 
 def _widest(extents: Sequence[Extent]) -> Iterator[tuple[Extent, list[Extent]]]:
-    """Yield each extent that no other contains, with the extents that it contains. `extents` come from `_by_run`."""
+    """Yield each extent that no other contains, with the extents inside it. `extents` is one list from `_by_run`."""
     at = 0
     while at < len(extents):
         end = at + 1
@@ -62,7 +62,7 @@ def _widest(extents: Sequence[Extent]) -> Iterator[tuple[Extent, list[Extent]]]:
 
 
 def layout(head: Head, start: int, extents: Iterable[Extent]) -> Layout:
-    """Arrange extents as the log of `head`, which begins after the timestamp `start`."""
+    """Put `extents` in the order of the log that `head` describes, and find the gaps. The log begins after `start`."""
     runs = _by_run(extents)
     files: list[Extent] = []
     gaps: list[Gap] = []
@@ -83,7 +83,7 @@ def layout(head: Head, start: int, extents: Iterable[Extent]) -> Layout:
 
 
 def _bounded(gap: Gap, files: Sequence[Extent], head: Head) -> Gap:
-    """Give a gap at the end of a run the position of the next file."""
+    """Fill in `until` for a gap at the end of a run, from the next file or else from the head."""
     if gap.until:
         return gap
     later = (file.position for file in files if file.position > gap.after)
@@ -91,7 +91,7 @@ def _bounded(gap: Gap, files: Sequence[Extent], head: Head) -> Gap:
 
 
 def needed_for(ts: int, start: int, files: Iterable[Extent]) -> Iterator[Extent]:
-    """Yield the first files of a layout, up to the one that completes the moment `ts`."""
+    """Yield the files that must be read, from the log's `start`, to restore the timestamp `ts`."""
     position = start
     for file in files:
         if position >= ts:
@@ -101,7 +101,7 @@ def needed_for(ts: int, start: int, files: Iterable[Extent]) -> Iterator[Extent]
 
 
 def coalesced(extents: Iterable[Extent]) -> list[Extent]:
-    """Join extents that touch or overlap, and forget their files."""
+    """Merge adjacent or overlapping extents of each run. The results have no file names."""
     found: list[Extent] = []
     for extent in sorted(extents):
         if not found or found[-1].run != extent.run or found[-1].last + 1 < extent.first:
@@ -112,7 +112,7 @@ def coalesced(extents: Iterable[Extent]) -> list[Extent]:
 
 
 def guess_head(backup_id: str, start: int, extents: Iterable[Extent]) -> Head:
-    """Return the head that the names of the files suggest. The true one may have listed more."""
+    """Reconstruct a lost log head from the file names. Files that are missing at the end of a run go unnoticed."""
     runs = sorted(_by_run(extents).values(), key=lambda run: (run[0].position, run[-1].position))
     counts = [(run[0].run, max(extent.last for extent in run) + 1) for run in runs]
     position = max((extent.position for run in runs for extent in run), default=start)
@@ -120,12 +120,12 @@ def guess_head(backup_id: str, start: int, extents: Iterable[Extent]) -> Head:
 
 
 def leftovers(extents: Iterable[Extent]) -> list[tuple[Extent, list[Extent]]]:
-    """Return each file that makes others redundant, together with those files."""
+    """Return each file that contains the segments of other files, together with those redundant files."""
     return [(file, inside) for run in _by_run(extents).values() for file, inside in _widest(run) if inside]
 
 
 def merges(files: Iterable[Extent], open_run: str) -> list[list[Extent]]:
-    """Return the groups of a layout's files that should each become a bundle. `open_run` will get more segments."""
+    """Return the groups of log files that should each be merged into a bundle. `open_run` is still being written."""
     found: list[list[Extent]] = []
     for name, run in _by_run(files).items():
         found += [group for group in _closed_groups(run, is_open=name == open_run) if len(group) > 1]
@@ -133,7 +133,7 @@ def merges(files: Iterable[Extent], open_run: str) -> list[list[Extent]]:
 
 
 def _closed_groups(run: Sequence[Extent], *, is_open: bool) -> Iterator[list[Extent]]:
-    """Cut a run into groups to merge. In an open run, leave out the groups that can still grow."""
+    """Split the files of one run into groups to merge. If the run `is_open`, skip the groups that can still grow."""
     group: list[Extent] = []
     size = 0
     for file in run:
@@ -141,7 +141,8 @@ def _closed_groups(run: Sequence[Extent], *, is_open: bool) -> Iterator[list[Ext
             yield group
             group, size = [], 0
         elif group and is_open and _level(file) != _level(group[-1]):
-            # A group that smaller files follow gets its next member from them. One before a larger file is final.
+            # A group followed by lower-level files grows when those are merged. One followed by a higher level cannot
+            # grow.
             if _level(file) > _level(group[-1]):
                 yield group
             group, size = [], 0
@@ -176,7 +177,7 @@ def _level(file: Extent) -> int:
 
 
 def furthest(heads: Iterable[Head]) -> Head:
-    """Return the head that counts."""
+    """Return the head with the highest position. On a tie, prefer one whose log has ended or stopped."""
     return max(heads, key=lambda head: (head.position, bool(head.ended), head.is_stopped))
 
 
@@ -186,7 +187,7 @@ def last_files(extents: Iterable[Extent]) -> dict[str, Extent]:
 
 
 def continued(heads: Mapping[str, Head], extents: Iterable[Extent]) -> Head:
-    """Return the furthest head, moved on to the end of the files. `heads` has each head by the run that wrote it."""
+    """Return the furthest head, extended by segments written after it. `heads` maps each run's id to its head."""
     best, ends = furthest(heads.values()), last_files(extents)
     for run, earlier in _known_runs(heads):
         end = ends.get(run)
@@ -196,10 +197,10 @@ def continued(heads: Mapping[str, Head], extents: Iterable[Extent]) -> Head:
 
 
 def _known_runs(heads: Mapping[str, Head]) -> Iterator[tuple[str, list[tuple[str, int]]]]:
-    """Yield each run whose beginning a head shows, with the runs before it."""
+    """Yield each run that a head mentions, with the list of runs that precede it in the log."""
     for own, head in heads.items():
         for at, (run, _) in enumerate(head.runs):
             yield run, head.runs[:at]
-        # A head lists its own run only from the first segment on.
+        # A head does not list its own run until that run has written a segment.
         if own not in dict(head.runs):
             yield own, head.runs

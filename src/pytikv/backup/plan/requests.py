@@ -1,6 +1,6 @@
-"""What a caller asks for: the scope of any run, and all arguments of a restore, which its plan depends on.
+"""The validated arguments of a call: `Scope` for all operations, and `RestoreRequest` for a restore.
 
-Both check themselves, so one that exists has no contradicting arguments. The public functions describe the fields.
+Both classes check their fields when they are created. The public functions document the fields.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ JOBS: Final = 4
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Scope:
-    """Which keys a run takes, and how fast. `Job` checks `rate` and `jobs`."""
+    """The key range and kind that a run covers, and its speed limits. `Job` validates `rate` and `jobs`."""
 
     prefix: bytes | None = None
     start: bytes | None = None
@@ -45,7 +45,7 @@ class Scope:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreRequest:
-    """A call of `restore`. The command line makes it before it asks whether to delete data."""
+    """The arguments of `restore`. The command line validates them this way before it asks for confirmation."""
 
     source: Location
     store: ConnectTarget
@@ -72,12 +72,12 @@ class RestoreRequest:
 
     @property
     def names(self) -> dict[str, str]:
-        """The name that each table gets. Empty if a range is restored."""
+        """Maps each table's name in the backup to its name in the target. Empty if a key range is restored."""
         return {name: name for name in self.tables or ()} | dict(self.rename or {})
 
 
 def _check_names(tables: Sequence[str] | None, rename: Mapping[str, str] | None) -> None:
-    """Raise WrongType or InvalidArgument unless the tables can get these names."""
+    """Raise WrongType or InvalidArgument if the argument `tables` or `rename` of `restore` is invalid."""
     if tables is not None and (not isinstance(tables, (list, tuple)) or not all(isinstance(t, str) for t in tables)):
         raise WrongType(f"tables must be a list of names, such as ['user'], not {tables!r}")
     if rename is not None and (not isinstance(rename, Mapping) or not all(isinstance(n, str) for n in rename.values())):

@@ -1,6 +1,7 @@
-"""Decides all that a restore does, before it changes anything.
+"""Plans a whole restore before anything is changed.
 
-`select` needs only the backup, so a wrong request is refused before the store is opened. `plan_restore` adds the store.
+`select` needs only the backup, so a wrong request fails before the target is opened. `plan_restore` also takes the
+facts about the target.
 """
 
 from __future__ import annotations
@@ -28,11 +29,14 @@ T = TypeVar("T")
 
 REGION_BYTES: Final = 64 << 20
 REGION_PAIRS: Final = 500_000
-"""A restore makes regions of at most about this size. TiKV would split them at 1.5 times 96 MiB or 960,000 keys."""
+"""A restore pre-splits regions at about this size. TiKV itself would split at 1.5 times 96 MiB or 960,000 keys."""
 
 
 class BackupFacts(NamedTuple):
-    """A backup at the chosen moment. `damage` has what shows without reading, and `tables` those that were named."""
+    """What was observed about a backup before a restore.
+
+    `damage` maps each part with a missing or wrongly sized file to a message. `tables` are the requested tables.
+    """
 
     folder: str
     manifest: Manifest
@@ -43,30 +47,30 @@ class BackupFacts(NamedTuple):
 
 
 class Selection(NamedTuple):
-    """What a request takes from a backup: tables with their routes, or only routes."""
+    """The key ranges that a restore takes from a backup. `moves` lists the tables, if tables were requested."""
 
     routes: Sequence[Route]
     moves: Sequence[Move] = ()
 
     @property
     def spans(self) -> list[Span]:
-        """The spans that are written in the store."""
+        """The spans that are written in the target."""
         spans = [route.forward(route.source) for route in self.routes]
-        # The key of a marker depends on this order.
+        # The marker's key is a hash of this list, so changing the order would keep old restores from resuming.
         return sorted(spans) if self.moves else spans
 
 
 class RestorePlan(NamedTuple):
-    """What a restore does.
+    """The complete plan of a restore.
 
     Attributes:
-        entry: Which run it continues, and what it deletes.
-        ts: The timestamp of the transactional pairs.
-        moves: The tables, whose sequences and catalog rows are written besides the tasks.
-        checks: What must be read, and found sound, before the store is changed.
-        tasks: What is written, in key order.
-        borders: The spans at whose starts the store is split.
-        has_large_values: Whether few parts may be written at once.
+        entry: Which interrupted run is resumed, and what is deleted first.
+        ts: The source timestamp of the restored transactional pairs.
+        moves: The restored tables. Their sequences and catalog rows are written separately from `tasks`.
+        checks: The ranges of parts that must be read and validated before the target is changed.
+        tasks: The ranges of parts to write, in key order.
+        borders: The spans at whose start keys the target's regions are split.
+        has_large_values: Whether values are so large that only a few parts may be written at once.
     """
 
     entry: Entry
@@ -88,7 +92,10 @@ def selected(folder: str, plan: BackupPlan, scope: Scope) -> list[Span]:
 
 
 def select(request: RestoreRequest, backup: BackupFacts) -> Selection:
-    """Return what a request takes. Raises BackupError, also for damage in it, and InvalidArgument."""
+    """Return the ranges and tables that `request` selects from `backup`.
+
+    Raises BackupError or InvalidArgument for a wrong selection, and BackupDamaged if it needs a damaged part.
+    """
     manifest = backup.manifest
     if request.names:
         moves = plan_moves(backup.tables, request.names, manifest.plan.spans)
@@ -103,7 +110,7 @@ def select(request: RestoreRequest, backup: BackupFacts) -> Selection:
 
 
 def may_cut_tables(request: RestoreRequest, plan: BackupPlan, selection: Selection) -> bool:
-    """Return whether the selection must be searched for tables of which it has only a part."""
+    """Return True if the selected range might split a table, so that the restore must check for that."""
     whole = [span for span in plan.spans if request.scope.kind in (None, span.kind)]
     return not request.allow_partial and not selection.moves and selection.spans != whole
 
@@ -111,7 +118,7 @@ def may_cut_tables(request: RestoreRequest, plan: BackupPlan, selection: Selecti
 def plan_restore(
     request: RestoreRequest, backup: BackupFacts, selection: Selection, target: TargetFacts
 ) -> RestorePlan:
-    """Return the plan. Raises BackupError."""
+    """Plan the restore of `selection` into `target`. Raises BackupError if the target cannot take it."""
     manifest, moment = backup.manifest, backup.moment
     _refuse_own_deletes(request, backup, target)
     clears = _clears(request, selection, target)
@@ -140,12 +147,12 @@ def _tasks_left(index: PartIndex, selection: Selection, entry: Entry) -> Iterato
 
 def _checks(index: PartIndex, selection: Selection, entry: Entry, tasks: Iterable[Task]) -> Iterator[Task]:
     yield from index.tasks(extras_of(selection.moves))
-    # Data is deleted only for a backup that can take its place, and one with reserved keys is refused at once.
+    # Validate the whole backup before deleting data for it, and reject reserved keys before writing anything.
     yield from (task for task in tasks if entry.deletes_data or any(map(task.span.overlaps, RESERVED)))
 
 
 def _refuse_own_deletes(request: RestoreRequest, backup: BackupFacts, target: TargetFacts) -> None:
-    """After an interruption, the end of a log that follows the target would have the deletes of this restore."""
+    """Refuse `to="latest"` when replacing the log's own source: a retry would replay the deletes of this restore."""
     is_open_end = request.to == "latest" and backup.moment.begun is None
     is_followed = target.identity == backup.manifest.plan.origin.identity and backup.log and not backup.log.ended
     if is_open_end and is_followed and (request.replace or request.start_over):
@@ -160,7 +167,7 @@ def _clears(request: RestoreRequest, selection: Selection, target: TargetFacts) 
 
 
 def _marker(request: RestoreRequest, backup: BackupFacts, selection: Selection) -> Unfinished:
-    """Describe the run. Another one continues it only if it has the same identity and spans."""
+    """Build the marker of this restore. A later run resumes it only if it has the same identity and spans."""
     source, identity = backup.folder, backup.manifest.plan.id
     if (ts := backup.moment.ts) is not None:
         source, identity = f"{source} with --to {ts}", f"{identity}@{ts}"
@@ -172,7 +179,7 @@ def _marker(request: RestoreRequest, backup: BackupFacts, selection: Selection) 
 
 
 def _borders(tasks: Iterable[Task], regions: Sequence[Span]) -> list[Span]:
-    """Return the spans at which regions should begin: where the source's regions did, and after each full region."""
+    """Return the spans at which the target is split: at the source's region boundaries, and when a region is full."""
     starts = {(region.kind, region.start) for region in regions}
     found = []
     size = pairs = 0
@@ -187,7 +194,7 @@ def _borders(tasks: Iterable[Task], regions: Sequence[Span]) -> list[Span]:
 
 
 def spread(tasks: Sequence[T], jobs: int) -> list[T]:
-    """Order tasks so that those that run at the same time are far apart, and so in different regions."""
+    """Reorder `tasks` so that the `jobs` concurrent ones are far apart in key order, and so in different regions."""
     stride = math.ceil(len(tasks) / jobs)
     return [task for first in range(stride) for task in tasks[first::stride]]
 
@@ -197,16 +204,16 @@ def spread(tasks: Sequence[T], jobs: int) -> list[T]:
 
 
 class LogFacts(NamedTuple):
-    """A log, as its head and the list of its files show it.
+    """What the head and the file names of a log say about it.
 
     Attributes:
         start: The timestamp of the full backup, or 0 if that is lost.
         end: The last timestamp before the first gap.
         position: The last timestamp according to the head. It equals `end` unless there is a gap.
-        problem: Which file causes the first gap.
-        ended: Why no follower can continue.
-        doubt: What is wrong with the head, if the files' names had to stand in for it.
-        before_restore: If the log ends in a restore or copy into its source: a moment before that. Otherwise 0.
+        problem: A message that names the file at the first gap.
+        ended: The reason why the log was closed permanently, if it was.
+        doubt: What is wrong with the head, if it had to be reconstructed from the file names.
+        before_restore: If the log ends during a restore or copy into its source: a timestamp before that. Otherwise 0.
     """
 
     backup_id: str
@@ -220,9 +227,9 @@ class LogFacts(NamedTuple):
 
 
 class Choice(NamedTuple):
-    """The moment to read the log up to, or None for the full backup alone.
+    """The timestamp up to which a restore replays the log. `ts` is None if only the full backup is restored.
 
-    `begun` is the unfinished restore that has fixed the moment. `unknown` says what the result may lack.
+    `begun` is the interrupted restore whose timestamp is reused. `unknown` says what the result may lack.
     """
 
     ts: int | None = None
@@ -232,19 +239,22 @@ class Choice(NamedTuple):
 
 
 def looks_for_begun(request: RestoreRequest) -> bool:
-    """Return whether the moment depends on the markers of the store. The end of a log moves between two runs."""
+    """Return True if the request reuses the timestamp of an interrupted restore, because the log's end keeps moving."""
     return request.to in (None, "latest") and not request.start_over
 
 
 def leaves_out_log(request: RestoreRequest, backup_id: str, markers: Sequence[Unfinished]) -> bool:
-    """Return True if the full backup alone is restored: on request, or because an unfinished restore has begun so."""
+    """Return True if the log is not replayed: because `to` is "backup", or the resumed restore began without it."""
     if request.to is not None or not looks_for_begun(request):
         return request.to == "backup"
     return any(marker.identity.partition(" ")[0] == backup_id and _has_keys_of(marker, request) for marker in markers)
 
 
 def require_moment(request: RestoreRequest, moment: Choice, log: LogFacts | None, *, is_logged: bool) -> None:
-    """Raise BackupError if a new restore has no `to`, and the end of the log is no safe default."""
+    """Raise BackupError if a new restore omits `to` although the end of the log is not a safe default.
+
+    `is_logged` says that the target is the keyspace that the log follows.
+    """
     if log is None or request.to is not None or moment.begun is not None:
         return
     if 0 < log.before_restore < (moment.ts or 0):
@@ -261,7 +271,7 @@ def require_moment(request: RestoreRequest, moment: Choice, log: LogFacts | None
 
 
 def choose_moment(request: RestoreRequest, folder: str, log: LogFacts | None, markers: Sequence[Unfinished]) -> Choice:
-    """Return the moment of a restore. Raises BackupError."""
+    """Choose the timestamp to restore, from `request.to` or from an interrupted restore. Raises BackupError."""
     if request.to == "backup" or (request.to is None and log is None):
         return Choice()
     begun = None
@@ -283,7 +293,7 @@ def _has_keys_of(marker: Unfinished, request: RestoreRequest) -> bool:
 
 
 def _is_in_range(marker: Unfinished, request: RestoreRequest) -> bool:
-    """Return whether a marker may have keys that the request writes. Tables of one name differ in their prefixes."""
+    """Return True if `marker` overlaps the keys that `request` writes. Tables with equal names may differ in prefix."""
     prefix, wanted = request.scope.prefix, [request.scope.keys]
     if request.names and prefix is not None:
         places = [TableLocation(name, prefix, is_text) for name in request.names.values() for is_text in (False, True)]
@@ -292,7 +302,7 @@ def _is_in_range(marker: Unfinished, request: RestoreRequest) -> bool:
 
 
 def moment_in(to: LogMoment, folder: str, log: LogFacts | None, *, skip_damaged: bool = False) -> Choice:
-    """Return the moment that `to` names. Raises BackupError unless the log covers it."""
+    """Resolve `to` to a timestamp in the log. Raises BackupError if the log does not cover it."""
     if log is None:
         raise BackupError(f"the backup in {folder} has no log, which `backup --follow` writes: leave out --to")
     ts = _timestamp(to, log)
@@ -322,7 +332,7 @@ def _timestamp(to: LogMoment, log: LogFacts) -> int:
     if isinstance(to, str):
         return log.position
     ts = int(to_timestamp(to))
-    # Listings cut a time to seconds, which puts the start of a log just before the log.
+    # Listings truncate times to seconds, so a listed start time is slightly before the log. Accept it anyway.
     first_second = Timestamp.compose(Timestamp(log.start).physical_ms // 1000 * 1000)
     if isinstance(to, datetime.datetime) and first_second <= ts < log.start:
         return log.start

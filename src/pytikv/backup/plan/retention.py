@@ -10,11 +10,14 @@ from pytikv.backup.format.manifests import Label
 from pytikv.backup.listing import BackupInfo
 
 ABANDONED_AFTER_S: Final = 7 * 86_400
-"""An unfinished backup may be running, unless none of its files has changed for so long."""
+"""An unfinished backup counts as abandoned if none of its files has changed for this long."""
 
 
 class Candidate(NamedTuple):
-    """A backup. `is_followed`: its last follower has not said that it stops. `changed`: its newest file's Unix time."""
+    """A backup that might be pruned.
+
+    `is_followed` is true unless the log's follower has recorded a stop. `changed` is the Unix time of the newest file.
+    """
 
     info: BackupInfo
     label: Label
@@ -23,12 +26,15 @@ class Candidate(NamedTuple):
 
 
 def expired(backups: Sequence[Candidate], keep: int, now: float) -> list[int]:
-    """Return the positions of the backups, ordered by age, that have `keep` newer complete ones in their series."""
+    """Return the indexes of the backups to delete: those with `keep` newer complete backups of the same data.
+
+    `backups` is sorted from oldest to newest.
+    """
     newer: dict[tuple[object, ...], dict[str, bool]] = defaultdict(dict)
     found = []
     for at, each in reversed(list(enumerate(backups))):
         kept, has_log = newer[_series(each)], each.info.until is not None
-        # Only a backup with a log takes the place of one with a log.
+        # A backup with a log is superseded only by backups that have logs too.
         count = sum(kept.values()) if has_log else len(kept)
         if count >= keep and not _may_be_running(each, now):
             found.append(at)
@@ -39,7 +45,7 @@ def expired(backups: Sequence[Candidate], keep: int, now: float) -> list[int]:
 
 def _series(backup: Candidate) -> tuple[object, ...]:
     label = backup.label
-    # A cluster has many URLs. But the copy of an embedded store's directory is another store with the same cluster id.
+    # A cluster has many URLs, so ignore them. But a copied embedded store keeps its cluster id, so compare its path.
     path = label.origin.url if label.origin.url.startswith("embedded:") else None
     return backup.info.folder.rpartition("/")[0], label.origin.identity, path, label.bounds, *label.kinds
 

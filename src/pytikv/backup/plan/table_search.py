@@ -1,4 +1,4 @@
-"""Finds tables and their sequences in a backup or a store, without their classes. It sees both only as a `Scan`."""
+"""Finds tables and their sequences in a backup or a database, by scanning keys and without the record classes."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from pytikv.model.upkeep.footprint import (
 )
 
 Scan = Callable[[Span], Iterator[Pair]]
-"""Iterates over the pairs of a span in a backup or a store."""
+"""A function that iterates over the pairs of a span, in a backup or in a database."""
 
 
 def spans_of(ranges: Iterable[tuple[bytes, bytes]]) -> list[Span]:
-    """Return ranges as transactional spans."""
+    """Convert `(start, end)` key ranges to transactional spans."""
     return [Span("txn", *each) for each in ranges]
 
 
@@ -41,12 +41,12 @@ def point(key: bytes) -> Span:
 
 
 def essentials(table: Footprint) -> list[Span]:
-    """Return the spans of rows, entries and the catalog row."""
+    """Return the spans of a table's rows, index entries and catalog row."""
     return [*spans_of(table.data), point(table.place.catalog_key)]
 
 
 def label(place: TableLocation) -> str:
-    """Name a table in a message."""
+    """Return a table's name, with its key prefix if it has one, for use in a message."""
     return f"{place.name!r}" + (f" with the prefix {format_key(place.prefix)}" if place.prefix else "")
 
 
@@ -55,7 +55,10 @@ def _get(scan: Scan, key: bytes) -> bytes | None:
 
 
 def table_at(scan: Scan, place: TableLocation) -> Footprint | None:
-    """Return the table at a place, if there is its catalog row or, without text keys, one of its rows."""
+    """Return the key ranges of the table at a table location, or None if no such table exists.
+
+    A table exists if it has a catalog row. Unless it has text keys, a data row suffices too.
+    """
     catalog = _get(scan, place.catalog_key)
     if is_catalog(catalog):
         return footprint(place, catalog)
@@ -77,9 +80,10 @@ def text_tables(scan: Scan, prefix: bytes) -> Iterator[Footprint]:
 def all_tables(
     scan: Scan, within: Span | None = None, on_limit: Callable[[int], None] | None = None
 ) -> Iterator[Footprint]:
-    """Walk over the keys and jump over each table.
+    """Yield every table in the span `within`, scanning keys but skipping the data of each table that is found.
 
-    With `on_limit`, the search ends after `MAX_OTHER_KEYS` keys that belong to no table, and calls it with that number.
+    With `on_limit`, the search ends after `MAX_OTHER_KEYS` keys that belong to no table, and calls `on_limit` with that
+    number.
     """
     rest: list[Span] = [within or Span("txn", b"", b"")]
     walk = Walk()
@@ -98,7 +102,7 @@ def all_tables(
 
 
 def _tables_around(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes] = ()) -> list[Footprint]:
-    """Return the tables that may have keys on both sides of a bound of `spans`, and those of some catalog keys."""
+    """Return the tables that may straddle a bound of `spans`, and the tables whose catalog keys are in `catalogs`."""
     bounds = {key for span in spans if span.kind == "txn" for key in (span.start, span.end) if key}
     evident = {place for key in bounds for place in (places_of(key) or places_of(key[:-1]))[:1]}
     evident.update(filter(None, map(place_of_catalog, catalogs)))
@@ -120,15 +124,15 @@ def _tables_around(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes] 
 
 
 def describes_a_table(scan: Scan, key: bytes) -> bool:
-    """Return whether a key is the catalog row, the description or another note of a table."""
+    """Return True if `key` is metadata of a table, such as its catalog row or its stored description."""
     tables = _tables_around(scan, [point(key)])
     return any(key == table.place.catalog_key or _has(spans_of(table.notes), key) for table in tables)
 
 
 def refuse_cut_tables(scan: Scan, spans: Sequence[Span], advice: str) -> None:
-    """Raise BackupError if `spans` have such a part of a table that its queries would give wrong results."""
+    """Raise BackupError if `spans` include only part of a table, so that its rows and indexes would disagree."""
     for table in _tables_around(scan, spans):
-        # Without its catalog row, a table with text keys takes its indexes for complete, and any other for missing.
+        # Without a catalog row, a table with text keys assumes that its indexes are complete. Others assume none exist.
         telling = spans_of(table.data) if table.place.is_text else [point(table.place.catalog_key)]
         has_indexes = len(table.data) > 1 or not table.place.is_text
         is_touched = meet(telling, spans)
@@ -148,7 +152,10 @@ def _may_have_pairs(scan: Scan, span: Span) -> bool:
 
 
 def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> list[TableLocation]:
-    """Return the tables that have keys in `spans`, as far as `catalogs` and the keys outside show."""
+    """Return the locations of the tables with keys in `spans`, which may be unreadable in a damaged backup.
+
+    They are found through the catalog keys in `catalogs`, and through the keys around `spans`.
+    """
     tables = _tables_around(scan, spans, catalogs)
     return sorted({one.place for one in tables if meet(essentials(one), spans)})
 
@@ -162,10 +169,10 @@ _UNPREFIXED: Final = spans_of(footprint(TableLocation("any", b"", is_text=False)
 def lost_sequences(
     scan: Scan, catalogs: Iterable[bytes], taken: Sequence[Span], held: Sequence[Span] = _EVERYTHING
 ) -> list[str]:
-    """Return a warning for each sequence that is not in `taken`, although a table that uses it is.
+    """Return a warning for each sequence outside the spans `taken` that is used by a table inside them.
 
-    `catalogs` are the keys of the tables' catalog rows, and `scan` knows only the keys in `held`. By default, a
-    sequence has no prefix.
+    `catalogs` are the keys of the tables' catalog rows, and `scan` can read only the spans `held`. Sequences have no
+    key prefix by default, which is why a prefix range can miss them.
     """
     if not _UNPREFIXED.without(taken):
         return []
@@ -182,7 +189,7 @@ def _has(spans: Sequence[Span], key: bytes) -> bool:
 
 
 def _outside_sequence(scan: Scan, place: TableLocation, taken: Sequence[Span]) -> str | None:
-    """Return the name of a table's sequence, unless `taken` has it. The description does not tell its prefix."""
+    """Return the name of the table's sequence if it is outside `taken`. Its prefix is not stored, so both are tried."""
     name = sequence_name(place, _get(scan, place.description_key), _get(scan, place.schema_key))
     if name is None or _has(taken, sequence_key(name, b"")):
         return None

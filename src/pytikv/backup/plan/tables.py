@@ -1,4 +1,4 @@
-"""Finds the tables of a restore by their names, and says which ranges they take in the backup and in the store."""
+"""Finds the tables of a restore by name, and maps their key ranges in the backup to key ranges in the target."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _NAMES_SHOWN: Final = 20
 
 
 class Move(NamedTuple):
-    """A table in the backup, and as it will be in the store."""
+    """A table to restore: its key ranges in the backup (`saved`) and in the target (`restored`)."""
 
     saved: Footprint
     restored: Footprint
@@ -34,7 +34,7 @@ class Move(NamedTuple):
             Route(Span("txn", *self.saved.data[0]), old.head, new.head),
             Route(point(old.description_key), old.description_key, new.description_key),
         ]
-        # The spans identify a run. Without jobs, they are those of a restore that pytikv 0.4 has begun.
+        # A run is identified by its spans. Adding this one only if needed lets a restore begun by pytikv 0.4 resume.
         if self.saved.has_jobs:
             routes.append(Route(_jobs_of(old), old.jobs_head, new.jobs_head))
         if self.saved.has_stored_schema:
@@ -47,12 +47,15 @@ def _jobs_of(place: TableLocation) -> Span:
 
 
 def with_jobs(scan: Scan, table: Footprint) -> Footprint:
-    """Return a table of a backup with `has_jobs`."""
+    """Return `table` with `has_jobs` set to whether the backup holds job state for it."""
     return table._replace(has_jobs=next(scan(_jobs_of(table.place)), None) is not None)
 
 
 def find_table(scan: Scan, catalogs: Iterable[bytes], name: str, prefix: bytes | None) -> Footprint:
-    """Find a table in a backup whose catalog rows have the keys `catalogs`. Raises BackupError."""
+    """Find the table `name` in a backup whose catalog rows have the keys `catalogs`.
+
+    Raises BackupError if there is no such table, or several with different prefixes.
+    """
     if name.isascii() and (table := _at_prefix(scan, name, prefix or b"")) is not None:
         return table
     listed = [place for place in map(place_of_catalog, catalogs) if place is not None]
@@ -81,7 +84,11 @@ def _at_prefix(scan: Scan, name: str, prefix: bytes) -> Footprint | None:
 
 
 def plan_moves(tables: Iterable[Footprint], names: Mapping[str, str], saved: Sequence[Span]) -> list[Move]:
-    """Give tables their new `names`. The backup has the spans `saved`. Raises BackupError and InvalidArgument."""
+    """Pair each table with its key ranges under its new name in `names`.
+
+    Raises BackupError if a table is not wholly inside the backup's spans `saved`, and InvalidArgument if two tables
+    would overlap in the target.
+    """
     moves = []
     for table in sorted(tables, key=lambda table: table.place.name):
         name = table.place.name
@@ -95,7 +102,7 @@ def plan_moves(tables: Iterable[Footprint], names: Mapping[str, str], saved: Seq
 
 
 def lost_indexes(moves: Iterable[Move]) -> list[str]:
-    """Return a warning for each table that gets no indexes under its new name."""
+    """Return a warning for each renamed table whose indexes cannot be restored, because it has text keys."""
     return [
         f"table {restored.place.name!r} has text keys, so its indexes stay with table {saved.place.name!r}: declare it "
         "without them"
@@ -110,23 +117,23 @@ def sequences_of(moves: Iterable[Move]) -> list[Span]:
 
 
 def extras_of(moves: Sequence[Move]) -> list[Route]:
-    """Return what is read from the backup besides the routes of `moves`."""
+    """Return the routes for the tables' sequences and catalog rows, which `Move.routes` omits."""
     catalogs = [point(move.saved.place.catalog_key) for move in moves]
     return [Route(span) for span in (*sequences_of(moves), *catalogs)]
 
 
 def places_in(moves: Iterable[Move], spans: Sequence[Span]) -> list[TableLocation]:
-    """Return the new places of the tables that have keys in some spans of the backup."""
+    """Return the target locations of those tables whose keys in the backup overlap `spans`."""
     return [restored.place for saved, restored in moves if meet(essentials(saved), spans)]
 
 
 def table_clears(moves: Sequence[Move], target: TargetFacts, *, replace: bool) -> list[Span]:
-    """Return what to delete in the store first. Raises BackupError."""
+    """Return the spans to delete in the target before tables are restored: metadata, and with `replace` data too."""
     found: list[Span] = []
     for move, live in zip(moves, target.tables, strict=True):
         # The live table may have indexes that the backup has not.
         data = spans_of([*move.restored.data, *live.data])
-        # A table that was emptied still has its notes.
+        # A table without rows can still have metadata keys.
         notes = spans_of(live.notes)
         if live.has_stored_schema and not live.place.is_text:
             notes.insert(0, point(live.place.lockout_key))
@@ -138,7 +145,7 @@ def table_clears(moves: Sequence[Move], target: TargetFacts, *, replace: bool) -
 
 
 def _refuse_shared_indexes(place: TableLocation, data: Sequence[Span], target: TargetFacts) -> None:
-    """Text keys of entries do not name their table, so two programs may have given their indexes the same keys."""
+    """Raise BackupError if another table's index shares keys with `data`. Text index keys omit the table name."""
     for other in target.text_tables:
         is_neighbour = other.place != place and other.place.prefix == place.prefix
         if is_neighbour and meet(data, spans_of(other.data)):
@@ -153,22 +160,22 @@ def _refuse_shared_indexes(place: TableLocation, data: Sequence[Span], target: T
 
 
 class Route(NamedTuple):
-    """A span of a backup. Its keys, its start and its end begin with `old`, which becomes `new` in the store."""
+    """Maps a span of the backup to the target, by replacing the key prefix `old` with `new`."""
 
     source: Span
     old: bytes = b""
     new: bytes = b""
 
     def forward(self, span: Span) -> Span:
-        """Return a part of `source` as it is in the store."""
+        """Translate a span within `source` to the target's keys."""
         return Span(span.kind, self._moved(span.start), self._moved(span.end))
 
     def backward(self, span: Span) -> Span:
-        """Undo `forward`."""
+        """Translate a span of the target back to the backup's keys."""
         return Route(self.source, self.new, self.old).forward(span)
 
     def moved(self, block: Block) -> Block:
-        """Return a block as it is in the store."""
+        """Return `block` with its keys translated to the target's keys."""
         if self.old == self.new:
             return block
         return Block(self._moved(block.end), list(map(self._moved, block.keys)), block.values, block.expires)
@@ -178,7 +185,7 @@ class Route(NamedTuple):
 
 
 class Task(NamedTuple):
-    """What one part contributes to the store's `span`."""
+    """The work of restoring the target's `span` from one part."""
 
     part: BackupPart
     route: Route
@@ -186,19 +193,19 @@ class Task(NamedTuple):
 
     @property
     def source(self) -> Span:
-        """The span in the backup."""
+        """The same span in the backup's keys."""
         return self.route.backward(self.span)
 
 
 class PartIndex:
-    """Finds the parts of a manifest by their ranges."""
+    """Looks up the parts of a manifest that overlap a key range."""
 
     def __init__(self, parts: Sequence[BackupPart]) -> None:
-        # A manifest in one file may mix the kinds. One in pages has a kind after the other, and is not read here.
+        # An unpaged manifest may interleave the kinds. A paged one is already sorted, and sorting would load all pages.
         self._parts = sorted(parts, key=lambda part: part.span.kind) if isinstance(parts, list) else parts
 
     def tasks(self, routes: Iterable[Route]) -> Iterator[Task]:
-        """Divide routes by parts."""
+        """Yield a task for each overlap of a route with a part."""
         for route in routes:
             for part, inside in self.parts_in(route.source):
                 yield Task(part, route, route.forward(inside))

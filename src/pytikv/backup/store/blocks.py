@@ -1,4 +1,4 @@
-"""Writes blocks into the range of a restore or a copy, for the run that has its marker. Workers do this too."""
+"""Writes blocks into the target of a restore or copy, in the caller or in a worker."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from pytikv.client.txn.blocking.client import Transaction
 
 
 class BlockWriter(NamedTuple):
-    """Writes blocks as long as its `fence` allows. With `joins`, small blocks share a transaction.
+    """Writes blocks into the target, as long as `fence` finds that the run still owns its marker.
 
-    Transactional steps leave `receipts`, unless that is None.
+    With `joins`, small blocks share a transaction. With `receipts`, each transaction also stores a receipt.
     """
 
     fence: Fence
@@ -39,7 +39,7 @@ class BlockWriter(NamedTuple):
         span = piece.span
         if span.kind == "txn" and self.joins:
             blocks = joined_blocks(blocks)
-        # The last step, if its receipt still lacks the commit timestamp.
+        # The previous step, if its commit timestamp still has to be added to its receipt.
         owed: list[Written] = []
         for own, block in occupancy.with_spans(span, blocks):
             with store.large_writes if block.size > PAGE_BYTES else contextlib.nullcontext():
@@ -58,7 +58,10 @@ class BlockWriter(NamedTuple):
         return {} if self.receipts is None else dict(map(self.receipts.pair, steps))
 
     def _write_txn(self, store: Store, number: int, step: Written, block: Block, owed: Sequence[Written]) -> Written:
-        """Write a block, its receipt and those of `owed`. Return the step, with its commit timestamp if it has one."""
+        """Commit `block` with its receipt, and update the receipts of `owed`. Return `step` with its commit timestamp.
+
+        The timestamp stays 0 if some of the keys already existed.
+        """
 
         def put(wanted: slice, receipts: Sequence[Written], txn: Transaction) -> Transaction | None:
             pairs = dict(zip(block.keys[wanted], block.values[wanted], strict=True))
@@ -67,7 +70,8 @@ class BlockWriter(NamedTuple):
                 pairs.pop(key, None)
             pairs |= self._receipts_of(receipts)
             put_all(txn, pairs)
-            # A key that is not written again can change before the commit without a conflict.
+            # A key that is not rewritten could change before the commit without a conflict, so the timestamp proves
+            # nothing.
             return None if present else txn
 
         if not block.keys:
@@ -85,7 +89,7 @@ class BlockWriter(NamedTuple):
 
         def put() -> None:
             present = occupancy.own_keys(store.raw, span, block)
-            # An earlier attempt may have written a key that has expired by this clock, but not yet by the store's.
+            # An earlier attempt may have written a key that has expired by our clock, but not yet by TiKV's.
             store.raw_writer.batch_delete(present.difference(live.keys))
             store.raw_writer.batch_put(zip(live.keys, live.values, ttls, strict=True))
 

@@ -1,4 +1,4 @@
-"""Compares the pairs of a store with those of a backup, or a copy with its source, even while the copy follows."""
+"""Compares a database with a backup, or a copy with its source, even while the copy follows new commits."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ from pytikv.types import KeyRange, Timestamp
 def both_sides(
     source: Store, copy: Store, keys: KeyRange, kind: Kind | None, job: Job
 ) -> Iterator[tuple[Reader, Reader]]:
-    """Yield the readers of a source and of its copy. That of the source has the spans to compare.
+    """Yield a reader for `source` and one for `copy`. The source reader's `spans` are the ranges to compare.
 
-    The copy is read as it is now. If it follows, the source is read at the copy's position, and otherwise now too.
+    The copy is read at the current time. The source is read at the follower's position if the copy follows, and
+    otherwise at the current time too.
     """
     spans = copy.spans_to_write(source.spans_to_read(kind, keys), source.has_data)
     with reading(copy, spans, "verify", None, job) as ours:
@@ -52,7 +53,10 @@ def _entries(block: Block) -> Iterator[tuple[bytes, tuple[bytes, int]]]:
 
 
 def differences(block: Block, found: Iterable[Block], ours: str, theirs: str) -> Iterator[tuple[bytes, str]]:
-    """Compare a block of the backup with the store's blocks of the same range. Yield each key that differs, and how."""
+    """Compare `block` with the blocks `found` for the same range, and yield each differing key with a message.
+
+    `ours` and `theirs` name the two sides in the messages.
+    """
     saved = dict(_entries(block))
     for key, (value, expires) in itertools.chain.from_iterable(map(_entries, found)):
         entry = saved.pop(key, None)
@@ -70,7 +74,10 @@ def differences(block: Block, found: Iterable[Block], ours: str, theirs: str) ->
 def compare(
     span: Span, blocks: Iterable[Block], other: Reader | None, job: Job, sides: tuple[str, str]
 ) -> Iterator[tuple[bytes, str]]:
-    """Count the blocks of `span` as progress, and yield their `differences` from the `other` side, if there is one."""
+    """Yield the `differences` between `blocks` and what `other` reads in `span`, and report progress.
+
+    If `other` is None, the blocks are only counted.
+    """
     for covered, block in with_spans(span, blocks):
         if other is not None:
             found = other.read(covered, min(len(block.keys), BLOCK_PAIRS) + 1)
@@ -79,11 +86,10 @@ def compare(
 
 
 def repairs(source: Store, ts: Timestamp, copy: Store, spans: Sequence[Span], job: Job) -> dict[bytes, bytes | None]:
-    """Compare `spans` with the source at `ts`, and return the writes that repair the copy. Raises RangeChanged.
+    """Compare `spans` of the copy with the source at `ts`, and return the writes that restore changed table metadata.
 
-    With earlier releases, a program that only reads a table may still write its catalog row, and so mark an index as
-    ready that the copied rows have no entries for. Such rows and descriptions are repaired. Any other difference is an
-    error.
+    With earlier releases, an application that only reads a table may still write its catalog row, and so mark an index
+    as ready although the copied rows have no entries. Any difference outside table metadata raises RangeChanged.
     """
     found: dict[bytes, bytes | None] = {}
     step = job.step("checking the range")

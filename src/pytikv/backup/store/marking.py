@@ -1,10 +1,10 @@
-"""Stores the markers of restores and copies, and lets only the run that has a marker write.
+"""Stores the markers of restores and copies, and lets only the run that owns a marker write.
 
-A marker is one pair under a reserved prefix. The pair is transactional, except in a store that has only raw data.
+A marker is one pair under a reserved prefix. The pair is transactional, except in a database that has only raw data.
 
-Each transaction of a run reads the marker and locks a *lane*, a key without a value. A run that takes over changes the
-marker and then locks all lanes, so no transaction of the earlier run can commit afterwards. There are many lanes,
-because jobs that locked the marker itself would conflict with each other.
+Each transaction of a run reads the marker and locks a *fence key*, which has no value. A run that takes over changes
+the marker and then locks all fence keys, so no transaction of the earlier run can commit afterwards. There are many
+fence keys, because concurrent transactions that all locked the marker would conflict with each other.
 """
 
 from __future__ import annotations
@@ -36,18 +36,18 @@ from pytikv.settings.url import parse_target
 T = TypeVar("T")
 
 RAW_LEASE_S: Final = 10.0
-"""Raw writes cannot depend on the marker. A run sends them for at most so long after it has read the marker."""
+"""Raw writes cannot be conditional on the marker, so a run sends them for at most this long after checking it."""
 
 _LANES: Final = 256
 _MAX_ENTRY_BYTES: Final = 1 << 25
 _MAX_TXN_BYTES: Final = 1 << 40
-"""Blocks and steps have their own limits."""
+"""Effectively no limit: blocks and follower steps are already bounded."""
 _STANDBY: Final = "standby"
-"""The operation in the record of a copy that follows, until the copy finishes."""
+"""The `operation` in the restore record of a copy that follows, until the copy finishes."""
 
 
 class _Record(msgspec.Struct):
-    """What `encode_record` writes."""
+    """A decoded restore record, as `encode_record` writes it."""
 
     operation: str = ""
     ts: int = 0
@@ -55,7 +55,10 @@ class _Record(msgspec.Struct):
 
 
 class Markers:
-    """The markers of a store that concern `spans`. Methods that take a marker raise TakenOver unless its run has it."""
+    """Reads and changes the markers and restore records that overlap `spans`.
+
+    Methods that take a marker raise TakenOver if the stored marker now belongs to another run.
+    """
 
     def __init__(self, store: Store, spans: Sequence[Span]) -> None:
         self._store = store
@@ -68,19 +71,19 @@ class Markers:
 
     def find(self, ts: int | None = None) -> list[Unfinished]:
         """Return the markers whose spans overlap ours, as of `ts` (None: now)."""
-        # The keys of jobs sort after the records. They are no markers, and those of a load can be large.
+        # Stop before the records and the job keys. They are not markers, and the job keys of a load can be large.
         found = [self._decode(key, value, Unfinished) for key, value in self._scan(MARKER_PREFIX, RECORD_PREFIX, ts)]
         return [each for each in found if meet(each.spans, self._spans)]
 
     def restored(self, ts: int) -> set[tuple[Span, int]]:
-        """Return the parts of our spans that have a record as of `ts`, each with the timestamp in that record."""
+        """Return the ranges in our spans that have a restore record as of `ts`, with each record's timestamp."""
         pairs = self._scan(RECORD_PREFIX, DELETION_NOTE_PREFIX, ts)
         records = [self._decode(key, value, _Record) for key, value in pairs]
         written = [(keys, record.ts) for record in records for keys in record.written]
         return {(part, until) for keys, until in written for ours in self._spans if (part := ours.within(*keys))}
 
     def was_standby(self) -> bool:
-        """Return whether a copy has followed into exactly our spans, and has not finished."""
+        """Return True if exactly our spans were the target of a following copy that never finished."""
         if self._kind != "txn":
             return False
         key = _record_key(self._spans)
@@ -111,11 +114,11 @@ class Markers:
         raise TakenOver(f"another restore or copy has taken over this range of {self._store}")
 
     def check(self, marker: Unfinished) -> None:
-        """Raise TakenOver unless the marker's run has it now."""
+        """Raise TakenOver if the stored marker was deleted or belongs to another run."""
         self._require_position(patiently(lambda: self._store.view(self._kind).get(marker.key)), marker)
 
     def last_restore(self) -> int:
-        """Return the timestamp of the newest record that concerns our spans, or 0."""
+        """Return the timestamp of the newest restore record that overlaps our spans, or 0."""
         ranges = [(span.start, span.end) for span in self._spans if span.kind == "txn"]
         if not ranges:
             return 0
@@ -129,11 +132,11 @@ class Markers:
         return new
 
     def save(self, marker: Unfinished) -> None:
-        """Write the progress of a run."""
+        """Store `marker` with its current progress, without changing its state."""
         self._replace(marker, marker)
 
     def _replace(self, old: Unfinished | None, new: Unfinished) -> None:
-        """Write a marker in place of `old`. If that belongs to another run, none of its transactions commits later."""
+        """Replace the marker `old` with `new`. If `old` is another run's, block that run's remaining transactions."""
 
         def swap(txn: Transaction) -> None:
             # After a lost response, the next attempt finds the new marker.
@@ -155,7 +158,7 @@ class Markers:
             self._store.transact(lambda txn: txn.lock_keys(lanes))
 
     def take(self, old: Unfinished, run: str) -> Unfinished:
-        """Give a follower's marker to `run`. Return it as stored, with the latest position of the earlier run."""
+        """Make `run` the owner of a follower's marker. Return the new marker, which has the latest stored position."""
 
         def swap(txn: Transaction) -> Unfinished:
             self._require(present := txn.get(old.key), old, replace(old, run=run))
@@ -168,26 +171,26 @@ class Markers:
         return self._store.transact(swap)
 
     def _mark_standby(self, txn: Transaction) -> None:
-        """The record outlasts a marker that is deleted by hand, so it can tell a failover from a finished copy."""
+        """Mark the restore record as a standby's. If the marker is later deleted by hand, this reveals the failover."""
         key = _record_key(self._spans)
         record = self._decode(key, txn.get(key) or b"{}", _Record)
         txn.put(key, encode_record(_STANDBY, record.written, record.ts))
 
     def advance(self, txn: Transaction, old: Unfinished, new: Unfinished) -> None:
-        """Write a follower's marker in a transaction, which then commits only while the marker is `old`."""
+        """Replace a follower's marker `old` with `new` in `txn`. Fails if its owner or position has changed."""
         self._require_position(txn.get(old.key), old)
         txn.put(new.key, msgspec.json.encode(new))
 
     def _require_position(self, present: bytes | None, marker: Unfinished) -> None:
         self._require(present, marker)
         if self._decode(marker.key, present or b"", Unfinished).position != marker.position:
-            # The follower's remedy for this error fits: it goes on from the position that the store has.
+            # On this error the follower restarts from the stored position, which is the right recovery.
             raise BackupError(f"{self._store} was put back to an earlier state of the copy")
 
     def transact(self, marker: Unfinished, work: Callable[[Transaction], T], lane: int | None = None) -> T:
-        """Call `work` in a transaction that commits only while the marker is ours. `work` may be repeated.
+        """Call `work` in a transaction that commits only while this run owns `marker`. `work` may be retried.
 
-        Without a `lane`, it takes one that no other thread of this object has.
+        `fence_slot` selects the fence key. By default, one is taken that no other thread of this object is using.
         """
 
         def fenced(txn: Transaction) -> T:
@@ -214,12 +217,12 @@ class Markers:
         return patiently(attempt)
 
     def record(self, marker: Unfinished) -> None:
-        """Leave the record that the marker's transactional spans are being written."""
+        """Store a restore record for the marker's transactional spans, to show that they are being written."""
         if self._kind == "txn":
             self.transact(marker, lambda txn: _put_record(txn, marker))
 
     def remove(self, marker: Unfinished, event: Event) -> None:
-        """Delete a marker. A run that finishes leaves the record that its spans were written until now."""
+        """Delete `marker`. For `Event.FINISH`, also update the restore record to the current timestamp."""
         next_state(marker, event)
         allowed: list[Unfinished | None] = [marker]
 
@@ -246,9 +249,10 @@ class Markers:
 
 
 class Fence(NamedTuple):
-    """Lets a restore or a copy write only while its marker is still in the store. Raises TakenOver.
+    """Lets a restore or copy write only while it still owns its marker, and raises TakenOver otherwise.
 
-    `markers` is None on an executor, whose workers cannot agree on lanes. The number of a piece then gives the lane.
+    `markers` is None on an executor, whose workers cannot share a pool of fence keys. The piece number then selects the
+    key.
     """
 
     marker: Unfinished
@@ -260,13 +264,13 @@ class Fence(NamedTuple):
         return Fence(replace(marker, done=[]), markers if job.executor is None else None)
 
     def transact(self, store: Store, number: int, work: Callable[[Transaction], T]) -> T:
-        """Like `Markers.transact`, for the piece `number`."""
+        """Call `work` through `Markers.transact`, on behalf of the piece `number`."""
         if self.markers is not None:
             return self.markers.transact(self.marker, work)
         return Markers(store, self.marker.spans).transact(self.marker, work, number % _LANES)
 
     def guard(self, store: Store, write: Callable[[], T]) -> T:
-        """Like `Markers.guard`."""
+        """Call the raw `write` through `Markers.guard`, shortly after checking the marker."""
         return Markers(store, self.marker.spans).guard(self.marker, write)
 
 
@@ -294,7 +298,7 @@ def _record_key(spans: Sequence[Span]) -> bytes:
 
 
 def passed_on_record(span: Span, ts: int) -> Pair:
-    """Return the record that a follower has passed on a restore into `span` of its source, at the target's `ts`."""
+    """Return the restore record that a copy stores, at the target's `ts`, when it replicates a restore."""
     return _record_key([span]) + b"/source", encode_record("restore", [(span.start, span.end)], ts)
 
 

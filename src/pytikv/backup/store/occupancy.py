@@ -1,4 +1,4 @@
-"""The range of a restore or a copy: what is there before, its deletion, and that it gets only what the run writes."""
+"""Inspects and clears the target range of a restore or copy, and detects writes by other processes in it."""
 
 from __future__ import annotations
 
@@ -28,15 +28,15 @@ from pytikv.errors import format_key
 from pytikv.model.upkeep.footprint import Footprint, TableLocation, footprint, is_catalog
 
 _CONFIRMED_AT_ONCE: Final = 16
-"""So many receipts are confirmed together. A spot check asks about the first of each such group."""
+"""The number of receipts that are confirmed together. A spot check confirms only the first of each group."""
 EXPIRY_SLACK_S: Final = 30
-"""Stores take and tell the remaining time, so an expiry time shifts by the duration of the requests."""
+"""The tolerance for expiry times. TiKV takes and returns TTLs, so a time shifts by the duration of the requests."""
 
 
 def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footprint] = ()) -> TargetFacts:
-    """Look at a store for a run that would write `spans`, and in them `tables`."""
+    """Collect the facts about the target that are needed to plan a run that writes `spans` and `tables`."""
     markers = Markers(store, spans)
-    # This is read first, so that the writer notices any run that the other facts miss.
+    # Read this first, so that the writer notices any run that starts while the other facts are collected.
     last_restore = markers.last_restore()
     found = [caught_up(store, marker) for marker in markers.find()]
     live = [_as_stored(store, table.place) for table in tables]
@@ -64,10 +64,10 @@ def _as_stored(store: Store, place: TableLocation) -> Footprint:
 
 
 def clear(store: Store, markers: Markers, marker: Unfinished, spans: Sequence[Span], job: Job) -> None:
-    """Delete all keys in `spans`, for the run that has `marker`. Raises TakenOver.
+    """Delete all keys in `spans`, as long as this run owns `marker`. Raises TakenOver.
 
-    It deletes key by key, because `delete_range` cannot depend on the marker: a run that was suspended would delete the
-    data of its successor. Transactional keys also keep their old versions.
+    Keys are deleted one by one, because `delete_range` cannot be conditional on the marker: a suspended run could wake
+    up and delete its successor's data. This also keeps the old versions of transactional keys.
     """
     regions = store.regions([rest for span in spans for rest in span.without(RESERVED)])
     steps = partial(_delete_steps, Fence.of(markers, marker, job))
@@ -90,7 +90,7 @@ def _delete_steps(fence: Fence, stores: Sequence[Store], piece: Piece) -> Steps:
 
 
 def own_keys(view: Transaction | Snapshot | RawClient, span: Span, block: Block) -> set[bytes]:
-    """Return the keys of a block that its `span` has already. Raises RangeChanged if the span has any other pair."""
+    """Return the keys of `block` that already exist in `span`. Raises RangeChanged if `span` has any other pair."""
     found: set[bytes] = set()
     wanted: dict[bytes, bytes] = {}
     for rest in span.without(RESERVED):
@@ -103,7 +103,7 @@ def own_keys(view: Transaction | Snapshot | RawClient, span: Span, block: Block)
 
 
 def with_spans(span: Span, blocks: Iterable[Block]) -> Iterator[tuple[Span, Block]]:
-    """Iterate over the blocks of `span`, each with its own span."""
+    """Yield each of the consecutive `blocks` in `span`, together with the key range that it covers."""
     start = span.start
     for block in blocks:
         yield Span(span.kind, start, block.end), block
@@ -111,9 +111,10 @@ def with_spans(span: Span, blocks: Iterable[Block]) -> Iterator[tuple[Span, Bloc
 
 
 def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
-    """Raise RangeChanged unless all pairs in `span` are in its `blocks`, which are read only as far as needed.
+    """Raise RangeChanged if the target has a pair in `span` that is not in `blocks`.
 
-    Raw steps and earlier releases leave no receipts, so an interrupted run may have written more than its marker says.
+    Raw writes and earlier releases leave no receipts, so an interrupted run may have written more than its marker says.
+    `blocks` is read only up to the target's last key.
     """
     view = store.view(span.kind)
     last = max((edge_key(view, rest, last=True) or b"" for rest in span.without(RESERVED)), default=b"")
@@ -128,9 +129,9 @@ def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
 def refuse_changes(
     store: Store, marker: Unfinished, spans: Sequence[Span], job: Job, *, is_spot_check: bool = False
 ) -> None:
-    """Raise RangeChanged unless `spans` have the pairs that the marker has counted, and no others.
+    """Raise RangeChanged unless the pairs in `spans` match the counts and checksums in `marker`.
 
-    It reads only the pairs that no confirmed receipt stands for. A spot check believes most receipts without asking.
+    Ranges with a confirmed receipt are not read. With `is_spot_check`, most receipts are trusted without confirmation.
     """
 
     def add(counted: tuple[Kind, int]) -> None:
@@ -169,7 +170,7 @@ def _unchanged_steps(store: Store, steps: Iterator[Written], is_spot_check: bool
 
 
 def _joined(steps: Iterable[Written]) -> list[Written]:
-    """Add up the steps that touch, because each step of a pass has a cost."""
+    """Merge adjacent steps and sum their counts, because a pass has an overhead for each step."""
     found: list[Written] = []
     for step in steps:
         if found and found[-1].span.end == step.span.start:
@@ -195,7 +196,7 @@ def _compare(marker: Unfinished, kind: Kind, pairs: int, total: int) -> None:
 
 
 def _raw_keys_left(marker: Unfinished, now: float) -> tuple[int, int]:
-    """Return how many of the raw keys that were written must still exist, and how many may."""
+    """Return the minimum and maximum number of written raw keys that can still exist at `now`, given their TTLs."""
     lasting = marker.raw_pairs - marker.expiring
     if now < marker.last_expiry - EXPIRY_SLACK_S:
         return max(lasting, 1), marker.raw_pairs

@@ -1,7 +1,7 @@
-"""Runs a *pass* over some spans as a job of `pytikv.jobs`: in the caller's threads, or on the run's executor.
+"""Runs a *pass* over key ranges as a job of `pytikv.jobs`, in the caller's threads or on the run's executor.
 
-A pass saves, writes, deletes or checks. It is a picklable generator function, which gets the stores and a `Piece`, and
-yields a `BlockOutcome` after each block. Only the caller takes the results of the steps, so only it changes the
+A pass saves, writes, deletes or checks data. It is a picklable generator function, which gets the databases and a
+`Piece`, and yields a `BlockOutcome` after each block. The results go to the calling process, which alone changes the
 marker, the manifest and the report.
 """
 
@@ -29,22 +29,22 @@ Steps = Generator[BlockOutcome, None, None]
 Pass = Callable[[Sequence[Store], Piece], Steps]
 
 _THREAD_SLICE_S: Final = 0.25
-"""With a rate, shorter turns would begin one after the other, and only one thread would work."""
+"""Under a rate limit, shorter time slices would start one after the other, and only one thread would work."""
 _TURNS_FOR_A_FILE: Final = 5
-"""A worker that writes from files gets a turn this many times as long, so that it rarely has to hand a file on."""
+"""A worker that restores from files gets a time slice this many times as long, so that it rarely hands a file over."""
 _MOST_TURNS_FOR_A_FILE: Final = 60
-"""The same at a low rate. Progress and a changed rate wait for the end of a turn, so it cannot be of any length."""
+"""The upper bound of that factor at a low rate. Progress reports and rate changes wait for the end of a slice."""
 
 
 class Opened(Protocol):
     """A folder or a backup that a pass uses. Unpickling reopens it, so each worker must close its copy."""
 
     def close(self) -> None:
-        """Close it."""
+        """Release the connections of this copy."""
 
 
 class _Work:
-    """The job's work function, which runs a pass turn by turn. A worker process enters it as a context manager."""
+    """The job's work function, which runs one time slice of a pass. A worker process enters it as a context manager."""
 
     def __init__(
         self, steps: Pass, opened: Sequence[Opened], stores: Sequence[Store] = (), pauses: bool = False
@@ -94,26 +94,27 @@ class _Work:
                 notes = {**part.notes, "span": step.rest, "fetched": fetched}
                 part = part.moved(step.rest.start, steps=1)._replace(notes=notes)
             time_slice.advance(part, step.size, step)
-            # The caller's threads keep a half-built file between turns, so they can report each block at once.
+            # Threads keep the generator, with its half-built file, between slices. So they can report every block at
+            # once.
             if self._pauses and (time_slice.is_over or time_slice.allowance is None):
                 self._paused[part.number] = steps
                 return
             if time_slice.is_over and step.rest is not None:
                 return
-            # The allowance of a turn with a file covers seconds, and must not be spent at once.
+            # A slice with a file lasts for seconds, so spread its byte allowance over that time.
             if fetched and time_slice.rate and not time_slice.is_over:
                 due_at += step.size / time_slice.rate
                 time.sleep(max(due_at - monotonic(), 0))
         time_slice.advance(time_slice.part._replace(is_done=True, notes={}), 0)
 
     def drop_paused(self) -> None:
-        """End the steps that an error has left between two turns."""
+        """Close the generators that are still suspended between two time slices after an error."""
         while self._paused:
             self._paused.popitem()[1].close()
 
 
 class _LaterWave(MemoryLedger):
-    """Stands for a ledger that the first wave has begun, so that a changed rate or a cancellation stays in force."""
+    """The ledger for later waves. It polls that of the first, so a new rate or a cancellation still applies."""
 
     def __init__(self, begun: Ledger) -> None:
         super().__init__(begun.label, begun.identity)
@@ -137,9 +138,10 @@ def run_pass(
     ledger: Ledger | None = None,
     writes: bool = False,
 ) -> None:
-    """Run the pass `steps` over `pieces`, each a span with its detail. The first error stops all and is raised.
+    """Run the pass `steps` over `pieces`, which are `(span, detail)` tuples. The first error stops it and is raised.
 
-    `job` counts each step, after `on_result` has got its result. `opened` lists what `steps` has open.
+    After each block, its result goes to `on_result` and `job` counts it. `opened` lists the folders and backups that
+    `steps` uses, so that workers close their copies.
     """
     first = ledger or MemoryLedger(Label("backup", "backup", unit="bytes"))
     slice_s = _slice_s(job, writes_files=writes and bool(opened))
@@ -189,7 +191,7 @@ def _run_wave(
             rate=job.rate,
             writes=writes,
             slice_s=slice_s,
-            # A file that is unfinished at the end of a turn travels through the caller.
+            # A file that is unfinished at the end of a slice is sent back through the caller, so allow for whole files.
             least_units=2 * PART_BYTES if writes and work.opened and not shares_memory(job.executor) else 0,
             on_result=take,
         ).run_blocking()
@@ -202,5 +204,5 @@ def _no_steps(stores: Sequence[Store], piece: Piece) -> Steps:
 
 
 def try_workers(job: Job, stores: Sequence[Store], opened: Sequence[Opened] = ()) -> None:
-    """Raise an error unless the workers of the run's executor reach the stores and can open the same files."""
+    """Raise an error unless the executor's workers can connect to `stores` and open the files in `opened`."""
     check_workers_blocking([store.first for store in stores], job.executor, _Work(_no_steps, opened))

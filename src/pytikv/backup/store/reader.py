@@ -1,4 +1,4 @@
-"""Reads the pairs of a store as blocks: transactional data at one timestamp, raw data with its expiry times."""
+"""Scans a database into blocks: transactional data at one timestamp, and raw data with its expiry times."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ PAGE_BYTES: Final = 3 << 20
 
 
 class Reader:
-    """Reads `spans` of a store, transactional spans as of `ts`. Threads may share a reader."""
+    """Reads `spans` of a database, the transactional ones at the timestamp `ts`. Threads may share a reader."""
 
     def __init__(self, store: Store, spans: Sequence[Span], ts: Timestamp | None, job: Job) -> None:
         self.spans = spans
@@ -47,9 +47,9 @@ class Reader:
             self._block_bytes = min(parts.BLOCK_BYTES, int(job.rate / job.jobs / 4) + 1)
 
     def read(self, span: Span, pairs: int = 1, *, with_expiry: bool = True, most: int = 0) -> Iterator[Block]:
-        """Iterate over the blocks of `span`. The last one ends where `span` does, and may be empty.
+        """Iterate over the blocks of `span`. The last block ends where `span` does, and may be empty.
 
-        `pairs` is the size of the first request, and `most` that of the largest (0: a block of a backup).
+        `pairs` is the limit of the first scan request, and `most` that of the largest (0 means `BLOCK_PAIRS`).
         """
         ttls = self._ttls if with_expiry and span.kind == "raw" else None
         for block in map(_without_reserved, self._blocks(span, pairs, most or parts.BLOCK_PAIRS)):
@@ -88,7 +88,7 @@ class Reader:
         yield Block(span.end, [], [], [])
 
     def _with_expiry(self, client: RawClient, block: Block) -> Block:
-        """Add the expiry times to raw pairs, and leave out those that are gone by now."""
+        """Add the expiry times to a block of raw pairs, and drop the pairs that have disappeared meanwhile."""
 
         def get_ttls(keys: Sequence[bytes]) -> dict[bytes, int | None]:
             return patiently(partial(client.batch_get_ttl, keys))
@@ -113,7 +113,7 @@ def _without_reserved(block: Block) -> Block:
 def reading(
     store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job, owner: str | None = None
 ) -> Iterator[Reader]:
-    """Read a store at `ts` (None: now) under a GC barrier. The end of the block checks that nothing was collected."""
+    """Yield a reader at `ts` (None: now) under a GC barrier. On exit, check that GC has not passed the timestamp."""
     with contextlib.ExitStack() as stack:
         held = None
         if of_kind("txn", spans):
@@ -122,7 +122,7 @@ def reading(
 
 
 def range_delete_in(store: Store, spans: Sequence[Span], ts: int) -> str:
-    """Describe the first range delete in the transactional ones of `spans` after `ts`, or return ""."""
+    """Return a description of the first range delete after `ts` in the transactional `spans`, or an empty string."""
 
     def look() -> str:
         return runtime_of(store.txn).run(range_delete_since(backend_of(core_of(store.txn)), ts, ranges))
@@ -143,7 +143,10 @@ def _refuse_range_delete(store: Store, reader: Reader, purpose: str) -> None:
 def copying(
     store: Store, spans: Sequence[Span], purpose: str, ts: int | None, job: Job, owner: str = ""
 ) -> Iterator[Reader]:
-    """Like `reading`, for a backup or a copy. Raises BackupError after a range delete or half a restore."""
+    """Yield a reader like `reading`, with the checks that a backup or copy needs.
+
+    Raises BackupError if the source has an unfinished restore or copy, or if a range delete has removed data.
+    """
     for refusal in filter(None, map(store.other_kind, spans)):
         raise BackupError(refusal)
     try:

@@ -1,10 +1,10 @@
-"""What the steps of a restore or a copy have written, and the *receipts* that they leave for it in the target.
+"""*Receipts*: records in the target of what each transaction of a restore or copy has written.
 
-A transactional step stores its receipt, a finished part of `pytikv.jobs`, in the transaction of its pairs. So the next
-run knows every committed step, although the marker is saved only now and then. The following step adds the commit
-timestamp. With that, the stores can confirm that the pairs are unchanged, and nobody has to read them again.
+A receipt is stored in the same transaction as its pairs, in the format of a finished part of `pytikv.jobs`. So a
+resumed run knows every committed step, although the marker is saved only periodically. The next step adds the commit
+timestamp. With that, TiKV can confirm that the pairs are unchanged without returning them.
 
-Receipts only save work. Where one is missing or is not confirmed, the pairs are read and compared.
+Receipts only save work. If one is missing or is not confirmed, the pairs are read and compared.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ DIGEST_RANGE: Final = 1 << 63
 
 _PREFIX: Final = MARKER_PREFIX + b"running/step/"
 _KEY_BYTES: Final = 1024
-"""A receipt's key has this much of its step's first key, so that the stores accept it. Equal keys lose a receipt."""
+"""A receipt's key includes at most this much of the step's first key. A collision only loses a receipt."""
 _PAGE: Final = 256
 
 
@@ -44,9 +44,9 @@ def digest(block: Block) -> int:
 
 
 class Written(NamedTuple):
-    """What a marker counts of a block that was written into `span`.
+    """The counts and checksum of one block that was written into `span`.
 
-    `commit_ts` is that of the one transaction that wrote all the pairs, or 0 if it is unknown or there was none.
+    `commit_ts` belongs to the transaction that wrote all the pairs. It is 0 if that is unknown or there was none.
     """
 
     span: Span
@@ -60,7 +60,7 @@ class Written(NamedTuple):
 
 
 def summary(span: Span, live: Block, expired: int = 0) -> Written:
-    """Sum up the pairs that were written. `expired` is the number of those that were left out."""
+    """Return the counts and checksum of the written block `live`. `expired` counts the pairs that were skipped."""
     return Written(span, len(live.keys), live.size, digest(live), live.expiring, expired, max(live.expires, default=0))
 
 
@@ -91,8 +91,8 @@ class Receipts(NamedTuple):
 
     @staticmethod
     def of(marker: Unfinished) -> Receipts:
-        """Return the receipts of the runs that have continued each other up to `marker`."""
-        # A marker that was deleted by hand leaves its receipts. A later run into these spans began at another time.
+        """Return the receipts of the restore or copy that `marker` describes, across all its resumed runs."""
+        # Deleting a marker by hand leaves its receipts behind. The start time keeps a later run from using them.
         return Receipts(_head_of_spans(marker) + f"{marker.began}/".encode())
 
     def pair(self, written: Written) -> tuple[bytes, bytes]:
@@ -106,7 +106,7 @@ class Receipts(NamedTuple):
         return self.head + start[:_KEY_BYTES]
 
     def within(self, store: Store, span: Span) -> Iterator[Written]:
-        """Iterate over the steps that lie wholly in `span`. Of steps that overlap, only the first counts."""
+        """Yield the receipts whose ranges lie wholly in `span`, skipping any that overlaps an earlier one."""
         rest: Span | None = span
         for written in self._scan(store, span) if span.kind == "txn" else ():
             if rest is not None and rest.overlap(written.span) == written.span:
@@ -138,7 +138,7 @@ def _head_of_spans(marker: Unfinished) -> bytes:
 
 
 def caught_up(store: Store, marker: Unfinished) -> Unfinished:
-    """Return a marker that also counts the steps that were committed after it was saved."""
+    """Return `marker` with the progress added that its receipts record, but that was not yet saved in it."""
     if state_of(marker) not in (State.WRITING, State.STOPPED):
         return marker
     receipts = Receipts.of(marker)
@@ -149,7 +149,7 @@ def caught_up(store: Store, marker: Unfinished) -> Unfinished:
 
 
 def confirmed(store: Store, steps: Iterable[Written]) -> set[Written]:
-    """Return the steps whose pairs are surely still those that were written."""
+    """Ask TiKV which of the written `steps` are unchanged since their commit, and return those."""
     asked = [written for written in steps if written.commit_ts]
     seen = [Seen(_ranges(written.span), written.commit_ts, written.pairs) for written in asked]
     answers = patiently(lambda: are_unchanged(store.txn, seen)) if seen else []
@@ -161,7 +161,7 @@ def _ranges(span: Span) -> Sequence[tuple[bytes, bytes]]:
 
 
 def delete_receipts(store: Store, markers: Markers, marker: Unfinished) -> None:
-    """Delete the receipts of all runs into the marker's spans, for the run that has `marker`. Raises TakenOver."""
+    """Delete the receipts of all runs into the marker's spans. Raises TakenOver unless this run owns `marker`."""
     if not of_kind("txn", marker.spans):
         return
     start = _head_of_spans(marker)

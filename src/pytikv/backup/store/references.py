@@ -1,7 +1,9 @@
-"""Keeps a restore or a copy from leaving a reference ready that it may have broken.
+"""Marks the references (foreign keys) that a restore or copy may break as unchecked.
 
-The links of torn pairs (see `restored_links`) lose their state before the first change, in a catalog row outside the
-run's spans, so that holds after an interruption too. At the end they are unchecked, and listed by their parents.
+A child and a parent table are a *torn pair* if they are not restored together from one timestamp; see `restored_links`.
+Their references lose the ready state before the first write. That change is made in a catalog row outside the run's
+spans, so it survives an interruption. At the end, the references are unchecked and are listed in the parents' catalog
+rows.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ def _apply_command(table: Footprint) -> str:
 
 
 class References:
-    """The references of one run, which writes the tables of `moves`, or without them all keys in `spans`."""
+    """Tracks the references that one run may break. The run writes the tables in `moves`, or else all of `spans`."""
 
     def __init__(self, store: Store, spans: Sequence[Span], moves: Sequence[Move] = ()) -> None:
         self._store = store
@@ -50,7 +52,10 @@ class References:
         self._is_damaged: Callable[[TableLocation], bool] = lambda place: False
 
     def before(self, saved: Iterable[Footprint] = ()) -> None:
-        """Call this before the first change. Without `moves`, `saved` has the source's tables in the spans."""
+        """Take the ready state from endangered references, before the first write.
+
+        If a key range is restored, `saved` has the source's tables in that range.
+        """
         present: list[Footprint] = []
         if self._moves:
             present += filter(None, (table_at(self._store.scan, move.restored.place) for move in self._moves))
@@ -62,18 +67,18 @@ class References:
         self._change(before_restore, self._spans)
 
     def lose(self, places: Collection[TableLocation], *, is_any: bool) -> None:
-        """Note that some tables, or any, lack keys because the backup is damaged."""
+        """Record that the tables at `places` are incomplete because of damage. `is_any` means that any table may be."""
         self._is_damaged = lambda place: is_any or place in places
         if not self._moves and (places or is_any):
             self._note(self._tables())
 
     def with_catalogs(self, txn: Transaction) -> None:
-        """Call this in the transaction that has written the catalog rows of `moves`."""
+        """Mark the endangered references as unchecked, in the transaction that writes the restored catalog rows."""
         self._note(move.restored for move in self._moves)
         self._edit(txn, after_restore, self._free_keys(()))
 
     def after(self) -> None:
-        """Call this when the run has removed its marker."""
+        """Finish marking the references and log warnings about them, after the run has removed its marker."""
         if not self._moves:
             if self._has_neighbours():
                 self._note(self._tables())
@@ -81,7 +86,7 @@ class References:
         warn(*self._warnings(), *self._removals())
 
     def _has_neighbours(self) -> bool:
-        """Tell whether there are keys outside the spans. A link without its other table is not ready in any case."""
+        """Return True if the target has keys outside the spans. Otherwise there is no other table to refer to."""
         return bool(self._spans) and self._store.first_data([_EVERYTHING], self._spans) is not None
 
     def _tables(self) -> Iterator[Footprint]:
@@ -98,7 +103,7 @@ class References:
         return not any(span.without(self._spans) for span in essentials(footprint(place, None)))
 
     def _free_keys(self, taken: Sequence[Span]) -> list[bytes]:
-        """Return the catalog keys of the pairs, except in `taken` and in unfinished runs, which check their ranges."""
+        """Return the catalog keys of the torn pairs, except those inside `taken` or an unfinished run's spans."""
         keys = sorted({place.catalog_key for pair in self._pairs for place in pair})
         markers = Markers(self._store, list(map(point, keys))).find() if keys else []
         taken = [*taken, *(span for marker in markers for span in marker.spans)]

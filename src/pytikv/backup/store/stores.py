@@ -1,4 +1,4 @@
-"""A store with both of its clients, and the rules for which kinds of data it can hold."""
+"""`Store`, the connection to a source or target database, and the rules for which kinds of data it can hold."""
 
 from __future__ import annotations
 
@@ -49,13 +49,13 @@ _ANY_KEY_BYTES: Final = 8 << 20
 _MAX_RESPONSE_BYTES: Final = 34 << 20
 """Enough for the largest pair that a part can hold."""
 _MARKER_OPTIONS: Final = {"atomic": True, "retry_lost_writes": False}
-"""A raw marker is both swapped and deleted. After a lost response it must be read again, as another run may have it."""
+"""A raw marker needs atomic writes. A lost write is not resent, because another run may own the marker by then."""
 
 
 def patiently(call: Callable[[], T]) -> T:
-    """Repeat a call after a temporary error. Our reads and transactions have the same effect if they are repeated.
+    """Run `call`, and retry it after a temporary error or an undetermined commit. `call` must be idempotent.
 
-    The error of a forwarded raw write is not temporary, because that write may still arrive, even after the run.
+    A failed forwarded raw write is not retried, because it may still arrive, even after the run has ended.
     """
     for _ in range(_ATTEMPTS - 1):
         try:
@@ -79,7 +79,7 @@ def write_all(txn: Transaction, writes: Mapping[bytes, bytes | None]) -> None:
 
 
 def _is_version(stored: bytes) -> bool:
-    """Return whether a key of the family `default` is an encoded key with a timestamp, as for a long txn value."""
+    """Return True if a key in the column family `default` has the form of an MVCC key: encoded, with a timestamp."""
     try:
         return len(memcomparable.decode(stored)[1]) == _TS_BYTES
     except ValueError:
@@ -87,7 +87,7 @@ def _is_version(stored: bytes) -> bool:
 
 
 def _without_haste(target: ConnectTarget) -> dict[str, Any]:
-    """Return the options that lift the time limits of an open client, which were chosen for a service's small calls."""
+    """Return options that relax an open client's timeouts and retry policy, which were chosen for small requests."""
     config, usual = getattr(target, "config", None), ClientConfig()
     if config is None:
         return {}
@@ -96,7 +96,10 @@ def _without_haste(target: ConnectTarget) -> dict[str, Any]:
 
 
 class Store:
-    """A keyspace of a store. The connections are separate, so that the calls of an open client are not delayed."""
+    """A source or target keyspace, with a raw and a transactional client.
+
+    It opens its own connections, so that it does not delay the requests of a client that the caller passes in.
+    """
 
     def __init__(self, target: ConnectTarget, stack: contextlib.ExitStack) -> None:
         self._stack = stack
@@ -159,14 +162,15 @@ class Store:
         return self._clients[kind]
 
     def transact(self, work: Callable[[Transaction], T]) -> T:
-        """Call `work` in a transaction, also again after a temporary error."""
+        """Call `work` in a transaction, and retry it after a temporary error."""
         return patiently(lambda: self.txn.run(work))
 
     def view(self, kind: Kind, ts: int | None = None) -> RawClient | Snapshot:
-        """Return what reads a kind with low priority. `ts` (None: now) applies to transactional data."""
+        """Return a low-priority reader for one kind of data: the raw client, or a snapshot at `ts` (None: now)."""
         client = self.client(kind)
         if isinstance(client, RawClient):
-            # A client that names its family also gets the long values of transactions, which `other_kind` judges.
+            # Naming the column family makes scans return the long values of transactions too. `other_kind` detects
+            # those.
             cf = client.config.cf or ("default" if self.origin.api_version == 1 else None)
             return client.with_options(priority="low", cf=cf)
         return patiently(lambda: client.snapshot(ts, priority="low", not_fill_cache=True, cache=False))
@@ -183,9 +187,9 @@ class Store:
         return self._alone(Span(kind, *keys))
 
     def apparent_kind(self, keys: KeyRange) -> Kind | None:
-        """Return the kind of data that a store with API v1 shows signs of. None if the kind need not be named.
+        """Infer from its data whether an API v1 database is transactional or raw. Return None if the kind is known.
 
-        Raises BackupError if that kind would leave out raw data among `keys`.
+        Raises BackupError if it has transactional data, and also raw keys in the range `keys`.
         """
         if self.holds_both or self._only is not None:
             return None
@@ -200,7 +204,7 @@ class Store:
         return "txn"
 
     def refuse_unread_raw_keys(self, named: Kind | None, keys: KeyRange) -> None:
-        """Raise BackupError if the caller has named no kind, and the class of its client would leave out raw keys."""
+        """Raise BackupError if no kind was named, and a transactional client would silently skip raw API v1 keys."""
         if named is not None or self._only != "txn" or self.holds_both or self.origin.url == _PRIVATE:
             return
         if (key := self._first_raw_key(keys)) is not None:
@@ -210,7 +214,7 @@ class Store:
             )
 
     def _first_raw_key(self, keys: KeyRange) -> bytes | None:
-        """With API v1, raw keys share their column family with the long values of transactions."""
+        """Return the first raw key in `keys`, skipping the long transactional values that share its column family."""
         for span in Span("raw", *keys).without(RESERVED):
             for key, _ in self.view("raw").scan(span.start, span.end, keys_only=True):
                 if not _is_version(key):
@@ -218,9 +222,9 @@ class Store:
         return None
 
     def spans_to_write(self, spans: Sequence[Span], has_data: Callable[[Span], bool]) -> list[Span]:
-        """Return those of a source's spans that go into this store.
+        """Return those of the source's `spans` that are written into this database.
 
-        Raises BackupError if the store cannot hold the data.
+        With API v1 it can hold only one kind of data. Raises BackupError if the source has data of both kinds.
         """
         if self.holds_both:
             return list(spans)
@@ -237,7 +241,7 @@ class Store:
         return [span]
 
     def other_kind(self, span: Span) -> str:
-        """Return a refusal if a store with API v1 has data in `span` that the span's kind does not show, or else "".
+        """Return an error message if an API v1 database holds the other kind of data than `span`, else an empty string.
 
         Transactions keep a record of each key in the column family `write`, and raw data is usually in `default`.
         """
@@ -262,7 +266,7 @@ class Store:
         return any(edge_key(self.raw.with_options(cf=cf), part) is not None for part in parts)
 
     def first_data(self, spans: Iterable[Span], ignored: Sequence[Span] = ()) -> tuple[Span, bytes] | None:
-        """Return the first of `spans` that has a key now, and that key. Reserved and `ignored` keys do not count."""
+        """Return the first of `spans` that has a key, and that key. Reserved and `ignored` keys do not count."""
         for span in spans:
             for rest in span.without([*RESERVED, *ignored]):
                 if (key := edge_key(self.view(rest.kind), rest)) is not None:
@@ -274,11 +278,11 @@ class Store:
         return self.first_data([span]) is not None
 
     def scan(self, span: Span) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over the pairs in `span` now. The pages are small, for callers that want only the first pairs."""
+        """Iterate over the current pairs in `span`, in small pages, for callers that need only the first few."""
         return iter(self.view(span.kind).scan(span.start, span.end, batch_size=16))
 
     def regions(self, spans: Sequence[Span]) -> list[Span]:
-        """Divide spans at the borders of regions."""
+        """Split `spans` at region boundaries."""
         return [
             Span(span.kind, start, end)
             for span in spans
@@ -303,7 +307,7 @@ def is_missing(url: str) -> bool:
 
 @contextlib.contextmanager
 def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
-    """Connect to a store. With `must_exist`, a wrong path is refused instead of becoming an empty store."""
+    """Connect to a database. With `must_exist`, a missing embedded store raises an error instead of being created."""
     if isinstance(target, str):
         place = parse_target(target)
         if place.is_private:
@@ -315,7 +319,7 @@ def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
 
 
 def identity_of(target: ConnectTarget) -> str | None:
-    """Return the identity of a keyspace, or None for an embedded store that does not exist yet."""
+    """Return the `Origin.identity` of a database, or None for an embedded store that does not exist yet."""
     if isinstance(target, str) and is_missing(target):
         return None
     with open_store(target, must_exist=True) as store:
@@ -326,13 +330,16 @@ def identity_of(target: ConnectTarget) -> str | None:
 # Compares moments with the clock and the safe point of a store.
 
 CLOCK_SKEW_S: Final = 5.0
-"""We wait for a target that is behind by less. A restart may put a store's clock 3 seconds ahead."""
+"""The longest time to wait for a target whose clock is behind. A restart may put a clock 3 seconds ahead."""
 _CLOCK_LAG_S: Final = 1.0
 """PD's time advances in steps, so a moment that has just passed may still lie in its future."""
 
 
 def wait_for_clock(store: Store, ts: Timestamp) -> None:
-    """Tables and leases keep timestamps in their values, which must not lie in the target's future."""
+    """Wait until the target's clock has passed `ts`, because tables and leases store timestamps in their values.
+
+    Raises BackupError if the clock is more than `CLOCK_SKEW_S` behind.
+    """
     limit = monotonic() + 2 * CLOCK_SKEW_S
     while (now := patiently(store.txn.current_timestamp)) <= ts:
         behind = (ts.physical_ms - now.physical_ms) / 1000
@@ -351,7 +358,7 @@ def oldest_moment(store: Store) -> int:
 
 
 def require_past(store: Store, ts: Timestamp) -> None:
-    """Raise InvalidArgument if commits before `ts` may still come."""
+    """Raise InvalidArgument if `ts` is in the database's future, so that earlier commits could still arrive."""
     deadline = monotonic() + 2 * _CLOCK_LAG_S
     while (now := patiently(store.txn.current_timestamp)) < ts:
         ahead = (ts.physical_ms - now.physical_ms) / 1000
@@ -361,7 +368,7 @@ def require_past(store: Store, ts: Timestamp) -> None:
 
 
 def collected(store: Store, ts: Timestamp, *, has_begun: bool) -> SnapshotTooOld:
-    """Return the error for a moment that garbage collection has passed."""
+    """Build the error for a timestamp that is older than the GC safe point."""
     oldest = oldest_moment(store)
     return SnapshotTooOld(
         f"garbage collection has passed {show(ts)}: the oldest moment that is left is {show(oldest)}. "

@@ -1,4 +1,4 @@
-"""Writes what a restored table has outside the spans of its run: its sequences and its catalog row."""
+"""Writes the keys of a restored table that lie outside the run's spans: its sequences and its catalog row."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pytikv.model.upkeep.footprint import later_sequence
 
 
 def raise_sequences(writer: Writer, moves: Sequence[Move], scan: Scan) -> None:
-    """Move each sequence forward that is behind the backup's, so that it repeats no id of a restored row."""
+    """Advance each sequence in the target to at least its value in the backup, so that no restored id is reused."""
 
     def raise_to(pairs: list[Pair], txn: Transaction) -> None:
         present = txn.batch_get([key for key, _ in pairs])
@@ -35,9 +35,9 @@ def raise_sequences(writer: Writer, moves: Sequence[Move], scan: Scan) -> None:
 
 
 def write_catalogs(writer: Writer, moves: Sequence[Move], references: References) -> list[Pair]:
-    """Write the catalog rows, and return them.
+    """Write the catalog rows of the restored tables, and return them.
 
-    They are outside the run's spans, because a program that only looks at an empty table writes its catalog row.
+    They are outside the run's spans, because an application that only reads an empty table may write its catalog row.
     """
     wanted = {move.restored.place.catalog_key: move.restored.catalog for move in moves}
 
@@ -50,11 +50,11 @@ def write_catalogs(writer: Writer, moves: Sequence[Move], references: References
     if not wanted:
         return []
     if writer.transact(write):
-        # The last check must see what programs write while they follow the former row.
+        # Applications may still write according to the old catalog row, and the final check must see those writes.
         outwait_catalogs()
     return [(key, value) for key, value in wanted.items() if value is not None]
 
 
 def outwait_catalogs() -> None:
-    """Return when no program trusts a catalog row that it has read before this call."""
+    """Sleep until every application's cached catalog row has expired."""
     time.sleep(leases.LEASE_S)

@@ -1,4 +1,4 @@
-"""Directs the writes of a restore or a copy, and keeps the marker that makes the run resumable."""
+"""Controls the writes of a restore or copy, and maintains the marker that makes it resumable."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ T = TypeVar("T")
 
 SAVE_EVERY_S: Final = 1.0
 HEARTBEAT_S: Final = 30.0
-"""The seconds between saves of an unchanged marker while a run deletes or checks, so that it does not look stalled."""
+"""While a run deletes or checks, it saves its unchanged marker at this interval, so that it does not look stalled."""
 FOR_DAMAGE: Final = "put a sound copy of the file in its place, or add --skip-damaged to do without it"
 
 _SPLITS_AT_ONCE: Final = 64
@@ -64,10 +64,10 @@ _ADVICE: Final[tuple[tuple[type[BaseException], str], ...]] = (
 
 
 class Writer:
-    """One run of a restore or a copy.
+    """Carries out one run of a restore or copy in the target, according to the plan `entry`.
 
-    It carries out `entry`, and changes nothing before `begin`. The end of `finishing` checks the whole range. Then
-    it removes the marker, or gives it its first position if a follower goes on. Raises BackupError.
+    Nothing changes before `begin`. When the `finishing` block ends, the whole range is checked. Then the marker is
+    removed, or receives its first position if a follower takes over. Methods raise BackupError.
     """
 
     def __init__(self, store: Store, entry: Entry, job: Job) -> None:
@@ -75,10 +75,10 @@ class Writer:
         self._entry = entry
         self._job = job
         if store.is_embedded:
-            # The store runs in this interpreter, so more threads would only take more memory.
+            # An embedded store runs in this interpreter, so more threads would only use more memory.
             job.jobs = 1
         self.again = "run it again"
-        """How the advice of an error names the next run."""
+        """The phrase with which error notes tell the user to repeat the operation."""
         self._markers = Markers(store, entry.marker.spans)
         self._saved_at = self._alone_at = 0.0
         self._has_begun = self._is_writing = False
@@ -91,7 +91,7 @@ class Writer:
 
     @contextlib.contextmanager
     def finishing(self) -> Iterator[None]:
-        """Finish the run after the block, or leave it so that it can be continued if anything fails."""
+        """Finish the run when the block ends. If anything fails, leave the marker so that the run can be resumed."""
         try:
             yield
             self._finish()
@@ -101,7 +101,10 @@ class Writer:
             raise
 
     def refuse_expiry(self, blocks: Iterable[Block]) -> None:
-        """Raise BackupError if the store has no TTL and a key of these blocks expires. With TTL, no block is read."""
+        """Raise BackupError if `blocks` have a key with a TTL but the target has no TTL support.
+
+        `blocks` is not read if the target supports TTLs.
+        """
         if of_kind("raw", self.marker.spans) and not self._store.has_ttl():
             for block in blocks:
                 for key, expires in zip(block.keys, block.expires, strict=False):
@@ -112,9 +115,9 @@ class Writer:
                         )
 
     def refuse_changes(self, left: Iterable[tuple[Span, Iterable[Block]]]) -> None:
-        """Raise RangeChanged if the run continues, and a spot check shows that somebody else has changed its range.
+        """When resuming, spot-check the target, and raise RangeChanged if another process has written into the range.
 
-        `left` has the spans that are still to be written, with their blocks. Few of these are read.
+        `left` has the spans that are still to be written, with their blocks. Few of these blocks are read.
         """
         if not self._entry.continues:
             return
@@ -131,13 +134,13 @@ class Writer:
         try:
             yield
         except RangeChanged as error:
-            # What looks like a change may be the work of a successor.
+            # The apparent change may come from a run that has taken over, which must be reported as TakenOver.
             self._markers.check(self.marker)
             raise RangeChanged(f"{self._store} has changed since {self.marker} began: {error}") from None
 
     @contextlib.contextmanager
     def _heartbeat(self, marker: Unfinished) -> Iterator[None]:
-        """Save `marker` now and then, as long as the work of the block makes progress."""
+        """Within the block, save `marker` every `HEARTBEAT_S` seconds, as long as the job makes progress."""
         check, due = self._job.check, monotonic() + HEARTBEAT_S
 
         def check_and_save() -> None:
@@ -156,7 +159,7 @@ class Writer:
     # --- the beginning ------------------------------------------------------------------------------------------------
 
     def begin(self, ts: int | None, borders: Sequence[Span]) -> None:
-        """Mark the store, delete what is in the way, and split the store at the starts of `borders`."""
+        """Write the marker, delete what the plan says, and pre-split the target at the start keys of `borders`."""
         if ts is not None and of_kind("txn", self.marker.spans):
             wait_for_clock(self._store, Timestamp(ts))
         self._has_begun = True
@@ -172,14 +175,14 @@ class Writer:
         report.continued = self._entry.continues
         report.txn_pairs, report.raw_pairs, report.bytes = marker.txn_pairs, marker.raw_pairs, marker.payload
         for kind in KINDS:
-            # A store refuses to delete a range that begins or ends at a longer key, as such a region would.
+            # TiKV refuses to delete a range that is bounded by an oversized key, so no region may begin at one.
             keys = [span.start for span in borders if span.kind == kind and len(span.start) <= _MAX_SPLIT_KEY_BYTES]
             for at in range(0, len(keys), _SPLITS_AT_ONCE):
                 self._split(kind, keys[at : at + _SPLITS_AT_ONCE])
 
     def _take_over(self, old: Unfinished, event: Event, marker: Unfinished) -> Unfinished:
         new = self._markers.change(old, event, marker)
-        # Nobody else can write into an embedded store, so its earlier run is dead or has been told to stop.
+        # Only one process can open an embedded store, so its earlier run is dead or has been told to stop.
         is_over = state_of(old) is State.STOPPED or self._store.is_embedded
         if of_kind("raw", old.spans) and not is_over:
             self._alone_at = monotonic() + marking.RAW_LEASE_S
@@ -199,7 +202,7 @@ class Writer:
         self._markers.remove(marker, Event.WITHDRAW)
 
     def give_up(self) -> None:
-        """Stop the run that has the entry's marker, and remove that marker. What the run has written stays."""
+        """Abandon the unfinished run of `entry.marker`, and remove its marker. The data that it has written stays."""
         marker = self._take_over(self.marker, Event.DISCARD, replace(self.marker, run=uuid.uuid4().hex))
         # Applications may connect once the marker is gone, so the last raw writes of the run must come before.
         time.sleep(max(self._alone_at - monotonic(), 0))
@@ -230,7 +233,7 @@ class Writer:
             self._markers.change(first, Event.CLAIM, marker)
 
     def _confirm_facts(self, marker: Unfinished) -> None:
-        """Another run may have begun, or even finished, since the plan found the range free."""
+        """Raise BackupError if another run or other data has appeared in the range since it was planned."""
         others = [other for other in self._markers.find() if other.key != marker.key]
         if others or self._markers.last_restore() != self._last_restore:
             raise TakenOver(f"another restore or copy into this range of {self._store} has begun meanwhile")
@@ -247,7 +250,7 @@ class Writer:
     # --- writing ------------------------------------------------------------------------------------------------------
 
     def transact(self, work: Callable[[Transaction], T]) -> T:
-        """Change keys outside the run's spans, in a transaction that commits only while the run has the marker."""
+        """Call `work`, which changes keys outside the run's spans, in a transaction that is fenced by the marker."""
         return self._markers.transact(self.marker, work)
 
     def write(
@@ -260,10 +263,10 @@ class Writer:
         opened: Sequence[Opened] = (),
         size: int = 0,
     ) -> None:
-        """Run the pass that writes. Raises RangeChanged rather than overwrite a pair.
+        """Run the pass `steps`, which writes `pieces`. Raises RangeChanged rather than overwrite a pair.
 
-        `steps` gets the target before the `sources`. The results that are not those of the `BlockWriter` go to
-        `on_other`. `size` estimates the bytes that are left, for `pytikv jobs`.
+        `steps` gets the target first and then the `sources`. Its results that are not `Written` go to `on_other`.
+        `size` estimates the remaining bytes, for `pytikv jobs`.
         """
 
         def take(result: Any) -> None:
@@ -273,7 +276,7 @@ class Writer:
                 on_other(result)
 
         fence = Fence.of(self._markers, self.marker, self._job)
-        # A rate asks for an even load, and so for small steps.
+        # A rate limit calls for an even load, so blocks are then not joined.
         blocks = BlockWriter(fence, joins=not self._job.rate, receipts=Receipts.of(self.marker))
         stores = [self._store, *sources]
         self._summary = ledger = self._ledger(size)
@@ -281,7 +284,7 @@ class Writer:
             run_pass(self._job, stores, partial(steps, blocks), pieces, take, opened=opened, ledger=ledger, writes=True)
 
     def _ledger(self, size: int) -> SummaryLedger | None:
-        """Return what lists the run among the jobs of the store. A store with only raw data has no such list."""
+        """Return the ledger that shows this run in `pytikv jobs ls`, or None if the target has only raw data."""
         if not self._markers.are_transactional:
             return None
         marker = self.marker
@@ -289,9 +292,9 @@ class Writer:
         return SummaryLedger(self._store.txn, label, size and marker.payload + size, lambda: self.marker.payload)
 
     def write_remains(self, span: Span, blocks: Iterable[Block]) -> None:
-        """After the last `write`, write what is left of a damaged transactional span.
+        """After the last `write`, write the `blocks` that could be salvaged for a damaged transactional span.
 
-        The stored marker does not count it, so that a run which continues this one reads the span again.
+        The stored marker does not count them, so a resumed run tries the span again.
         """
         with self._naming_changes():
             writer = BlockWriter(Fence(self.marker, self._markers), joins=False)
@@ -326,7 +329,7 @@ class Writer:
         self._job.report.expired = self.marker.expired
 
     def _stop(self, error: BaseException) -> None:
-        """Say in the error how to go on, and in the marker that no write of this run will follow."""
+        """After a failure, add recovery advice to `error`, and record in the marker that this run writes no more."""
         if isinstance(error, TikvError):
             error.outcome = Outcome.UNDETERMINED
         if isinstance(error, TakenOver):
@@ -338,7 +341,7 @@ class Writer:
         advice = next(advice for kind, advice in _ADVICE if isinstance(error, kind)).replace("run it again", self.again)
         error.add_note(f"the {self.marker.operation} into {self._store} is unfinished; {advice}")
         if self._is_writing:
-            # Without this, the next run only takes longer.
+            # This is best effort: if it fails, the next run only takes longer.
             with contextlib.suppress(TikvError), deadline(_LAST_SAVE_S):
                 if monotonic() >= self._alone_at and self._job.executor is None:
                     self._markers.change(self.marker, Event.STOP, self.marker)
