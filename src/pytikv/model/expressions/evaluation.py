@@ -1,12 +1,12 @@
-"""Turn an expression into a function of a row, and prove that one condition implies another. No I/O.
+"""Compiles an expression into a function of a row, and proves that one condition implies another.
 
 The condition of an index is true or false, as in `select`: None equals None, and is neither less nor greater than any
-value. A check has SQL's third result, *unknown*, for a comparison with None, and fails only if it is false.
+value. A check has SQL's third result, *unknown*, for a comparison with None, and fails only if it is false. msgspec's
+UNSET counts as None, because a process without the class sees only that the value is missing.
 
-msgspec's UNSET counts as None, because a program without the class only sees that the value is missing.
-
-A comparison of values of different types is false, since a field may have several. But a time with a zone beside one
-without is a mistake, which could leave an index empty for good. So a row is refused if its result depends on that.
+A comparison of values of different types is false, since a field may have several types. But comparing an aware time
+with a naive one is a mistake that could leave an index permanently empty. So a row is refused if its result depends on
+such a comparison.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ class MixedZonesError(Exception):
 
 
 def is_unset_class(cls: type) -> bool:
-    """Tell whether this is the class of msgspec's UNSET, without importing msgspec."""
+    """Return True if this is the class of msgspec's UNSET, without importing msgspec."""
     return cls.__name__ == "UnsetType" and cls.__module__ == "msgspec"
 
 
 def index_test(expression: Expression, get: Get = getattr) -> Callable[[Any], bool]:
-    """Return a function that tells whether a row belongs in an index with this condition, or raises MixedZonesError."""
+    """Compile the condition of a partial index into a predicate on rows. The predicate may raise MixedZonesError."""
     test = _Compiler(get, unknown=False).test(expression)
     return lambda row: test(row) is True
 
 
 def check_test(expression: Expression, get: Get = getattr) -> Callable[[Any], bool]:
-    """Return a function that tells whether a row passes a check."""
+    """Compile a check constraint into a predicate on rows. As in SQL, an unknown result passes."""
     test = _Compiler(get, unknown=None).test(expression)
 
     def passes(row: Any) -> bool:
@@ -73,7 +73,7 @@ _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
 
 
 def holds(left: Any, symbol: str, right: Any) -> bool:
-    """Apply the operator of a `Comparison` to two `comparable` values."""
+    """Apply the operator `symbol` to two normalized values. Return False if they cannot be compared."""
     try:
         return bool(_OPERATORS[symbol](left, right))
     except (TypeError, ValueError, decimal.InvalidOperation):
@@ -81,7 +81,7 @@ def holds(left: Any, symbol: str, right: Any) -> bool:
 
 
 def _holds_in_row(left: Any, symbol: str, right: Any) -> bool:
-    """Like `holds`, but raise MixedZonesError."""
+    """Like `holds`, but raise MixedZonesError for ordering an aware time against a naive one."""
     if holds(left, symbol, right):
         return True
     if symbol != "==" and have_mixed_zones(left, right):
@@ -90,7 +90,7 @@ def _holds_in_row(left: Any, symbol: str, right: Any) -> bool:
 
 
 def have_mixed_zones(left: Any, right: Any) -> bool:
-    """Tell whether two values are datetimes or times, of which only one has a zone."""
+    """Return True if two values are datetimes or times, of which only one has a zone."""
     for cls in (datetime.datetime, datetime.time):
         if isinstance(left, cls) and isinstance(right, cls):
             return (left.utcoffset() is None) != (right.utcoffset() is None)
@@ -104,7 +104,7 @@ def _compared_value(value: object) -> object:
 
 
 class _Compiler:
-    """Makes the tests of one logic. `unknown` is the result of comparing None with a value."""
+    """Compiles expressions to predicates. A comparison with None gives `unknown`: False, or None as in SQL."""
 
     def __init__(self, get: Get, *, unknown: bool | None) -> None:
         self._get = get
@@ -128,7 +128,7 @@ class _Compiler:
                 raise AssertionError(expression)
 
     def _tests(self, parts: Iterable[Expression]) -> list[_Test]:
-        # A damaged row may lack a field, and every process must then get equally far.
+        # Use a fixed order, so that all processes agree on whether a damaged row's missing field is read.
         return [self.test(part) for part in sorted(parts, key=repr)]
 
     def _reader(self, term: Term) -> Callable[[Any], object]:
@@ -184,7 +184,7 @@ def _negation(inner: _Test) -> _Test:
 
 
 def _junction(parts: Sequence[_Test], *, decisive: bool) -> _Test:
-    """`decisive` is the result of one part that makes the others irrelevant."""
+    """Combine the predicates `parts`: with OR if `decisive` is True, and with AND if it is False."""
 
     def test(row: Any) -> bool | None:
         whole: bool | None = not decisive
@@ -222,12 +222,12 @@ _NARROWER: Final = {
     ("<=", "<"): "<",
     ("startswith", "startswith"): "startswith",
 }
-"""For a given and a wanted operator: how the given constant must compare with the wanted one."""
+"""For a given and a wanted operator: how the given constant must compare with the wanted one to imply it."""
 _MIRRORED: Final = {"==": "==", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 
 
 def implies(given: Expression, wanted: Expression) -> bool:
-    """Tell whether each row that meets `given` is known to meet `wanted`."""
+    """Return True if every row that meets `given` provably meets `wanted`. False means that no proof was found."""
     if given in (wanted, _mirrored(wanted)):
         return True
     if isinstance(wanted, And):
@@ -244,7 +244,7 @@ def implies(given: Expression, wanted: Expression) -> bool:
 
 
 def holds_without_none(condition: Expression, fields: Iterable[str]) -> bool:
-    """Tell whether each row in which none of some fields is None is known to meet a condition."""
+    """Return True if `condition` provably holds for every row in which all `fields` are not None."""
     return implies(all_of(negated(In(Term(field), frozenset([None]))) for field in fields), condition)
 
 
@@ -283,7 +283,7 @@ def _follows_from_constants(given: Expression, wanted: Expression) -> bool:
 
 
 def _results(expression: Expression, values: frozenset[object]) -> set[bool]:
-    """Return the results of an expression with a single term, for some values of that term."""
+    """Evaluate a single-term `expression` for each of the term's `values`, and return the set of results."""
     on_value = expression.with_terms(lambda term: Term(term.field))
     test = index_test(on_value, lambda value, _: value)
     try:
@@ -293,7 +293,7 @@ def _results(expression: Expression, values: frozenset[object]) -> set[bool]:
 
 
 def finds_none(expression: Expression, terms: Set[Term], *, is_negated: bool) -> bool:
-    """Tell whether a comparison in an expression can be true because one of some terms is None.
+    """Return True if a comparison in `expression` can be true because one of `terms` is None.
 
     With `is_negated`, only the comparisons under an odd number of negations count, and otherwise only the others.
     """

@@ -1,4 +1,4 @@
-"""Expressions as the store has them. docs/reference/table-format.md describes the JSON. No I/O."""
+"""The stored JSON form of expressions, which docs/reference/table-format.md describes."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from pytikv.model.records.scalars import bytes_of_text, scalar_of
 from pytikv.model.records.terms import Term
 
 FORMAT: Final = 1
-"""It fixes the meaning of terms and expressions too, including the version of Unicode (`letter_case`)."""
+"""The format version. It also fixes the meaning of expressions, including the Unicode version (`letter_case`)."""
 
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _KEPT: Final = frozenset({type(None), bool, int, float, str, bytes, uuid.UUID, decimal.Decimal, datetime.date})
-"""The classes whose values come back from the store as they are."""
+"""The classes whose values are unchanged by being stored as constants and read back."""
 
 
 class _Notation(NamedTuple):
@@ -50,7 +50,7 @@ _NOTATIONS: Final[Mapping[str, _Notation]] = {
     "time": _Notation(datetime.time.isoformat, datetime.time.fromisoformat),
     "timedelta": _Notation(lambda value: str(value // _MICROSECOND), lambda text: int(text) * _MICROSECOND),
 }
-"""The constants that JSON has no exact form for, by the names of their classes."""
+"""How to write and read the constants that JSON cannot represent exactly, by class name."""
 
 
 def to_json(expression: Expression) -> dict[str, Any]:
@@ -59,7 +59,7 @@ def to_json(expression: Expression) -> dict[str, Any]:
 
 
 def from_json(stored: Any) -> Expression:
-    """The reverse of `to_json`. Raises SchemaError if the value is damaged, or has a later format."""
+    """Decode a stored expression. Raises SchemaError if it is damaged or has a newer format."""
     try:
         if stored["format"] == FORMAT:
             return _decoded(stored["condition"])
@@ -69,14 +69,14 @@ def from_json(stored: Any) -> Expression:
 
 
 def stored_constant(value: object) -> object:
-    """Return a constant as the store would give it back. Raises SchemaError if it has no stored form."""
+    """Return a constant as it would be read back after being stored. Raises SchemaError if it cannot be stored."""
     if type(value) in _KEPT or _is_plain_time(value):
         return value
     return _decoded_constant(json.loads(json.dumps(_encoded_constant(value))))
 
 
 def _is_plain_time(value: object) -> bool:
-    """Tell whether this is a datetime that needs no trial of the stored form. A query may have thousands."""
+    """Return True for a naive or UTC datetime, which needs no round trip. A query may have thousands."""
     return type(value) is datetime.datetime and value.tzinfo in (None, datetime.UTC) and not value.fold
 
 

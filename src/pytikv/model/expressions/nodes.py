@@ -1,9 +1,7 @@
-"""The conditions of indexes and checks as immutable values that need no class. No I/O.
+"""The syntax tree of index conditions and checks: immutable values that need no record class.
 
-`queries.language.rules` makes them from the conditions that a program writes. Expressions are equal if they differ only
-in the order of their parts. The repr is Python source over `c` and the modules that `imports` names.
-
-`expression_json` has the stored form, and `evaluation` the meaning.
+`queries.language.rules` builds them from the conditions that an application writes. Expressions are equal if they
+differ only in the order of their parts. The repr is Python source over `c` and the modules in `imports`.
 """
 
 from __future__ import annotations
@@ -27,20 +25,20 @@ class Expression:
 
     @abstractmethod
     def operands(self) -> Iterable[object]:
-        """Return all terms and constants."""
+        """Return all terms and constants in the expression, at any depth."""
 
     @abstractmethod
     def with_terms(self, replace: Callable[[Term], Term]) -> Expression:
-        """Return the expression with each term replaced."""
+        """Return a copy of the expression with each term replaced by `replace(term)`."""
 
     @property
     def terms(self) -> frozenset[Term]:
-        """The terms that it reads."""
+        """The terms that the expression reads."""
         return frozenset(operand for operand in self.operands() if isinstance(operand, Term))
 
     @property
     def fields(self) -> frozenset[str]:
-        """The fields that it reads."""
+        """The names of the fields that the expression reads."""
         return frozenset(term.field for term in self.terms)
 
     @property
@@ -50,13 +48,13 @@ class Expression:
         return frozenset(modules - {"builtins"})
 
     def renamed(self, names: Mapping[str, str]) -> Expression:
-        """Return the expression after some fields have got new names."""
+        """Return the expression with its fields renamed according to `names`, which maps old names to new ones."""
         return self.with_terms(lambda term: term.renamed(names))
 
 
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
 class In(Expression):
-    """The term equals one of some constants, which may include None."""
+    """True if `term` equals one of `values`, which may include None."""
 
     term: Term
     values: frozenset[object]
@@ -80,7 +78,7 @@ class In(Expression):
 
 @dataclasses.dataclass(frozen=True, slots=True, repr=False)
 class Comparison(Expression):
-    """One of `COMPARISONS` or `METHODS`. `other` is a term or a constant; `In` is used for `==` with a constant."""
+    """Compares `term` with a term or constant, by one of `COMPARISONS` or `METHODS`. `== constant` is an `In`."""
 
     term: Term
     operator: str
@@ -184,7 +182,7 @@ def all_of(parts: Iterable[Expression]) -> Expression:
 
 
 def any_of(parts: Iterable[Expression]) -> Expression:
-    """Join one or more expressions with `|`. The lists of one term become one list."""
+    """Join one or more expressions with `|`, merging all `In` expressions on the same term into one."""
     lists: dict[Term, set[object]] = {}
     others = []
     for part in _flattened(Or, parts):

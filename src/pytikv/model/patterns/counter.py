@@ -1,13 +1,13 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""A counter that many writers can change at once. Its value is the sum of `shards` parts; an addition changes one part.
+"""A counter that many writers can change at once. Its value is the sum of its shards, and an addition changes one.
 
 An addition counts exactly once if its transaction commits, and not at all otherwise. A snapshot sees the sum of all
-additions that committed before it. Additions to the same part conflict and are retried like any transaction; with s
-parts and n concurrent writers, about n/s of them meet. All additions of a transaction go to one part, because
-transactions that lock several parts could wait for each other. A retry keeps its part, because it has waited for its
-turn there. A slow transaction that drew a new part each time would always lose to quick ones.
+additions that committed before it. Additions to the same shard conflict and are retried like any transaction; with s
+shards and n concurrent writers, about n/s share a shard. All additions of a transaction go to one shard, because
+transactions that lock several could deadlock. A retry keeps its shard, where it has already waited in the wait queue. A
+slow transaction that chose a new shard each time would always conflict with faster ones.
 
-Reading scans all stored parts, so programs that declare different numbers of parts see the same value.
+Reading scans all stored shards, so processes that declare different numbers of shards see the same value.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from pytikv.model.storage.dispatch import (
 _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 _MAX_SHARDS: Final = 1024
 _draws: Final[weakref.WeakKeyDictionary[object, int]] = weakref.WeakKeyDictionary()
-"""The number that chooses the part, for each running call."""
+"""The number that selects the shard for each running call, so that its retries use the same shard."""
 
 
 class Counter:
@@ -56,7 +56,7 @@ class Counter:
 
     Args:
         name: Name of the counter.
-        shards: Number of parts, 1 to 1024. More parts mean fewer conflicts and slower reads.
+        shards: Number of keys that the value is spread over, 1 to 1024. More mean fewer conflicts and slower reads.
         prefix: Bytes before its keys.
     """
 
@@ -71,7 +71,7 @@ class Counter:
     @overload  # the asynchronous form first: type checkers then accept `db.run(counter.add, 3)` for both clients
     def add(self, txn: AsyncWritable, amount: int = 1) -> Coroutine[Any, Any, None]: ...
     def add(self, txn: Any, amount: int = 1) -> Any:
-        """Add `amount`, which may be negative, in a transaction. With a client, this is `add_now`."""
+        """Add `amount`, which may be negative, in the transaction `txn`. Given a client, this calls `add_now`."""
         if isinstance(amount, bool) or not isinstance(amount, int):
             raise WrongType(f"amount must be an int, not {type(amount).__name__}")
         if isinstance(txn, _CLIENTS):
@@ -108,7 +108,7 @@ class Counter:
         return in_transaction(txn, self._value)
 
     async def _add(self, txn: AsyncTransaction, amount: int) -> None:
-        # The lowest bits of most timestamps are the same.
+        # Hash the timestamp, because the lowest bits of most timestamps are the same.
         draw = _draws.setdefault(call_of(txn), zlib.crc32(b"%d" % txn.start_ts))
         key = self._keys[draw % len(self._keys)]
         stored = await txn.get_for_update(key) if txn.is_pessimistic else await txn.get(key)
@@ -117,7 +117,7 @@ class Counter:
 
     async def _value(self, txn: Reader) -> int:
         parts = await self._parts(txn)
-        # A serializable transaction commits only if the parts that it has read are still the newest.
+        # A serializable transaction commits only if the shards that it has read are still the newest.
         if isinstance(txn, AsyncTransaction) and txn.is_pessimistic and not is_serializable(txn):
             own = {key: value for key, value in parts.items() if has_written(txn, key)}
             if own:  # it was made from the newest value of its part, so it fits only the newest values of the others

@@ -74,7 +74,7 @@ async def _read(reader: Reader, key: bytes) -> LeaseRow:
 
 
 async def _left_ms(backend: TxnBackend, end_ms: int) -> float:
-    """Return how long a lease still lasts at least. PD's response may have been delayed too."""
+    """Return a lower bound for the milliseconds until `end_ms`, allowing for a delayed response from PD."""
     asked_s = backend.rt.now()
     now = Timestamp(await now_ts(backend))
     delay_ms = (backend.rt.now() - asked_s) * 1000
@@ -82,7 +82,10 @@ async def _left_ms(backend: TxnBackend, end_ms: int) -> float:
 
 
 class _Held:
-    """The condition of a guarded commit. A token that is held now was held ever since it was given out."""
+    """The commit condition that `guard` adds: the lease still has `token`, and has not expired.
+
+    Tokens are never reused, so a token that is held now has been held without a break.
+    """
 
     def __init__(self, name: str, token: int, key: bytes, backend: TxnBackend) -> None:
         self._name = name
@@ -112,12 +115,12 @@ class _Held:
 
 
 class Lease:
-    """A named lease: one `Lease` object at a time can hold it, in all programs.
+    """A named distributed lock with an expiry time. One `Lease` object at a time can hold it, across all processes.
 
     Args:
         name: Name of the lease.
         ttl_s: Seconds until it ends unless it is renewed, 0.1 to 86400.
-        owner: Text that tells people who holds it.
+        owner: A string that tells operators who holds it.
         prefix: Bytes before its key.
     """
 
@@ -127,7 +130,7 @@ class Lease:
     _acquired_by: object = None
     _tenure = Tenure()
     _claim: Claim | None = None
-    """The last acquisition that was tried. Its response may be on its way, or lost."""
+    """The last attempted acquisition. It may have committed although its response is late or lost."""
 
     def __init__(self, name: str, *, ttl_s: float = 10.0, owner: str = "", prefix: bytes = b"") -> None:
         if isinstance(ttl_s, bool) or not isinstance(ttl_s, (int, float)) or not _MIN_TTL_S <= ttl_s <= _MAX_TTL_S:
@@ -156,7 +159,7 @@ class Lease:
     @overload
     def renew(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, None]: ...
     def renew(self, db: Any) -> Any:
-        """Hold the lease for another `ttl_s` from now. Raises LeaseLost if it ended or another program holds it."""
+        """Hold the lease for another `ttl_s` from now. Raises LeaseLost if it has ended or has another holder."""
         self._check_process()
         return in_client(db, self._renew)
 
@@ -199,18 +202,18 @@ class Lease:
         await txn.put(self._key, encode((token, end_ms, self.owner)))
 
     def _owns(self, row: LeaseRow, now: Timestamp) -> bool:
-        """Tell whether a row has a token of this object. Take over one that `acquire` has stored but not returned."""
+        """Return True if the token in `row` is this object's. Adopt an acquisition whose response never arrived."""
         claim = self._claim
         if claim is not None and claim.old.token == self.token and claim.is_proved_by(row, now.physical_ms):
             self._take(claim, now)
         tenure = self._tenure
         if tenure.has(self.token):
             return tenure.has(row.token)
-        # The lease was given up, or the program has set the token.
+        # The lease was given up, or the caller has set the token.
         return self.token != 0 and row.token == self.token
 
     def _take(self, claim: Claim, committed_by: int) -> None:
-        """Note that an acquisition was committed."""
+        """Record that `claim` was committed at or before the timestamp `committed_by`, and take its token."""
         token = claim.new.token
         if claim.continues_tenure and self._tenure.has(claim.old.token):
             self._tenure = self._tenure._replace(last_token=max(token, self._tenure.last_token))
@@ -221,7 +224,10 @@ class Lease:
     async def _hold(
         self, db: AsyncTransactionClient, extend: Callable[[AsyncTransactionClient], Awaitable[int]]
     ) -> bool:
-        """Call `extend`, which returns the new expiry or 0, until the lease outlasts it. Return whether it does."""
+        """Call `extend` until enough of the lease is left after its commit, and return whether that succeeded.
+
+        `extend` returns the new expiry time, or 0 if the lease cannot be acquired.
+        """
         wanted_ms = self._ttl_ms / 2
         for _ in range(_MAX_ROUNDS):
             end_ms = await extend(db)
@@ -229,7 +235,7 @@ class Lease:
                 return False
             if await _left_ms(backend_of(db), end_ms) > wanted_ms:
                 return True
-            # The store may always be this slow.
+            # The database may always be this slow, so from now on accept any remaining time.
             wanted_ms = 0
         return False
 
@@ -246,7 +252,7 @@ class Lease:
             return txn, await self._write_claim(txn, caller)
 
         caller = _caller()
-        # No code of the program runs in the transaction, so it needs no second timestamp (decision 0019).
+        # No application code runs in the transaction, so it needs no second timestamp (decision 0019).
         txn, claim = await run_own(db, work, causal=True)
         self._acquired_by = caller
         if claim is None:
@@ -256,7 +262,7 @@ class Lease:
         return claim.new.end_ms
 
     async def _write_claim(self, txn: AsyncTransaction, caller: object) -> Claim | None:
-        """Write the row with the next token, unless somebody else holds the lease."""
+        """Write the next token in `txn`, and return that claim. Return None if another object holds the lease."""
         old = await _read(txn, self._key)
         now_ms = txn.start_ts.physical_ms
         is_held = now_ms < old.end_ms
@@ -318,11 +324,11 @@ class Lease:
             raise error
 
     async def _sees_tenure(self, txn: AsyncTransaction, token: int) -> bool:
-        """Tell whether a transaction reads at a moment since which only this object has held the lease."""
+        """Return True if no other object has held the lease since the snapshot that `txn` reads."""
         tenure = self._tenure
         if tenure.has(token) and tenure.since_ts <= txn.start_ts:
             return True
-        # Each renewal changes the row, which must be no conflict.
+        # Read outside a serializable transaction, so that renewals of the row do not conflict with it.
         row = await _read(snapshot_at(backend_of(txn), txn.start_ts) if is_serializable(txn) else txn, self._key)
         if txn.is_pessimistic and tenure.has(token) and tenure.is_next_after(row, txn.start_ts.physical_ms):
             return True

@@ -7,7 +7,7 @@ from pytikv.model.storage.layout import object_key
 
 
 def name_key(kind: str, name: str, prefix: bytes) -> bytes:
-    """Return the first bytes of a named object's keys. Raises WrongType for an invalid name or prefix."""
+    """Return the key prefix of the counter, sequence or lease `name`. Raises WrongType for invalid arguments."""
     if not isinstance(name, str) or not name:
         raise WrongType(f"the name of a {kind} must be a non-empty str, not {name!r}")
     if not isinstance(prefix, bytes):

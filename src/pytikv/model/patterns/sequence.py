@@ -1,12 +1,12 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""Unique ids. A program reserves a block of ids in the store and hands them out without further requests.
+"""Unique ids. A process reserves a block of ids in the database, and hands them out without further requests.
 
-No id is returned twice, in any program, thread or task, and the ids that a `Sequence` object returns for one client
-ascend. Ids may be missing: a program that ends loses the rest of its block. There is no order between programs or
-clients. Callers that find the block empty at the same time wait for one reservation and share it. If they need
+No id is returned twice, in any process, thread or task, and the ids that a `Sequence` object returns for one client
+ascend. There may be gaps, because a process that ends loses the rest of its block. There is no order between processes
+or clients. Callers that find the block empty at the same time wait for one reservation and share it. If they need
 several blocks, these are reserved together.
 
-Blocks are reserved in transactions of their own, so an id stays used even if the transaction that uses it fails.
+Blocks are reserved in separate transactions, so an id stays used even if the transaction that uses it fails.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class Sweeper:
         self._bind(checked_tables(tables))
 
     def _bind(self, tables: Iterable[Table[Any]]) -> None:
-        """Use the connection that the client has now. After a fork it has another one."""
+        """Bind to the client's current connection, which changes after a fork, and create a lease for each table."""
         self._db = core_of(self._given)
         self._rt = backend_of(self._db).rt
         self._leases = {table: self._lease_of(table) for table in tables}
@@ -151,7 +151,7 @@ class Sweeper:
             await self._rt.sleep(self._every_s)
 
     async def _round(self, table: Table[Any]) -> None:
-        """Sweep a table if its lease is free or ours."""
+        """Sweep `table` once, if its lease is free or already held by this sweeper."""
         lease, renewed = self._leases[table], self._rt.now()
 
         async def pause() -> None:

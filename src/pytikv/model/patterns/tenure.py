@@ -18,7 +18,7 @@ class LeaseRow(NamedTuple):
 
 
 class Tenure(NamedTuple):
-    """The tokens of a tenure, the commit timestamp of the first one, and the row that it replaced."""
+    """One unbroken period of holding a lease: its tokens, its first commit timestamp, and the row that it replaced."""
 
     first_token: int = 0
     last_token: int = 0
@@ -26,22 +26,22 @@ class Tenure(NamedTuple):
     replaced: LeaseRow = LeaseRow()
 
     def has(self, token: int) -> bool:
-        """Tell whether a token was given out in this tenure."""
+        """Return True if a token was given out in this tenure."""
         return 0 < self.first_token <= token <= self.last_token
 
     def is_next_after(self, row: LeaseRow, at_ms: int) -> bool:
-        """Tell whether the lease was free from a moment at which it had `row` until this tenure."""
+        """Return True if `row` had expired by `at_ms`, and this tenure directly replaced it."""
         return row == self.replaced and row.end_ms <= at_ms
 
 
 class Claim(NamedTuple):
-    """The row that an acquisition writes, and the row that it replaces."""
+    """An attempt to acquire a lease, which replaces the row `old` with `new`."""
 
     old: LeaseRow
     new: LeaseRow
     continues_tenure: bool
 
     def is_proved_by(self, row: LeaseRow, now_ms: int) -> bool:
-        """Tell whether a stored row shows that the holder has acquired the lease again."""
-        # After the old row has expired, a rival could have written an equal one.
+        """Return True if the stored `row` proves that this re-acquisition has committed."""
+        # After the old row has expired, another process could have written an identical one.
         return self.continues_tenure and row == self.new and now_ms < self.old.end_ms

@@ -30,7 +30,7 @@ _Names = tuple[str, ...]
 
 _MAX_PARTS: Final = 64
 REFUSALS: Final = (TypeError, ValueError, OverflowError, RecursionError, EncodeError, DecodeError)
-"""Raised by codecs for values and bytes that do not fit. msgspec.EncodeError is converted to ValueError."""
+"""The errors that codecs raise for unsupported values and invalid bytes. msgspec.EncodeError becomes ValueError."""
 
 
 class Body(ABC, Generic[R]):
@@ -45,38 +45,41 @@ class Body(ABC, Generic[R]):
 
     @abstractmethod
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
-        """Encode a record, or some of its fields. `is_group`: they belong to a group."""
+        """Encode the fields `names` of a record, or all for None. With `is_group`, undeclared fields are omitted."""
 
     @abstractmethod
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> R:
-        """Decode a record from its bodies."""
+        """Decode a record from the bodies of its main value and field groups. `renamed` maps old names to new."""
 
     @abstractmethod
     def decode_fields(self, bodies: list[bytes], renamed: Mapping[str, str], names: Iterable[str]) -> dict[str, Any]:
-        """Return those of the named fields that were stored."""
+        """Decode only the fields `names` from a row's bodies. Fields that are not stored are omitted."""
 
     def decode_parts(self, bodies: Sequence[bytes], names: _Names, needed: _Names) -> list[dict[str, Any]] | None:
-        """Return a dict of `names` for each body, which must have the `needed` ones. None: there is no quick way."""
+        """Decode the fields `names` from many rows' bodies, or return None if this codec has no fast path.
+
+        A body that lacks one of the `needed` fields raises an error.
+        """
         return None
 
     def stored_part(self, body: bytes, renamed: Mapping[str, str], names: _Names) -> bytes | None:
-        """Return bytes that decide what `decode_fields` takes from a body, or None if its other fields may matter."""
+        """Return `body` reduced to the fields `names`, or None if decoding these may depend on other fields."""
         return None
 
     def present_name(self, stored: str) -> str:
-        """Return the field that is stored under a name."""
+        """Return the name of the class's field that is stored under the name `stored`."""
         return stored
 
     def unreadable_field(self, body: bytes) -> str:
-        """Return the first field of a body that cannot be decoded on its own, or an empty text."""
+        """Return the name of the first field in `body` that fails to decode, or an empty string."""
         return ""
 
     def never_stored(self, field: Field) -> str:
-        """Describe the values of a field that the codec can never store. Empty: there are none."""
+        """Describe which values of `field` this codec can never store, for a warning. Empty if there are none."""
         return ""
 
     def with_old_names(self, body: bytes, renamed: Mapping[str, str]) -> bytes:
-        """Return a body in which renamed fields also have their old names."""
+        """Return `body` with each renamed field also stored under its old names, for older releases."""
         return body
 
     def updated(
@@ -87,7 +90,10 @@ class Body(ABC, Generic[R]):
         renamed: Mapping[str, str],
         named: Iterable[str],
     ) -> list[bytes]:
-        """Return the bodies `after` a change. What is as `before` keeps its stored bytes, unless it is `named`."""
+        """Return the bodies to write for an update, given the record's encodings `before` and `after` it.
+
+        Unchanged fields keep their `stored` bytes, unless they are among the `named` fields.
+        """
         return after  # protobuf messages keep unknown fields themselves
 
 
@@ -177,9 +183,9 @@ class _MapBody(Body[R]):
         return self._plain.never_stored(field.name, field.hint)
 
     def _new_part_decoder(self, names: _Names, needed: _Names) -> Callable[[bytes], Any]:
-        """Return a decoder that reads only some fields of a body. Those of a pydantic model are not validated yet.
+        """Return a decoder that reads only the fields `names` of a body, without pydantic's validation.
 
-        A field that was not stored is unset, or an error if it is `needed`.
+        A field that was not stored becomes UNSET, or raises an error if it is in `needed`.
         """
         # The hints do not say that a field may be unset, because msgspec does not check defaults.
         hints = {name: Any if self._model else self._records.fields[name].hint for name in names}
@@ -209,7 +215,7 @@ class _MapBody(Body[R]):
             raise ValueError(f"a field is missing: {error}") from error
 
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> R:
-        # The class first gets all members, because a validator may convert one that is no field any more.
+        # Try with all stored members first, because a validator may convert a member that is no longer a field.
         whole = bodies[0] if len(bodies) == 1 and not renamed else self._join(self._merge(bodies, renamed))
         try:
             return cast("R", self._typed(whole))
@@ -288,7 +294,7 @@ class _MapBody(Body[R]):
         return self._join({name: members[name] for name in stored_names if name in members})
 
     def _needs_record(self, names: _Names) -> bool:
-        """Tell whether the validators of some fields may need the others."""
+        """Return True if the fields `names` can only be validated together with the rest of the record."""
         model = self._model
         return model is not None and (model.may_reshape or not model.encoded.isdisjoint(names))
 
@@ -309,7 +315,7 @@ class _MapBody(Body[R]):
 
 
 class _ProtobufBody(Body[R]):
-    """Protobuf messages. Concatenated parts decode as one message."""
+    """Bodies that are protobuf messages. The concatenated bodies of a row decode as one message."""
 
     def __init__(self, records: Records[R]) -> None:
         self._records = records
@@ -341,5 +347,5 @@ class _ProtobufBody(Body[R]):
 
 
 def body_of(records: Records[R], codec: str) -> Body[R]:
-    """Return the encoder of a codec. Raises SchemaError if the codec cannot store the class."""
+    """Return the `Body` that implements `codec` for a class. Raises SchemaError if the codec cannot store it."""
     return _ProtobufBody(records) if codec == "protobuf" else _MapBody(records, codec)

@@ -45,17 +45,17 @@ R = TypeVar("R")
 
 
 class Records(ABC, Generic[R]):
-    """The records of one class, for one table. Immutable."""
+    """Inspects, checks and copies the records of one table, whichever library defines their class. Immutable."""
 
     default_codec = "json"
     model: ModelForm | None = None
-    """The stored form of a pydantic model. None for the other kinds."""
+    """The converter between a pydantic model and its stored map. None for other kinds of class."""
     has_extras = False
     """Whether records may have fields that the class does not declare."""
     checks_itself = False
     """Whether the library checks the values: protobuf when they are set, and pydantic when the record is read back."""
     plain_cells: frozenset[str] = frozenset()
-    """The fields of an unknown type that CSV has as plain text all the same."""
+    """The fields of unknown type that are nevertheless written to CSV as plain strings."""
 
     def __init__(self, view: ClassView, table: str) -> None:
         cls, fields = view.cls, view.fields
@@ -67,7 +67,7 @@ class Records(ABC, Generic[R]):
         self.wire_names = wire_names_of(cls)
         """The stored names of the fields that a msgspec struct renames."""
         self.class_defaults = class_defaults(cls)
-        """The fields that a record may lack, because Python finds their defaults in the class; see `completed`."""
+        """The fields whose defaults are class attributes, so that an instance may not have them; see `completed`."""
         self._properties: dict[str, tuple[Field, Callable[[Any], Any]]] = {}  # filled by `part`
         self._types: dict[str, ValueType] = {}
         self._only_floats = {one.name for one in fields if float in arms(one.hint) and int not in arms(one.hint)}
@@ -76,7 +76,7 @@ class Records(ABC, Generic[R]):
         self._moments = [one.name for one in checked if {datetime.datetime, datetime.time} & set(one.classes or ())]
 
     def _exact_classes(self, field: Field) -> frozenset[type]:
-        """Return the classes of the values that are read back as they were given."""
+        """Return the classes whose instances are read back from `field` without any conversion."""
         classes = frozenset(field.classes or ())
         if field.name in self._only_floats:
             return classes - {int}
@@ -84,21 +84,21 @@ class Records(ABC, Generic[R]):
 
     @cached_property
     def runs_code(self) -> bool:
-        """Whether a record may have other values than its row stores; see `known`."""
+        """Whether reading a row may run application code that changes the stored values; see `known`."""
         return runs_code(self.view)
 
     @property
     def has_exact_fields(self) -> bool:
-        """Whether a field that is decoded on its own surely has the value that it has in the record; see `known`."""
+        """Whether decoding a single field always gives the same value as decoding the whole record; see `known`."""
         return not self.runs_code and has_plain_defaults(self.view)
 
     @cached_property
     def inexact_fields(self) -> frozenset[str] | None:
-        """The fields with a computed default, which a row that lacks them gets anew in each read. None: any field."""
+        """The fields whose default is recomputed on each read of a row that lacks them. None if any field may vary."""
         return None if self.runs_code else fields_with_computed_defaults(self.view)
 
     def part(self, name: Any) -> Field | None:
-        """Return a field, a property or a `Term`, which indexes and conditions can contain, or None."""
+        """Look up a field, property or term by the name that an index or condition uses. None if it is unknown."""
         if name in self.fields:
             return self.fields[name]
         found = self._properties.get(name) or property_of(self.cls, name) or self._term(name)
@@ -108,7 +108,7 @@ class Records(ABC, Generic[R]):
         return found[0]
 
     def _term(self, name: object) -> tuple[Field, Callable[[Any], Any]] | None:
-        """Like `property_of`, for the text of a term."""
+        """Resolve `name` as a term, and return its `Field` and a getter for records. None if it is not a term."""
         if not isinstance(name, str):
             return None
         term = Term.parse(name)
@@ -128,7 +128,7 @@ class Records(ABC, Generic[R]):
         return found.classes
 
     def type_of(self, name: str) -> ValueType:
-        """Return the type of a field or property that exists."""
+        """Return the `ValueType` of the field, property or term `name`, which must exist."""
         if name not in self._types:
             field = self.part(name)
             assert field is not None
@@ -137,7 +137,7 @@ class Records(ABC, Generic[R]):
 
     @property
     def is_deep(self) -> bool:
-        """Whether a record must be encoded and read back, because `check` is not enough."""
+        """Whether a write needs a round trip, because the type checks of `check` cannot prove that nothing is lost."""
         if self.runs_code or len(member_hints(self.cls)) > len(self.fields):
             return True
         return any(not is_flat(field.hint) for field in self.fields.values())
@@ -145,7 +145,7 @@ class Records(ABC, Generic[R]):
     def check(self, record: R) -> bool:
         """Raise RowError if the record is not of this class, or if a value does not have its declared type.
 
-        Return True if every codec keeps all values as they are. For a deep class, the result proves nothing.
+        Return True if no value needs conversion. If `is_deep` is true, a round trip is needed regardless.
         """
         is_ordinary = type(record) is self.cls or self._check_class(record)
         for name, exact in self._exact:
@@ -161,7 +161,7 @@ class Records(ABC, Generic[R]):
         return is_ordinary
 
     def are_ordinary(self, records: Sequence[R]) -> bool:
-        """Tell whether `check` would return True for all records. This looks at them field by field."""
+        """Return True if `check` would return True for every record. This is faster, as it works column by column."""
         if set(map(type, records)) != {self.cls}:
             return False
         try:
@@ -187,7 +187,7 @@ class Records(ABC, Generic[R]):
         return False
 
     def refuse_subclass(self, record: R) -> None:
-        """Raise RowError for a record of a subclass, whose methods and properties no read or index would use."""
+        """Raise RowError if `record` is an instance of a subclass, because reads and indexes use the base class."""
         if type(record) is not self.cls and isinstance(record, self.cls):
             own, given = self.cls.__name__, type(record).__name__
             text = f"would read and index this {given} as a {own}, so nothing was written: write a {own}"
@@ -208,13 +208,13 @@ class Records(ABC, Generic[R]):
             self.type_of(name).in_keys(value)
 
     def error(self, text: str, field: str = "") -> RowError:
-        """Return an error about this table or one of its fields."""
+        """Build a RowError whose message is the table, or its `field`, followed by `text`."""
         if field:
             return Subject(self.table, self.cls, field).error(text)
         return RowError(f"{owner_of(self.table, self.cls)} {text}", table=self.table)
 
     def field_of(self, error: Exception) -> str:
-        """Return the field that an error of msgspec or pydantic is about, or an empty text."""
+        """Return the name of the field that a msgspec or pydantic error refers to, or an empty string."""
         name = _place_of(error)
         if name not in self.fields or name in self.wire_names:
             name = aliases_of(self.cls).get(name, name)
@@ -223,7 +223,7 @@ class Records(ABC, Generic[R]):
         return name
 
     def get(self, record: R, name: str) -> Any:
-        """Return the value of a field or property. `record` may be an object with the main fields."""
+        """Return the value of a field, property or term. `record` may be any object with the needed fields."""
         if name not in self._properties:
             return getattr(record, name)
         try:
@@ -232,7 +232,7 @@ class Records(ABC, Generic[R]):
             raise self.error(f"cannot be computed for {shown(record)}: {error!r}", name) from error
 
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
-        """Return a function that returns these fields of a record."""
+        """Return a function that extracts the values of `names` from a record, as a tuple."""
         if any(name not in self.fields and self.part(name) for name in names):
             return lambda record: tuple([self.get(record, name) for name in names])
         if len(names) == 1:
@@ -241,9 +241,9 @@ class Records(ABC, Generic[R]):
         return operator.attrgetter(*names)
 
     def key_picker(self, names: Sequence[str], each: str | None = None) -> Callable[[Any], tuple[Any, ...]]:
-        """Like `picker`, in the form that keys use. The function raises RowError.
+        """Like `picker`, but the function converts the values for use in a key, and may raise RowError.
 
-        The value of the field `each` stays as it is, because its elements go into the keys.
+        The collection field `each` is not converted, because its elements are indexed one by one.
         """
         pick = self.picker(names)
         converted = [
@@ -261,11 +261,11 @@ class Records(ABC, Generic[R]):
         return pick_converted
 
     def _may_differ(self, name: str) -> bool:
-        """Tell whether a record may have a value that keys need in another class."""
+        """Return True if a value of `name` may need converting before it goes into a key."""
         return self.may_misfit(name) or self.type_of(name).may_be(float, tuple)
 
     def may_misfit(self, name: str) -> bool:
-        """Tell whether a record that was read may have a value of another class than the declared one."""
+        """Return True if a decoded record's value of `name` may not have the declared class."""
         field = self.fields.get(name)
         if field is None or self.runs_code:
             return True
@@ -274,7 +274,7 @@ class Records(ABC, Generic[R]):
         return any(one is not None and type(one) not in exact for one in field.constant)
 
     def key_converter(self, name: str, *, of_elements: bool = False) -> Callable[[Any], Any]:
-        """Return a function that converts a record's value, or an element of it, to the form that keys use."""
+        """Return a function that converts a value of `name`, or an element of it, to the type that keys use."""
         kind, is_computed = self.type_of(name), name not in self.fields
         if of_elements:
             kind = kind.element(is_computed=is_computed)
@@ -291,13 +291,13 @@ class Records(ABC, Generic[R]):
                     raise RowError(
                         f"{error}: correct the return type of the property", table=self.table, field=name
                     ) from None
-                # A stored row that does not fit its class keeps the entries that it has.
+                # A stored row that violates its declared type must still map to its existing index entries.
                 return value
 
         return convert
 
     def asked_part(self, name: str, value: Any) -> Any:
-        """Return a part of a key that a caller searches for, in the form that keys use. Raises RowError."""
+        """Convert a caller's lookup `value` for the key field `name` to the type that keys use. Raises RowError."""
         kind = self.type_of(name)
         if value is not None or kind.allows_none:
             try:
@@ -310,7 +310,7 @@ class Records(ABC, Generic[R]):
         raise self.error(f"is {classes}, so it cannot be {type(value).__name__} {shown(value)}", name)
 
     def reusable(self, changes: Mapping[str, Any]) -> dict[str, Any]:
-        """Return changes that can serve several rows and attempts: an iterator for a container becomes a list."""
+        """Return `changes` with iterators turned into lists, so that they work for several rows and retries."""
         found = dict(changes)
         for name, value in changes.items():
             is_iterator = isinstance(value, Iterator) and name in self.fields
@@ -319,8 +319,8 @@ class Records(ABC, Generic[R]):
         return found
 
     def typed_changes(self, changes: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the changes of an update with values that are converted as those of conditions are."""
-        # A validator of pydantic must get the value that the program gave.
+        """Convert the values of an update to their fields' types where possible, such as an int to a Decimal."""
+        # A pydantic validator must receive the value exactly as the caller gave it.
         if self.checks_itself and self.runs_code:
             return changes
         converted = dict(changes)
@@ -332,7 +332,7 @@ class Records(ABC, Generic[R]):
         return converted
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
-        """Return fields by name, in the form that codecs need: an int in a float field becomes a float."""
+        """Return the fields `names` as a dict that is ready to encode. An int in a float field becomes a float."""
         values = {name: getattr(record, name) for name in names}
         for name in self._only_floats & values.keys():
             if type(values[name]) is int:
@@ -344,7 +344,7 @@ class Records(ABC, Generic[R]):
         return {}
 
     def create(self, values: dict[str, Any]) -> R:
-        """Return the record with these fields. Raises what the class raises."""
+        """Construct a record from field values by name. Errors of the class's constructor propagate."""
         return self.cls(**values)
 
     @abstractmethod
@@ -361,9 +361,9 @@ class Records(ABC, Generic[R]):
         return changed
 
     def completed(self, record: R) -> R:
-        """Return a record that has all `class_defaults` itself, so that they are stored.
+        """Return `record` with all `class_defaults` set on the instance, so that they are stored.
 
-        msgspec does not set them when it decodes an old row, and then leaves them out when it encodes the record.
+        msgspec does not set them when it decodes an old row, and would then omit them when it encodes the record.
         """
         if type(record) is self.cls:
             for name in self.class_defaults.difference(vars(record)):
@@ -371,7 +371,7 @@ class Records(ABC, Generic[R]):
         return record
 
     def refuse_unknown(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError for an unknown field, unless records may have extra ones."""
+        """Raise RowError if `changes` names an unknown field, unless the class allows extra fields."""
         if not self.has_extras:
             self.check_fields(changes)
 
@@ -382,9 +382,9 @@ class Records(ABC, Generic[R]):
                 raise self.error(f"cannot be {advice}", name)
 
     def refuse_impossible(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError for a value that its field cannot have, unless the code of the class may correct it.
+        """Raise RowError if a value in `changes` is outside its field's `Literal` choices, and no code could fix it.
 
-        A changed record is checked anyway, so this serves an update that has found no row, or has not begun.
+        Changed records are checked anyway. This check also catches the mistake in an update that finds no row.
         """
         if self.runs_code:
             return
@@ -393,7 +393,7 @@ class Records(ABC, Generic[R]):
                 raise self.error(text, name)
 
     def validation_advice(self) -> str:
-        """Return a sentence for the error about a record that its class would reject or change, or an empty text."""
+        """Return advice to append to a validation error for this kind of class, or an empty string."""
         return ""
 
     def check_fields(self, names: Iterable[object]) -> None:
@@ -405,7 +405,7 @@ class Records(ABC, Generic[R]):
                 raise self.no_field(name)
 
     def no_field(self, name: object) -> RowError:
-        """Return the error for a name that is no field, with advice if it has a meaning in other libraries."""
+        """Build the error for an unknown field name, with a hint for habits from other libraries, such as "-age"."""
         text = f"has no field {name!r}; it has {', '.join(self.fields)}"
         if name == "timeout":
             return self.error(f"{text}; {FOR_TIMEOUT}")
@@ -426,7 +426,7 @@ def _added_fields(subclass: type, base: type) -> list[str]:
 
 @per_class
 def _copier(cls: type) -> Callable[[Any], Any]:
-    """Return `copy.copy`, or a quicker function with its result if instances are nothing but their `__dict__`."""
+    """Return a shallow-copy function for `cls`. If it has no copy hooks, that is faster than `copy.copy`."""
     hooks = {"__copy__", "__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__slots__", "__new__"}
     if cls in copyreg.dispatch_table or any(hooks & vars(base).keys() for base in cls.__mro__[:-1]):
         return copy.copy
@@ -454,7 +454,7 @@ def require_msgspec(what: str) -> None:
 
 
 def _place_of(error: Exception) -> str:
-    """Return the name of the member that an error of msgspec or pydantic is about, or an empty text."""
+    """Return the top-level member that a msgspec or pydantic error refers to, or an empty string."""
     listed = getattr(error, "errors", None)
     if listed is not None:
         place = listed(include_url=False, include_input=False)[0]["loc"]

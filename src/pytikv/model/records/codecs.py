@@ -43,7 +43,7 @@ class RowCodec(Framing[R]):
     """
 
     is_translated = False
-    """Whether stored bodies must pass `body` to mean what the class reads; see `binding.codec`."""
+    """Whether stored bodies must be translated by `body` before the class can read them; see `binding.codec`."""
 
     def __init__(
         self,
@@ -58,16 +58,16 @@ class RowCodec(Framing[R]):
     ) -> None:
         super().__init__(records, codec, version, compress=compress, plain=plain)
         self.renamed = _checked_renames(records, renamed or {})
-        """The new names of fields by their old ones."""
+        """Maps the old name of each renamed field to its new name."""
         self.head = b"" if plain else self.frame_head
-        """How an uncompressed value of this version begins."""
+        """The frame header of an uncompressed value of this schema version. Empty for plain values."""
         self.body = body or body_of(records, codec)
         self._whole: Callable[[bytes], R] | None = None
         # The quick decoder knows no old names, and is only given the body of a frame.
         if not self.renamed and not plain:
             self._whole = self.body.typed
         self._is_bare = not (plain or compress or renamed)
-        """Whether a value is only the head and the body."""
+        """Whether encoding is just `frame_head` plus the body, without compression or old field names."""
         self._encode_whole: Callable[[Any], bytes] | None = None
         if self._is_bare:
             self._encode_whole = self.body.encode_whole
@@ -89,10 +89,10 @@ class RowCodec(Framing[R]):
                 warnings.warn(str(self._records.error(text, field.name)), stacklevel=4)
 
     def settled(self, record: R, reads_back: bool = False) -> tuple[R, bytes | None]:
-        """Check a record, and return it as it will be read back. Raises RowError if a field would change.
+        """Check a record for writing, and return it as it will be read back. Raises RowError if data would be lost.
 
-        The second result is the encoded record if the check has produced it, and otherwise None. `reads_back` asks
-        for a decoded record in any case, for code that can see more of a record than its fields.
+        The second result is the encoded value if the check happened to produce it, and otherwise None. `reads_back`
+        forces a round trip, for callers whose code can see more of a record than its fields.
         """
         if self._records.class_defaults:
             record = self._records.completed(record)
@@ -125,7 +125,7 @@ class RowCodec(Framing[R]):
         raise self._changed(change)
 
     def encode_all(self, records: Sequence[R]) -> list[bytes] | None:
-        """Check and encode many records at once. Return None if any of them needs `settled` and `encode`."""
+        """Check and encode many records on a fast path. Return None if they must be handled one by one instead."""
         if self._encode_whole is None or self.is_deep or self._records.class_defaults:
             return None
         if not self._records.are_ordinary(records):
@@ -142,7 +142,7 @@ class RowCodec(Framing[R]):
             return None
 
     def _changes_again(self, back: R, name: str) -> bool:
-        """Tell whether a field that changed when it was read would change with the next read too."""
+        """Return True if the field `name` of the decoded record `back` would change again in another round trip."""
         if name not in self._records.fields:
             return False
         try:
@@ -151,7 +151,7 @@ class RowCodec(Framing[R]):
             return False
 
     def _read_back(self, record: R) -> tuple[R, bytes]:
-        """Return a record as it is decoded from its body, and the body."""
+        """Encode and decode `record`, and return the decoded record and the body. Raises RowError."""
         if self._encode_whole is not None and self._whole is not None and type(record) is self._records.cls:
             try:
                 body = self._encode_whole(record)
@@ -176,7 +176,10 @@ class RowCodec(Framing[R]):
             raise self._records.error(text + self._records.validation_advice(), name) from error
 
     def _may_reject_stored_form(self, name: str, value: object) -> bool:
-        """Tell whether a validator of a field, or without `name` of the model, got a value in another form."""
+        """Return True if a validator may have failed because it got the encoded form of `value`, not the object.
+
+        An empty `name` stands for the validators of the whole model.
+        """
         if self._records.model is None or not self._records.runs_code:
             return False
         if name:
@@ -185,7 +188,7 @@ class RowCodec(Framing[R]):
         return any(one.info.mode != "after" for one in pydantic_decorators(model).model_validators.values())
 
     def _loses_nan(self, value: Any) -> bool:
-        """Tell whether a value contains NaN or an infinite number, and the codec would write null for it."""
+        """Return True if a value contains NaN or an infinite number, and the codec would write null for it."""
         if self.name != "json":
             return False
         # The import is here so that importing this package does not load msgspec.
@@ -212,9 +215,9 @@ class RowCodec(Framing[R]):
         return self._records.error(text, name)
 
     def encode(self, record: Any, names: Iterable[str] | None = None, *, is_group: bool = False) -> bytes:
-        """Encode a settled record, or some of its fields. Raises RowError for values that the codec cannot store.
+        """Encode a checked record, or its fields `names`, as a framed value. Raises RowError.
 
-        `is_group`: the fields belong to a group, so unknown fields of a protobuf message are left out.
+        With `is_group`, the value is a field group, so unknown fields of a protobuf message are omitted.
         """
         if names is None and self._encode_whole is not None and type(record) is self._records.cls:
             try:
@@ -254,13 +257,13 @@ class RowCodec(Framing[R]):
         )
         merged = self.body.updated(bodies, before, after, self.renamed, named)
         if self.is_deep and merged != after and (misread := self._misread(new, merged)):
-            # The class has made these values from stored ones, and would make others after this change.
+            # The class's code derives these fields from stored members, so the old bytes would now be read differently.
             merged = self.body.updated(bodies, before, after, self.renamed, [*named, *misread])
             self._refuse_lost_changes(old, new, merged)
         return [self.closed(body, version) for body in merged]
 
     def _misread(self, record: R, bodies: list[bytes]) -> dict[str, Any]:
-        """Return the fields that some bodies give otherwise than a record has them, each as it is read."""
+        """Decode `bodies`, and return the fields that differ from `record`, with their decoded values."""
         back = self.decode([self.closed(body, 0) for body in bodies])
         if self._comparer is None or self._comparer.change(record, back) is None:
             return {}
@@ -268,7 +271,7 @@ class RowCodec(Framing[R]):
         return {name: value for name, value in found.items() if not is_kept(getattr(record, name), value)}
 
     def _refuse_lost_changes(self, old: R, new: R, bodies: list[bytes]) -> None:
-        """Raise RowError if any part of a change is lost, because a validator prefers an older stored member."""
+        """Raise RowError if a changed field would read back wrong, because a validator prefers an old member."""
         for name, found in self._misread(new, bodies).items():
             if not is_kept(getattr(old, name), getattr(new, name)):
                 text = (
@@ -277,7 +280,7 @@ class RowCodec(Framing[R]):
                 raise self._records.error(text, name)
 
     def encode_covered(self, record: Any, names: Iterable[str]) -> bytes:
-        """Encode the fields that an index covers. Version 0 and no compression make equal fields equal bytes."""
+        """Encode the fields that a covering index stores. Equal fields give equal bytes in every schema version."""
         return self._covered_head + self._with_old_names(self._encoded(record, names, True))
 
     def _encoded(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
@@ -306,7 +309,7 @@ class RowCodec(Framing[R]):
         return "", None
 
     def decode_one(self, value: bytes) -> R:
-        """Decode a record that has a single value. Raises RowError."""
+        """Decode a record from a row without field groups, which is a single value. Raises RowError."""
         # `removeprefix` is faster than `startswith` and a slice.
         body = value.removeprefix(self.frame_head)
         if self._whole is not None:
@@ -320,7 +323,7 @@ class RowCodec(Framing[R]):
         return self.decode((value,))
 
     def decode_page(self, values: Sequence[bytes], head: bytes | None = None) -> list[R] | None:
-        """Decode records that each have a single value. None if one of them needs `decode`, which also names errors."""
+        """Decode many single-value rows on a fast path. Return None if any of them needs `decode` instead."""
         typed, bodies = self.body.typed, self.bodies(values, head)
         if typed is None or bodies is None:
             return None
@@ -332,9 +335,9 @@ class RowCodec(Framing[R]):
     def decode_page_fields(
         self, values: Sequence[bytes], names: tuple[str, ...], covered: tuple[str, ...] | None = None
     ) -> list[dict[str, Any]] | None:
-        """Like `decode_page`, for some fields.
+        """Decode the fields `names` of many rows on a fast path. Return None if the slow path is needed.
 
-        If the values are results of `encode_covered`, `covered` names the fields to read. The caller fills the others.
+        For values from `encode_covered`, `covered` names the fields that they hold. The caller fills in the others.
         """
         bodies = self.bodies(values, None if covered is None else self._covered_head)
         if bodies is None:
@@ -345,7 +348,7 @@ class RowCodec(Framing[R]):
             return None
 
     def bodies(self, values: Sequence[bytes], head: bytes | None = None) -> list[bytes] | None:
-        """Return the bodies of values if all are uncompressed, of this version, and without renamed fields."""
+        """Strip the frame `head` from all values. Return None if one has another head, or the table has renames."""
         if self.renamed:
             return None
         if head is None:
@@ -370,7 +373,7 @@ class RowCodec(Framing[R]):
         return self.with_defaults(self.stored_fields(values, names), names)
 
     def stored_fields(self, values: Iterable[bytes], names: Collection[str]) -> dict[str, Any]:
-        """Decode those of the named fields that some values of a row hold. Raises RowError."""
+        """Decode the fields `names` from a row's `values`, omitting those that are not stored. Raises RowError."""
         bodies = [self.opened(value) for value in values]
         try:
             return self.body.decode_fields(bodies, self.renamed, names)
@@ -380,9 +383,9 @@ class RowCodec(Framing[R]):
             raise self._records.error(f"has a stored row that cannot be read: {explained(error)}") from error
 
     def stored_part(self, value: bytes, names: tuple[str, ...]) -> bytes | None:
-        """Return bytes that decide what `stored_fields` takes from a value, or None if there are none.
+        """Return the body of `value` reduced to the fields `names`, or None if they cannot be isolated.
 
-        Raises RowError if the frame is damaged.
+        Equal results decode to equal fields. Raises RowError if the frame is damaged.
         """
         body = self.opened(value)
         try:
@@ -391,12 +394,12 @@ class RowCodec(Framing[R]):
             return None
 
     def missing_value(self, name: str) -> Any:
-        """Return the value of a field in a row that lacks it, or None if there is none."""
+        """Return the default that the field `name` gets if a row lacks it, or None if it has no default."""
         default = self._records.fields[name].default
         return None if default is None else default()
 
     def with_defaults(self, found: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
-        """Add the defaults of the named fields that are missing. Raises RowError if one has none."""
+        """Add defaults to `found` for the `names` that it lacks. Raises RowError if such a field has no default."""
         if len(found) == len(names):
             return found
         for name in names:

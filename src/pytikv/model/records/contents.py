@@ -1,4 +1,4 @@
-"""Notice which fields of a record a user's function has changed, also in place and at any depth. No I/O."""
+"""Detects which fields of a record a user's function has changed, including in-place changes at any depth."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MISSING: Final = object()
 
 
 class Contents:
-    """What the fields of a record contain at one moment."""
+    """A snapshot of a record's field values, against which `changed` compares the record later."""
 
     __slots__ = ("_forms", "_names", "_record", "_records", "_values")
 
@@ -27,7 +27,7 @@ class Contents:
         self._record = record
         self._names, self._values = self._present()
         self._forms: dict[str, object] = {}
-        """The `_form` of each value that can change in place, by its field."""
+        """A comparable copy of each mutable value, by field name."""
         if not _UNCHANGING.issuperset(map(type, self._values)):
             pairs = zip(self._names, self._values, strict=True)
             self._forms = {name: _form(value) for name, value in pairs if type(value) not in _UNCHANGING}
@@ -41,7 +41,7 @@ class Contents:
         return names, values
 
     def changed(self) -> list[str]:
-        """Return the fields that contain something else by now."""
+        """Return the names of the fields whose contents have changed since this snapshot was made."""
         names, values = self._present()
         if names == self._names and all(map(operator.is_, values, self._values)):
             now = dict(zip(names, values, strict=True)) if self._forms else {}
@@ -53,9 +53,9 @@ class Contents:
 
 
 def _form(value: Any) -> object:
-    """Return something that equals the form of an equal value, and that shares nothing mutable with the value.
+    """Return a copy of `value` that is only for comparison, and shares nothing mutable with it.
 
-    Unlike a deep copy, it runs no code of the user's classes, and ignores neither a field with `compare=False` nor the
+    Unlike a deep copy, this runs no code of the user's classes. It also notices fields with `compare=False`, and the
     difference between 1 and True.
     """
     kind: type = type(value)

@@ -36,7 +36,7 @@ def new_decoder(library: Any, hint: Any, **options: Any) -> Callable[[Any], Any]
 
 
 def convert(value: Any, hint: Any, **options: Any) -> Any:
-    """Like `msgspec.convert`."""
+    """Call `msgspec.convert`, after caching the field names of all classes in `hint`."""
     if type(value) not in _SCALARS:
         for cls in _classes_in(hint):
             _cache_names_once(cls)
@@ -82,7 +82,7 @@ def _classes_in(hint: Any) -> Iterator[type]:
 
 
 def _names_of(cls: Any) -> list[str]:
-    """Return the very string objects that msgspec compares. The cache belongs to the object, not to an equal string."""
+    """Return the exact string objects that msgspec compares keys with. The UTF-8 cache belongs to each object."""
     if hasattr(cls, "__struct_fields__"):
         return [*cls.__struct_encode_fields__, cls.__struct_config__.tag_field or ""]
     if hasattr(cls, "__required_keys__"):

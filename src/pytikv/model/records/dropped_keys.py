@@ -1,7 +1,7 @@
-"""Find the keys that pydantic drops when it makes records of the dicts in an update. No I/O.
+"""Finds the keys that pydantic silently drops when it converts the dicts of an update to nested records.
 
-The search follows the core schema, and ends where the program's own code gets the input: such code may read any key.
-A class that sets `extra` has said itself what becomes of unknown keys.
+Such a key is probably a misspelt field. The search follows the core schema, and stops where application code receives
+the input, because that code may read any key. Classes that set `extra` have chosen what happens to unknown keys.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from pytikv.model.records.pydantic_schemas import Schema, gets_input, gets_resul
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 _CONTAINERS: Final = (dict, *_COLLECTIONS, Mapping)
 _INNER: Final = ("schema", "lax_schema", "json_schema")
-"""The members by which a schema hands its input on."""
+"""The keys under which a core schema holds the inner schema that receives its input."""
 
 _fields_of: Final = per_class(member_hints)
 
 
 def dropped_key(record: Any, field: str, given: object) -> str:
-    """Describe a key that was dropped when `record` got a value for a field, or return an empty text."""
+    """Return a message for the first key in `given` that pydantic dropped from `record`'s `field`, or ""."""
     if not isinstance(given, _CONTAINERS):
         return ""
     cls = type(record)
@@ -35,7 +35,10 @@ def dropped_key(record: Any, field: str, given: object) -> str:
 
 
 class _Search:
-    """One search. Its methods return None if a value was not read by that schema, as happens within a union."""
+    """Walks an input value along its core schema, looking for a dropped key.
+
+    Methods return a message, or "" if nothing was dropped, or None if the value belongs to another arm of a union.
+    """
 
     def __init__(self, record: object, field: str) -> None:
         self._record = record
@@ -44,10 +47,10 @@ class _Search:
         self._keys: dict[int, dict[Any, Schema]] = {}
         """The results of `_schemas_by_key`, by the id of the schema."""
         self._may_be_replaced = False
-        """Whether a validator may have replaced what pydantic made, so that the record does not show its choices."""
+        """Whether a validator may have replaced pydantic's result, so that the record does not show the chosen arms."""
 
     def within(self, given: Any, node: Schema, cls: Any) -> str | None:
-        """Describe a dropped key in a value. `cls` is the record that the schema is a part of."""
+        """Search `given` under the schema `node`. `cls` is the record class that contains `node`."""
         if not isinstance(given, _CONTAINERS) or node["type"] == "any" or gets_input(node):
             return ""
         self._may_be_replaced |= gets_result(node)
@@ -69,7 +72,7 @@ class _Search:
 
     @cached_property
     def _made(self) -> set[type]:
-        """The classes that pydantic has chosen."""
+        """The classes of all nested records and maps in the result, which show the union arms that were chosen."""
         return {type(part) for part in records_and_maps(self._record)}
 
     @cached_property
@@ -89,7 +92,7 @@ class _Search:
         return next(filter(None, found), None)
 
     def _may_be_chosen(self, given: object, node: Schema) -> bool:
-        """Tell whether pydantic may have taken a choice of a union: not if it has made no such record or dict."""
+        """Return True if pydantic may have chosen the union arm `node` for `given`, judging by the result."""
         if node["type"] == "definition-ref":
             return self._may_be_chosen(given, self._definitions[node["schema_ref"]])
         if node["type"] in ("model", "dataclass"):
@@ -139,7 +142,7 @@ class _Search:
 
 
 def _schemas_by_key(node: Schema, cls: Any) -> dict[Any, Schema]:
-    """Return the keys that a record takes, each with the schema of its value."""
+    """Map each input key that the record schema `node` accepts to the schema of its value."""
     fields = node["fields"]
     if isinstance(fields, list):
         fields = {field["name"]: field for field in fields}
@@ -153,7 +156,7 @@ def _schemas_by_key(node: Schema, cls: Any) -> dict[Any, Schema]:
 
 
 def _aliases(fields: Mapping[str, Schema]) -> Iterator[tuple[str, str]]:
-    """Like `input_names`, for a dataclass or typed dict. Only the schema has its aliases."""
+    """Yield `(input key, field)` for the aliases of a dataclass or typed dict. The start of a path has no field."""
     for name, field in fields.items():
         match field.get("validation_alias"):
             case str(alias):
@@ -165,7 +168,7 @@ def _aliases(fields: Mapping[str, Schema]) -> Iterator[tuple[str, str]]:
 
 
 def _has_required(given: Any, cls: Any) -> bool:
-    """Tell whether a value is a mapping with all fields that a class needs."""
+    """Return True if a value is a mapping with all fields that a class needs."""
     view = view_of(cls)
     if view is None or not isinstance(given, Mapping):
         return False
@@ -201,5 +204,5 @@ def records_and_maps(value: object) -> Iterator[object]:
 
 @per_class
 def may_have_extras(cls: type) -> bool:
-    """Tell whether a class, or a model within it, allows extra fields."""
+    """Return True if a class, or a model within it, allows extra fields."""
     return any(is_model(arm) and arm.model_config.get("extra") == "allow" for arm in reachable(cls))

@@ -1,4 +1,4 @@
-"""Decide whether a value came back from a codec as it was given. No I/O.
+"""Decides whether a value has survived a round trip through a codec.
 
 This is `==`, with these differences:
 
@@ -6,8 +6,10 @@ This is `==`, with these differences:
   give another value to a field with `compare=False`.
 * NaN equals NaN, and two times are equal if they are the same instant, also in an hour that clocks repeat or skip.
 * A time of day differs from a naive one even if its zone gives it no offset, as a `ZoneInfo` does.
-* A value that did not have its declared type may have been converted to it, if that kept all its parts. Text and
-  bytes must have the same content in UTF-8.
+* A value that did not have its declared type may have been converted to it, if no part was lost. Strings and bytes
+  must have the same content in UTF-8.
+
+Throughout, `given` is the value before encoding, and `back` is the value after decoding.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
 class Change(NamedTuple):
-    """A member of a record that came back with another value."""
+    """A field whose value `given` was decoded as the different value `back`."""
 
     name: str
     given: Any
@@ -59,7 +61,7 @@ class Change(NamedTuple):
 
 
 class Comparer:
-    """Compares records of one class."""
+    """Compares a record of one class with the result of its round trip."""
 
     def __init__(self, cls: type) -> None:
         self.hints = member_hints(cls)
@@ -77,7 +79,7 @@ class Comparer:
         self._comparers: dict[type, Comparer] = {}
 
     def is_equal(self, given: Any, back: Any) -> bool:
-        """Tell quickly whether two records are equal without any conversion. After False, `change` must decide."""
+        """Return True if a fast check finds the records equal. False is inconclusive, so then call `change`."""
         try:
             old, new = self._all_but_nested(given), self._all_but_nested(back)
             # pydantic also converts between values that are equal, such as True and 1.
@@ -106,7 +108,7 @@ class Comparer:
         return self._is_equal_part(given, back)
 
     def change(self, given: Any, back: Any) -> Change | None:
-        """Return the first member that differs, or None."""
+        """Return the first field in which the decoded record `back` differs from `given`, or None."""
         try:
             doubtful = self._nested if self._simple(given) == self._simple(back) else self.hints
         except (AttributeError, ArithmeticError):  # a field that was never set, or a signaling NaN
@@ -129,7 +131,7 @@ comparer_of: Final = per_class(Comparer)
 
 
 def _is_replaced_by_hook(record: Any, name: str, value: Any) -> bool:
-    """Tell whether `__post_init__` would give a field another value, even if the codec had kept `value`."""
+    """Return True if `__post_init__` overwrites the field `name` when it holds `value`."""
     trial = copy.copy(record)
     object.__setattr__(trial, name, copy.deepcopy(value))
     try:
@@ -149,7 +151,7 @@ def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
 
 
 def _may_fool_eq(hint: Any) -> bool:
-    """Tell whether `==` may ignore a part of a value: a field of a nested record, or the zone of a time of day."""
+    """Return True if `==` may ignore a part of a value: a field of a nested record, or the zone of a time of day."""
     return any(is_record(cls) or cls is datetime.time for cls in map(class_of, reachable(hint)))
 
 
@@ -175,7 +177,7 @@ def _has_equality(cls: Any) -> bool:
 
 
 def is_kept(given: Any, back: Any, hint: Any = Any) -> bool:
-    """Tell whether `back` is the value `given`, perhaps converted to the declared type `hint`."""
+    """Return True if the decoded value `back` equals `given`, allowing for a conversion to the type `hint`."""
     if given is back:
         return True
     kind: type = type(back)
@@ -198,7 +200,7 @@ def is_exact(given: Any, back: Any, hint: Any = Any) -> bool:
 
 
 def _spellings(value: Any) -> list[str]:
-    """Return the texts of the Decimals and times within a value."""
+    """Return the string forms of all Decimals and times within `value`, which show digits and offsets."""
     if isinstance(value, decimal.Decimal):
         return [str(value)]
     if isinstance(value, (datetime.datetime, datetime.time)):
@@ -213,12 +215,12 @@ def _spellings(value: Any) -> list[str]:
 
 
 def _is_of_same_kind(given: Any, back: Any) -> bool:
-    """Tell whether values of two classes can be equal. A tuple never equals a list, though their elements may."""
+    """Return True if both values are the same kind of container, or neither is one. A tuple is not a list."""
     return all(isinstance(given, kind) == isinstance(back, kind) for kind in (*_SEQUENCES, Set))
 
 
 def _may_convert(given: Any, back: Any, hint: Any) -> bool:
-    """Tell whether a value does not have its declared type."""
+    """Return True if `given` does not have the declared type `hint`, so that a conversion to `back` is allowed."""
     if back is None:
         return False  # JSON writes null for NaN
     declared = arms(hint)
@@ -241,7 +243,7 @@ def _is_instance(value: Any, cls: type | None) -> bool:
 
 
 def _converted(given: Any, back: Any, hint: Any) -> bool:
-    """Tell whether a conversion kept all parts of a value."""
+    """Return True if converting `given` to `back`, which has another class, has lost no data."""
     if _has_fields(back):
         return _converted_to_record(given, back)
     if _has_fields(given) and isinstance(back, Mapping):
@@ -275,7 +277,7 @@ def _converted_to_record(given: Any, back: Any) -> bool:
 
 
 def _has_fields(value: Any) -> bool:
-    """Tell whether a value is a record that is stored by its fields, unlike a root model."""
+    """Return True if a value is a record that is stored by its fields, unlike a root model."""
     return is_record(type(value)) and not is_root_model(type(value))
 
 
@@ -284,7 +286,7 @@ def _field_values(record: Any) -> dict[str, Any]:
 
 
 def _unwrapped(value: Any) -> Any:
-    """Return the value that a root model or a secret holds, and the text of a path."""
+    """Return the value that a root model or a secret holds, or the string of a path."""
     if is_root_model(type(value)):
         value = value.root
     if hasattr(value, "get_secret_value"):
@@ -299,7 +301,7 @@ def _is_bytes(value: Any) -> bool:
 
 
 def _contents(values: Iterable[Any]) -> set[bytes | None]:
-    """Return the bytes of some values, with texts in UTF-8. None stands for values of other types."""
+    """Return `values` as bytes, with strings in UTF-8. Values of any other type appear as None."""
     found: set[bytes | None] = set()
     for value in map(_unwrapped, values):
         if isinstance(value, str):
@@ -323,7 +325,7 @@ def _same_parts(given: Any, back: Any, hint: Any) -> bool:
 
 
 def _arm_of(hint: Any, value: Any) -> Any:
-    """Return the alternative of a type that a container belongs to, or Any if that is unclear."""
+    """Return the arm of `hint` that the container `value` is an instance of, or Any if that is ambiguous."""
     found = [arm for arm in arms(hint) if _is_instance(value, class_of(arm))]
     if len(found) == 1:
         return found[0]
@@ -355,7 +357,7 @@ def _same_items(given: Mapping[Any, Any], back: Mapping[Any, Any], arm: Any) -> 
 
 
 def _matched(given: Set[Any], back: Set[Any], hint: Any) -> list[tuple[Any, Any]] | None:
-    """Pair the elements of two sets. Return None if they differ."""
+    """Pair each element of `given` with its decoded counterpart in `back`. Return None if the sets differ."""
     if len(given) != len(back):
         return None
     equal = {one: one for one in back}
@@ -367,7 +369,7 @@ def _matched(given: Set[Any], back: Set[Any], hint: Any) -> list[tuple[Any, Any]
 
 
 def _text(value: Any) -> str:
-    """Return a text that a value shares with its converted form."""
+    """Return a string that is the same for a value and its converted form, to match set elements by."""
     if isinstance(value, datetime.datetime) and value.utcoffset() is not None:
         return str(value.timestamp())
     return str(stored_value(value))
@@ -390,7 +392,7 @@ def _same_scalars(given: Any, back: Any) -> bool:
 
 
 def _same_instant(given: datetime.datetime, back: datetime.datetime) -> bool:
-    """Tell whether two times are the same instant. `==` can be wrong around a daylight saving change."""
+    """Return True if two times are the same instant. `==` can be wrong around a daylight saving change."""
     if given.utcoffset() is None or back.utcoffset() is None:
         return False
     return given - _EPOCH == back - _EPOCH

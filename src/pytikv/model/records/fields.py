@@ -1,8 +1,8 @@
-"""The one view of a class: its fields, with their types and defaults. No I/O.
+"""Describes any record class uniformly, as a `ClassView`: its fields, with their types and defaults.
 
 The facts come from the library that decodes the class, so they cannot differ from what a read returns: from msgspec for
 dataclasses, structs, typed dicts and named tuples, from pydantic for its models and the defaults of its dataclasses,
-and from the descriptor for protobuf messages. A nested record has the same kind of view as a table's class.
+and from the descriptor for protobuf messages. Nested classes are described in the same way.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _PYDANTIC_CLASSES: Final[Mapping[str, tuple[type, ...] | None]] = {
     "ImportString": None,
     "Json": None,
 }
-"""The types of pydantic that have no instances, each with the classes of its values. None: any."""
+"""Maps pydantic's annotation-only types to the classes of their values. None means any class."""
 
 
 class Field(NamedTuple):
@@ -45,9 +45,9 @@ class Field(NamedTuple):
     classes: tuple[type, ...] | None
     """The possible classes of its values, or None if unknown."""
     default: Callable[[], Any] | None = None
-    """Returns the value if none was stored. None: there is no default."""
+    """A function that returns the default for a row that lacks the field, or None if there is no default."""
     constant: tuple[Any, ...] = ()
-    """Contains the default if that is always the same. Empty if the program computes it, or if there is none."""
+    """A 1-tuple with the default if that is constant. Empty if the default is computed or there is none."""
     is_argument: bool = True
     """Whether the constructor takes it. False for `init=False` of a dataclass."""
 
@@ -67,7 +67,7 @@ class ClassView(NamedTuple):
 
 
 def kind_of(cls: Any) -> str | None:
-    """Return dataclass, struct, pydantic, protobuf, typed dict or named tuple. None: the class has no fields."""
+    """Return "dataclass", "struct", "pydantic", "protobuf", "typed dict" or "named tuple", or None otherwise."""
     if not isinstance(cls, type):
         return None
     if dataclasses.is_dataclass(cls):
@@ -86,7 +86,7 @@ def kind_of(cls: Any) -> str | None:
 
 
 def view_of(hint: Any) -> ClassView | None:
-    """Return the view of a class, or of a generic class with its arguments. None if the type has no fields."""
+    """Return the fields of the class `hint`, which may have type arguments. None if it is no record class."""
     cls: Any = typing.get_origin(hint) or hint
     kind = kind_of(cls)
     if kind is None:
@@ -102,7 +102,7 @@ def view_of(hint: Any) -> ClassView | None:
 
 
 def is_optional_key(view: ClassView, field: Field) -> bool:
-    """Tell whether a field is a key that a typed dict need not have."""
+    """Return True if a field is a key that a typed dict need not have."""
     if view.kind != "typed dict":
         return False
     hint = field.hint
@@ -116,7 +116,7 @@ def is_optional_key(view: ClassView, field: Field) -> bool:
 
 
 def property_of(cls: type, name: Any) -> tuple[Field, Callable[[Any], Any]] | None:
-    """Return a property of a class as a field, and the function that computes it. Return None for other names."""
+    """Return a `Field` for the property `name` of `cls`, and its getter. None if `name` is not a property."""
     if not isinstance(name, str):
         return None
     found = inspect.getattr_static(cls, name, None)
@@ -204,7 +204,7 @@ def _message_classes(field: Any) -> tuple[type, ...] | None:
 
 
 def is_repeated(field: Any) -> bool:
-    """Tell whether a protobuf field is a list or a map."""
+    """Return True if a protobuf field is a list or a map."""
     # Protobuf 7 has removed `label`.
     return bool(field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED)
 
@@ -270,12 +270,12 @@ def _instances_of(cls: type) -> tuple[type, ...] | None:
 
 
 def has_records(hint: Any) -> bool:
-    """Tell whether values of a type may contain records, at any depth."""
+    """Return True if values of a type may contain records, at any depth."""
     return any(kind_of(typing.get_origin(arm) or arm) for arm in reachable(hint))
 
 
 def is_flat(hint: Any) -> bool:
-    """Tell whether the class of a value is enough to check it: plain classes, enums, and unions of them."""
+    """Return True if an `isinstance` check fully validates `hint`: a scalar, an enum or a union of them."""
     if hint is None:
         return True
     if isinstance(hint, type) and not isinstance(hint, types.GenericAlias):

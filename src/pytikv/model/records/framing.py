@@ -23,9 +23,9 @@ from pytikv.model.records.classes import Records
 R = TypeVar("R")
 
 VERSION: Final = "@version"
-"""The member of a reflected row that has its version, if the row is shown as it is stored."""
+"""The key under which a row that is read without its class, in stored form, shows its schema version."""
 BODY: Final = "@protobuf"
-"""The member of a reflected row that has the bytes of a message whose descriptor is unknown or incomplete."""
+"""The key under which a row that is read without its class shows protobuf bytes that cannot be decoded."""
 
 CODECS: Final = {"json": 1, "msgpack": 2, "protobuf": 3}
 MAX_VALUE_BYTES: Final = 256 << 20
@@ -34,11 +34,11 @@ _COMPRESSED: Final = 0x80
 _WORTH_COMPRESSING: Final = 128
 _MAX_VERSION: Final = 2**32 - 1
 _idle_decompressors: Final[list[Any]] = []
-"""Making one takes longer than decompressing a row. Each serves one thread at a time, because `pop` is atomic."""
+"""A pool of decompressors, which cost more to create than to use. `pop` is atomic, so threads never share one."""
 
 
 def codec_of(value: bytes) -> str | None:
-    """Return the codec that a framed value names, or None."""
+    """Return the name of the codec in the frame of `value`, or None if it is unknown."""
     if value:
         return _NAMES.get(value[0] & ~_COMPRESSED)
     return None
@@ -66,7 +66,7 @@ class Framing(Generic[R]):
         self.frame_head = bytes((CODECS[codec],)) + varint(version)
 
     def closed(self, body: bytes, version: int) -> bytes:
-        """Return a body in its frame."""
+        """Return the stored value for `body`: its frame header for `version`, and the body, compressed if useful."""
         if self.is_plain:
             return body
         number, tail = CODECS[self.name], varint(version)
@@ -85,7 +85,7 @@ class Framing(Generic[R]):
         return self._read_version(value)[0]
 
     def head_like(self, value: bytes) -> bytes | None:
-        """Return how uncompressed values of the same version as this one begin, or None if it has no version."""
+        """Return the header of uncompressed values with the schema version of `value`. None if it has no frame."""
         if self.is_plain:
             return None
         try:
@@ -94,7 +94,7 @@ class Framing(Generic[R]):
             return None
 
     def opened(self, value: bytes) -> bytes:
-        """Return the body of a value, decompressed."""
+        """Remove the frame from a stored value, and return its decompressed body. Raises RowError."""
         if self.is_plain:
             return value
         if value.startswith(self.frame_head):

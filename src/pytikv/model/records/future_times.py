@@ -1,4 +1,4 @@
-"""Refuse a class whose stored rows would stop fitting it as time passes. No I/O."""
+"""Rejects classes with pydantic's future-time types, whose stored rows would become invalid as time passes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Look into type hints: the alternatives of a union, the members of a record, and all that a value may contain."""
+"""Inspects type hints: the arms of a union, the fields of a record class, and all types that a value may contain."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ class _Cache(dict[Any, Any]):
 
 
 def per_class(make: Callable[..., T]) -> Callable[..., T]:
-    """Cache a function of a record's class, and of further arguments.
+    """Decorate a function whose first argument is a record class, to cache its results.
 
-    The results are kept in the class, as msgspec does. A global cache would keep the class alive, and with it the
-    module and its tables.
+    The cache is stored on the class, as msgspec does. A global cache would keep the class alive, and with it the module
+    and its tables.
     """
 
     def cached(cls: Any, *arguments: Any) -> T:
@@ -83,7 +83,7 @@ def aliased(hint: Any) -> Any:
 
 
 def arms_but_none(hint: Any) -> list[Any]:
-    """Like `arms`, without None."""
+    """Return the arms of `hint` other than NoneType."""
     return [arm for arm in arms(hint) if arm is not type(None)]
 
 
@@ -108,7 +108,7 @@ def choices_of(arm: Any) -> Sequence[Any]:
 
 
 def stored_value(choice: Any) -> Any:
-    """Return the value of an enum's member, and anything else as it is."""
+    """Return `choice.value` for an enum member, and any other `choice` unchanged."""
     return choice.value if isinstance(choice, enum.Enum) else choice
 
 
@@ -123,12 +123,12 @@ def class_of(arm: Any) -> type | None:
 
 
 def is_a(arm: Any, base: type | tuple[type, ...]) -> bool:
-    """Tell whether the class of one alternative is known, and is a subclass of `base`."""
+    """Return True if the class of the type `arm` is known and is a subclass of `base`."""
     return issubclass(class_of(arm) or object, base)
 
 
 def is_record(cls: Any) -> bool:
-    """Tell whether a class is a dataclass, a msgspec struct or a pydantic model."""
+    """Return True if a class is a dataclass, a msgspec struct or a pydantic model."""
     return hasattr(cls, "__dataclass_fields__") or hasattr(cls, "__struct_fields__") or is_model(cls)
 
 
@@ -167,7 +167,7 @@ def member_hints(arm: Any) -> dict[str, Any]:
 
 
 def stored_hints(arm: Any) -> dict[str, Any]:
-    """Like `member_hints`, by the stored names of the members. A msgspec struct can choose other ones."""
+    """Return the field types of `arm` by their stored names, which a msgspec struct can rename."""
     hints = member_hints(arm)
     # A generic class with arguments hides the special attributes of the class.
     names = getattr(typing.get_origin(arm) or arm, "__struct_encode_fields__", hints)
@@ -181,20 +181,20 @@ def wire_names_of(cls: Any) -> dict[str, str]:
 
 
 def aliases_of(cls: Any) -> dict[str, str]:
-    """Return the other names of a record's fields, each with its field: pydantic's aliases, msgspec's stored names."""
+    """Map each pydantic alias or msgspec stored name in `cls` to the name of its field."""
     pairs = _validation_aliases(cls) if is_model(cls) else wire_names_of(cls).items()
     return {alias: name for name, alias in pairs if isinstance(alias, str) and alias != name}
 
 
 def _validation_aliases(model: Any) -> Iterator[tuple[str, Any]]:
-    """Yield each field of a pydantic model with each of its aliases, which is a text, a path or None."""
+    """Yield `(field, alias)` for a pydantic model. An alias is a string, an `AliasPath` or None."""
     for name, info in pydantic_fields(model).items():
         for alias in getattr(info.validation_alias, "choices", [info.validation_alias]):
             yield name, alias
 
 
 def input_names(model: Any) -> dict[str, str]:
-    """Return the keys that a pydantic class reads in a dict, each with its field. The start of a path has none."""
+    """Map each input key that a pydantic class reads to its field. The first key of an `AliasPath` maps to ""."""
     starts = {alias.path[0]: "" for _, alias in _validation_aliases(model) if hasattr(alias, "path")}
     aliases = {alias: name for name, alias in _validation_aliases(model) if isinstance(alias, str) and alias != name}
     return starts | {name: name for name in pydantic_fields(model)} | aliases
@@ -202,7 +202,7 @@ def input_names(model: Any) -> dict[str, str]:
 
 @per_class
 def accepts_aliases(cls: Any) -> bool:
-    """Tell whether input for a pydantic model may use aliases: not if an alias within it is also a field's name."""
+    """Return True if aliases are unambiguous in `cls` and its nested models: none is another field's name."""
     for model in filter(is_model, map(class_of, reachable(cls))):
         for name, alias in _validation_aliases(model):
             first = getattr(alias, "path", [alias])[0]
@@ -217,7 +217,7 @@ def dataclass_fields(cls: Any) -> tuple[dataclasses.Field[Any], ...]:
 
 
 def unstored_fields(cls: Any) -> list[str]:
-    """Return the fields of a dataclass that are not stored: those with `init=False` that hold no data."""
+    """Return the dataclass fields that are not stored: private, uncompared or unstorable ones with `init=False`."""
     hints = member_hints(cls)
     return [
         one.name
@@ -227,7 +227,7 @@ def unstored_fields(cls: Any) -> list[str]:
 
 
 def _is_data(hint: Any) -> bool:
-    """Tell whether a type allows only values that can be stored, and not a logger or a compiled pattern."""
+    """Return True if a type allows only values that can be stored, and not a logger or a compiled pattern."""
     for arm in reachable(hint):
         cls = class_of(arm)
         if arm is object or cls in (type, Callable):
@@ -240,7 +240,7 @@ def _is_data(hint: Any) -> bool:
 
 
 def reachable(hint: Any) -> Iterator[Any]:
-    """Yield each alternative of a type and of all types within it, at any depth."""
+    """Yield each arm of `hint` and of every type nested in it, including the field types of records."""
     seen: list[Any] = []
     waiting = arms(hint)
     while waiting:
@@ -257,9 +257,9 @@ def reachable(hint: Any) -> Iterator[Any]:
 
 
 def forget_decoders(cls: type) -> None:
-    """Remove msgspec's cache from a class and those within it. Decoders that exist do not need it any more.
+    """Remove msgspec's cache from `cls` and its nested classes, so that cloudpickle can copy them.
 
-    cloudpickle copies the classes of a script, and fails on that cache.
+    Decoders that already exist keep working.
     """
     for arm in reachable(cls):
         if isinstance(found := class_of(arm), type) and "__msgspec_cache__" in vars(found):

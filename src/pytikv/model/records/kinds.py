@@ -32,11 +32,11 @@ from pytikv.model.records.values import NO_TABLE
 R = TypeVar("R")
 
 REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
-"""Raised by the code of a class for a value that it does not expect."""
+"""The errors that a class's own code may raise for a value that it rejects."""
 
 
 class RemadeRecords(Records[R]):
-    """The records of a class that may run its own code when a record is made."""
+    """Records that are updated by constructing a new instance, so that the class validates the change."""
 
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:
         """Return a record with some fields changed. Raises RowError if a name or value does not fit."""
@@ -57,17 +57,17 @@ class RemadeRecords(Records[R]):
         return new
 
     def _refuse_dropped(self, new: R, name: str, given: object) -> None:
-        """Raise RowError for a key in the value of a field that the class has ignored. It may be misspelt."""
+        """Raise RowError if the class ignored a key of the dict `given` for the field `name`, which may be a typo."""
         if text := dropped_key(new, name, given):
             raise self.error(f"rejects the change: {text}", name)
 
     @cached_property
     def _converted_fields(self) -> list[str]:
-        """The fields in which pydantic may make records of dicts. In other classes, the codec notices a lost key."""
+        """The fields in which pydantic may convert dicts to records. Elsewhere, the round trip notices a lost key."""
         return [name for name, field in self.fields.items() if self.checks_itself and has_records(field.hint)]
 
     def _underived(self, record: R, others: list[str], named: Collection[str]) -> dict[str, Any]:
-        """Return the former values of those fields among `others` that the class changes by itself."""
+        """Return the old values of those `others` that the class changes even without an update, to restore them."""
         # If the class rejects the former record, nothing shows that a field is derived.
         with contextlib.suppress(*REJECTIONS):
             record = self._read_again(record)
@@ -76,14 +76,14 @@ class RemadeRecords(Records[R]):
 
     @abstractmethod
     def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
-        """Let the class make a record with `changes`, in the way that a change of the fields `named` needs."""
+        """Construct a new record with `changes`. `named` has the fields of the update, even if `changes` is empty."""
 
     def _read_again(self, record: R) -> R:
         """Return a record as it would be read after a write. pydantic then validates what was only a default."""
         return record
 
     def _assigned(self, record: R, values: Mapping[str, Any]) -> R:
-        """Set fields as when a row is read: `__post_init__` runs afterwards, and may change them."""
+        """Set `values` on a copy of `record`, and then run `__post_init__`, as a read would."""
         for name, value in values.items():
             record = self.with_field(record, name, value)
         if values:
@@ -91,21 +91,21 @@ class RemadeRecords(Records[R]):
         return record
 
     def _refuse_ignored(self, old: R, new: R, changes: Mapping[str, Any]) -> None:
-        """Raise RowError for a changed field that the class overwrites."""
+        """Raise RowError if `changes` sets a field that the class computes, so that the change has no effect."""
         for name in filter(self.fields.__contains__, changes):
             field, value = self.fields[name], changes[name]
             if not field.is_argument:
                 if not is_kept(value, getattr(new, name)) and self._is_computed(new, name):
                     raise self.error("is computed by __post_init__: change the fields that it follows from", name)
                 continue
-            # A program may pass all fields of a form, with the former value of a computed one.
+            # A caller may pass all fields of a form, with the former value of a computed one.
             is_held = any(is_kept(value, getattr(one, name), field.hint) for one in (new, old))
             if not is_held and self._is_computed(new, name):
                 text = "is computed by its class, so a change of it has no effect, and nothing was written"
                 raise self.error(f"{text}: change the fields that it follows from", name)
 
     def _is_computed(self, record: R, name: str) -> bool:
-        """Tell whether the class gives a field its value whatever the field holds, and does not just tidy it."""
+        """Return True if the class overwrites the field `name` whatever it holds, rather than normalizing it."""
         for run in self._hooks():
             try:
                 if not _differing(record, run(_detached(record), {name: object()}), [name]):
@@ -115,12 +115,12 @@ class RemadeRecords(Records[R]):
         return False
 
     def _hooks(self) -> list[Callable[[R, Mapping[str, Any]], R]]:
-        """Return functions that each set some fields, and then run a part of the class's code on the whole record."""
+        """Return functions `(record, values)` that set fields and then run one of the class's hooks, for probing."""
         return [self._assigned]
 
 
 def _detached(record: R) -> R:
-    """Return a copy that the code of the class may change in place, or the record if it has a member such as a lock."""
+    """Return a deep copy of `record`, or the record itself if it cannot be copied, as when it holds a lock."""
     with contextlib.suppress(TypeError):
         return copy.deepcopy(record)
     return record
@@ -141,7 +141,7 @@ def _differing(one: Any, other: Any, names: Iterable[str]) -> list[str]:
 class _Dataclass(RemadeRecords[R]):
     @cached_property
     def _late(self) -> frozenset[str]:
-        """The fields that are no arguments of the class."""
+        """The fields with `init=False`, which must be set after construction."""
         return frozenset(name for name, field in self.fields.items() if not field.is_argument)
 
     def create(self, values: dict[str, Any]) -> R:
@@ -248,7 +248,7 @@ class _Pydantic(RemadeRecords[R]):
             # `put` has shown that the class keeps these values when they are read, but not in any other form.
             values = self._form.revived_fields(self._decode(self._plain.encode(values)), self._plain.is_json)
         values |= changes
-        # A read takes no aliases, but a dict that the program gives for a nested model may have them.
+        # A read takes no aliases, but a dict that the caller gives for a nested model may have them.
         by_alias = accepts_aliases(self.cls) and not self._without_records.issuperset(named)
         # An extra field that has the name of an alias would be taken for that field.
         aside = self.extras(record).keys() & input_names(self.cls).keys() if by_alias else ()
@@ -263,7 +263,7 @@ class _Pydantic(RemadeRecords[R]):
         return [self._finished, lambda record, values: self._remade(record, values, values.keys())]
 
     def _finished(self, record: R, values: Mapping[str, Any]) -> R:
-        """Set fields without their validation, and run the code that follows it."""
+        """Set `values` without field validation, and run `model_post_init` and the "after" model validators."""
         model: Any = self._assigned(record, values)
         model.model_post_init(None)
         for validator in pydantic_decorators(model).model_validators.values():
@@ -273,7 +273,7 @@ class _Pydantic(RemadeRecords[R]):
 
 
 def _lacks_foreign_key(record: Any, name: str) -> bool:
-    """Tell whether a relationship of SQLModel is set, and no foreign key says the same."""
+    """Return True if the SQLModel relationship `name` is set but its foreign key is not, so it would be lost."""
     related = vars(record).get(name)  # `getattr` would let SQLAlchemy load it
     if not related or not hasattr(record, "__mapper__"):
         return False
@@ -332,7 +332,7 @@ _KINDS: Final = "a dataclass, a msgspec Struct, a pydantic model or a generated 
 
 
 def records_of(cls: type[R], table: str, codec: str = "json") -> Records[R]:
-    """Return the records of a table's class. Raises SchemaError if it is not of the four kinds."""
+    """Return the `Records` for a table's class. Raises SchemaError if that kind of class is not supported."""
     if not isinstance(cls, type):
         raise SchemaError(f"{_caller(table)}: cls must be {_KINDS}, not {shown(cls)}")
     kind = kind_of(cls)

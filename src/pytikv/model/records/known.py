@@ -1,8 +1,8 @@
-"""The short list of classes whose fields may be decoded one by one. No I/O.
+"""Decides whether reading a row may run application code, by checking its class against allowlists.
 
-A class is on the list if its record has exactly the stored values: it is of a kind that is known here, each of its
-types is known, and each default is a plain value. All of this holds for nested records too. The tables below name what
-is known. Any other construct counts as code that may change a value, so such records are always read whole.
+Single fields can be decoded separately only if a record has exactly the stored values. That holds if the kind of class
+and all its types are on the allowlists below, and each default is a constant, also in nested records. Any other
+construct is assumed to run code, so such records are always decoded whole.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ _NODES: Final = {
     "model-fields": _names("fields model_name computed_fields extra_behavior"),
     "model-field": _names("schema validation_alias serialization_alias serialization_exclude frozen"),
 }
-"""The nodes of pydantic's core schema that only check a value, each with the further members that it may have."""
+"""The pydantic core schema types that only validate a value, each with the further keys that it may have."""
 _CONFIG: Final = _names(
     "title frozen extra strict populate_by_name validate_by_name validate_by_alias alias_generator serialize_by_alias "
     "from_attributes validate_assignment json_schema_extra"
@@ -83,14 +83,14 @@ _CONFIG: Final = _names(
 
 
 def runs_code(view: ClassView) -> bool:
-    """Tell whether a record may have other values than its row stores, as far as the list can tell."""
+    """Return True if reading a row of this class may run code that changes values, or if that is unknown."""
     if view.kind == "protobuf":
         return False
     return not all(map(_is_known, reachable(view.cls))) or not all(map(_has_known_hints, _records_in(view.cls)))
 
 
 def has_plain_defaults(view: ClassView) -> bool:
-    """Tell whether each default is a constant of known types, so that every read of an old row gives the same value."""
+    """Return True if all defaults, also nested ones, are constants, so that an old row always reads the same."""
     return _are_plain_within(view.cls)
 
 
@@ -135,7 +135,7 @@ def _is_unset(cls: type) -> bool:
 
 
 def _is_known(arm: Any) -> bool:
-    """Tell whether one alternative of a type is on the list. The types within it are judged on their own."""
+    """Return True if the type `arm` itself is on the allowlist. Its nested types are checked separately."""
     if arm is Any or typing.get_origin(arm) is typing.Literal:
         return True
     cls = class_of(arm)
@@ -159,7 +159,7 @@ def _is_plain_enum(cls: type) -> bool:
 
 
 def _has_known_hints(view: ClassView) -> bool:
-    """Tell whether all annotations in the hints of a record only check or describe a value."""
+    """Return True if all annotations in the hints of a record only check or describe a value."""
     if view.kind == "pydantic":
         # Its core schema shows what the annotations do.
         return True
@@ -185,7 +185,7 @@ def _is_known_record(cls: Any) -> bool:
 
 
 def _is_read_method(cls: type, name: str) -> bool:
-    """Tell whether a member that a class defines itself is a special method that a read may call."""
+    """Return True if the attribute `name` of `cls` is a special method that decoding may call."""
     # msgspec calls a `__post_init__` of any kind.
     if name == "__post_init__":
         return True

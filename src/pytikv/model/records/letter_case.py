@@ -1,7 +1,7 @@
-"""`lower` and `casefold` by Unicode 14.0.0, whichever version Python has. No I/O.
+"""`lower` and `casefold` according to Unicode 14.0.0, on every version of Python.
 
-Python's own methods learn new letters with each version of Unicode. Two programs would then compute different index
-entries for one row, so that one of them could neither find nor delete the other's entry.
+Python's own methods learn new letters with each version of Unicode. Two processes would then compute different index
+entries for one row, so that neither could find or delete the other's entry.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def casefold(text: str) -> str:
 
 
 def _sigma_in_context(match: re.Match[str]) -> str:
-    """Apply Unicode's condition Final_Sigma: a sigma has another small letter at the end of a word."""
+    """Apply Unicode's Final_Sigma rule: at the end of a word, a capital sigma becomes the final sigma."""
     text, at = match.string, match.start()
     follows_letter = _next_is_cased(text, reversed(range(at)))
     if follows_letter and not _next_is_cased(text, range(at + 1, len(text))):
@@ -58,7 +58,7 @@ def _characters(table: str) -> frozenset[str]:
 
 @functools.cache
 def _mapping(*tables: str) -> dict[int, str]:
-    """Return the argument for `str.translate`. A later table overrides an earlier one."""
+    """Parse case tables into a mapping for `str.translate`. A later table overrides an earlier one."""
     found = {}
     for word in " ".join(tables).split():
         source, _, target = word.partition(":")

@@ -1,6 +1,6 @@
-"""Stand-ins for records that do not fit their class, so that properties and conditions can read what does fit. No I/O.
+"""Partial records for rows that do not match their class, so that properties and conditions can read the valid fields.
 
-No validator of such a record runs. Code that reads a field which is missing gets AttributeError.
+No validator runs for such a record. Reading a missing or invalid field raises AttributeError.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pytikv.model.records.hints import arms, class_of, is_record
 
 
 class Loose:
-    """Some fields of a record, with the properties and methods of its class."""
+    """A stand-in for a record that has only the valid fields, but the properties and methods of its class."""
 
     def __init__(self, view: ClassView, fields: Mapping[str, Any]) -> None:
         self.__dict__.update(fields)
@@ -31,7 +31,7 @@ class Loose:
 
 
 def loosely(stored: Any, hint: Any) -> Any:
-    """Return a stored value with its type, and `Loose` for each record in it that does not fit. Raises ValueError."""
+    """Convert `stored` to the type `hint`, with a `Loose` in place of each invalid record. Raises ValueError."""
     # Importing this package must not load msgspec.
     import msgspec
 

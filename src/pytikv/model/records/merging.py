@@ -1,15 +1,15 @@
-"""Apply a change to a stored body without decoding what the change does not touch. No I/O.
+"""Merges an update into a stored body, preserving the bytes of everything that the update does not change.
 
-A program of another release may have stored members that this class does not have, at any depth. So an update compares
-three encodings: the *stored* one, the record *before* the change as this class encodes it, and the record *after* it.
-Whatever is the same before and after keeps its stored bytes. At any depth, a record also gets the fields that it lacks,
-so that a computed default has one value from then on.
+Another release of the application may have stored members that this class does not have, at any depth. So an update
+compares three encodings: the *stored* one, the record *before* the change as this class encodes it, and the record
+*after* it. Whatever is the same before and after keeps its stored bytes. Each record also gains the fields that it
+lacked, so that a computed default is fixed from then on.
 
-A field that the update *names* gets all its new values, also those that look unchanged because the class's code has
-made them from other stored ones. Only the unknown members of its records stay.
+A field that the update *names* is written in full, even where it looks unchanged because the class's code derived it
+from other stored values. Only unknown members of its nested records are preserved.
 
-Members of maps are matched by name. An element of a list is recognized if it is unchanged, or if it is a record and no
-other element has the same first field, such as an `id`. Its position says nothing: the element there may be a new one.
+Members of maps are matched by name. A list element is matched if it is unchanged, or if it is a record whose first
+field, such as an `id`, is unique in the list. Positions are not used, because a position may now hold a new element.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ Members = dict[Any, msgspec.Raw]
 
 
 class _Shape(NamedTuple):
-    """The stored names of a record class. `first` is that of its first field which is no tag."""
+    """The stored field names of one record class. `first` is the first field that is not a union tag."""
 
     names: frozenset[str]
     first: str
 
 
 class Merger:
-    """Merges the values of one codec within the class `cls`. `library` is `msgspec.json` or `msgspec.msgpack`.
+    """Merges updates into the bodies of the class `cls`. `library` is `msgspec.json` or `msgspec.msgpack`.
 
-    `runs_code`: the class may change what it reads, such as the order of a list.
+    `runs_code` means that the class may change what it reads, such as the order of a list.
     """
 
     def __init__(self, library: Any, cls: type, *, runs_code: bool) -> None:
@@ -60,7 +60,7 @@ class Merger:
             self._tags.update((name, self._encode(tag)) for name, tag in tags.items())
 
     def members(self, stored: Members, before: Members, after: Members, named: Collection[str] = ()) -> Members:
-        """Return the fields of `after`, with the stored bytes of all that did not change and is not `named`."""
+        """Return the members of `after`, using the `stored` bytes for those that are unchanged and not `named`."""
         kept = dict(stored)
         for name in stored.keys() & after.keys() & set(named):
             # Only records can have members of another release.
@@ -89,14 +89,14 @@ class Merger:
         return after
 
     def _is_same_number(self, stored: msgspec.Raw, new: msgspec.Raw) -> bool:
-        """Tell whether floats are stored as equal ints. These stay, since another release may read only ints."""
+        """Return True if `stored` has ints that equal the `new` floats. Another release may read only ints."""
         try:
             return bool(self._ints(stored) == self._floats(new))
         except ValueError:
             return False
 
     def _filled(self, stored: msgspec.Raw, read: msgspec.Raw) -> msgspec.Raw:
-        """Return a stored value in which each record has the fields that it was `read` with."""
+        """Return `stored` with the defaults added to its nested records that the re-encoded value `read` has."""
         if stored == read:
             return stored
         held, seen = self._parts(stored), self._parts(read)
@@ -113,7 +113,7 @@ class Merger:
         return stored if filled == held else msgspec.Raw(self._encode(filled))
 
     def _read_as(self, stored: list[msgspec.Raw], read: list[msgspec.Raw]) -> dict[int, msgspec.Raw]:
-        """Return the element that each stored one was read as, by its position, as far as that is certain."""
+        """Map each position in the `stored` list to the matching element of `read`, where the match is certain."""
         found = {}
         for at, (held, seen) in enumerate(zip(stored, read, strict=False)):
             # Plain values must agree in any case, since they may be in a set.
@@ -126,7 +126,7 @@ class Merger:
         return found
 
     def _parts(self, raw: msgspec.Raw) -> Any:
-        """Return the undecoded parts of a map or list, and None for other values."""
+        """Split an encoded map or list into its still encoded items. Return None for any other value."""
         try:
             return self._decode(raw)
         except (ValueError, TypeError):
@@ -147,7 +147,7 @@ class Merger:
         return merged
 
     def _of_other_releases(self, unread: set[Any], read: set[Any]) -> set[Any]:
-        """Return those stored members of a map that the class does not know, and has not just left out."""
+        """Return the keys in `unread` that belong to another release. `read` has the keys that this class encoded."""
         # This is no record, so the class's code has removed or renamed the other keys.
         if read and all(read.isdisjoint(shape.names) for shape in self._shapes):
             return set()
@@ -173,7 +173,7 @@ class Merger:
         return merged
 
     def _positions(self, stored: list[msgspec.Raw], *own: list[msgspec.Raw]) -> list[dict[frozenset[Any], int]]:
-        """Return the `_identified` records of a stored list, and of the lists that this class has encoded."""
+        """For the `stored` list and each list in `own`, map the identity of each record to its position."""
         held, *encoded = (self._maps(elements) for elements in (stored, *own))
         forms = {frozenset(members) for maps in encoded for members in maps.values()}
         # The unknown members of a stored record must not make it look like a class that the list does not have.
@@ -184,7 +184,7 @@ class Merger:
         return {at: parts for at, parts in enumerate(map(self._parts, elements)) if type(parts) is dict}
 
     def _agree(self, one: msgspec.Raw, other: msgspec.Raw) -> bool:
-        """Tell whether two values differ at most in members that only one of them has."""
+        """Return True if two values differ at most in members that only one of them has."""
         if one == other:
             return True
         first, second = self._parts(one), self._parts(other)
@@ -196,7 +196,7 @@ class Merger:
 
 
 def _identified(maps: dict[int, Members], shapes: Collection[_Shape]) -> dict[frozenset[Any], int]:
-    """Return the positions of the records that the first field of their class identifies within a list."""
+    """Map the identity of each record in a list, which is its first field, to its position. Skip duplicates."""
     firsts = {names: {shape.first for shape in _closest(shapes, names)} for names in set(map(frozenset, maps.values()))}
     identities = {
         at: frozenset((name, bytes(members[name])) for name in firsts[frozenset(members)] & members.keys())
@@ -207,19 +207,19 @@ def _identified(maps: dict[int, Members], shapes: Collection[_Shape]) -> dict[fr
 
 
 def _closest(shapes: Collection[_Shape], names: frozenset[Any]) -> list[_Shape]:
-    """Return the classes that a record with these members may have: the smallest of those that have most of them."""
+    """Return the shapes that best match the member `names`: those with most of them, and then the smallest."""
     likeness = {shape: (len(shape.names & names), -len(shape.names)) for shape in shapes}
     best = max(likeness.values(), default=None)
     return [shape for shape in shapes if likeness[shape] == best]
 
 
 def _is_set_of_containers(arm: Any) -> bool:
-    """Tell whether a type is a set whose elements may be stored as maps or lists."""
+    """Return True if a type is a set whose elements may be stored as maps or lists."""
     return is_a(arm, Set) and not all(map(is_flat, typing.get_args(arm) or [Any]))
 
 
 def _names_and_tags(arm: Any) -> tuple[list[str], dict[str, Any]]:
-    """Return the stored names of a record's fields, and the members that have the same value in all its records."""
+    """Return a record class's stored field names, and its union tags: the members with a constant value."""
     hints = stored_hints(arm)
     tags = {
         name: typing.get_args(hint)[0]

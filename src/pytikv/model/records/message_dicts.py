@@ -1,6 +1,6 @@
-"""Protobuf messages as dicts, for reflected tables and the functions of migrations. No I/O.
+"""Converts protobuf messages to and from dicts, for reflected tables and data migrations.
 
-A nested message is a dict too, also a well-known type. A repeated field is a list, and a field that is unset is None.
+A nested message, including a well-known type, becomes a dict. A repeated field becomes a list, and an unset field None.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def _plain(value: Any) -> Any:
 
 
 def with_messages(message: Any, changes: Mapping[str, Any], table: str) -> dict[str, Any]:
-    """Return changes for a message in which the dicts of nested messages are messages again. Raises RowError."""
+    """Convert the dicts in `changes` to the nested message types of `message`'s fields. Raises RowError."""
     found = dict(changes)
     for name, value in changes.items():
         field = message.DESCRIPTOR.fields_by_name.get(name)

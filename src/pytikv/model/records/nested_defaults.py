@@ -19,7 +19,7 @@ _SEQUENCES: Final = (list, tuple, set, frozenset, collections.deque)
 
 
 def storing_defaults(cls: type, encode: Encode) -> Encode:
-    """Return an encoder for the values within a class that first gives each nested dataclass its missing defaults."""
+    """Wrap `encode` so that it first sets the missing defaults on each dataclass that is nested in `cls`."""
     if not _fields_with_defaults(cls):
         return encode
     parts: dict[type, tuple[frozenset[str], list[str]]] = {}
@@ -50,7 +50,7 @@ def storing_defaults(cls: type, encode: Encode) -> Encode:
 
 
 def class_defaults(cls: Any) -> frozenset[str]:
-    """Return the stored fields of a dataclass whose defaults Python finds in the class. Empty for other classes."""
+    """Return the stored fields of a dataclass whose defaults are class attributes. Empty for other classes."""
     names = {field.name for field in dataclass_fields(cls) if field.name in dir(cls)}
     if names:
         names.difference_update(unstored_fields(cls))
@@ -59,7 +59,7 @@ def class_defaults(cls: Any) -> frozenset[str]:
 
 
 def _fields_with_defaults(cls: type) -> list[str]:
-    """Return the fields of a record that may contain a dataclass with such defaults."""
+    """Return the fields of `cls` that may contain a dataclass with `class_defaults`."""
     hints = member_hints(cls)
     # Without its argument, the field of a generic class may contain anything.
     if getattr(cls, "__parameters__", ()):

@@ -1,4 +1,4 @@
-"""The way from a field to a value inside it or computed from it, with the types that its class declares. No I/O."""
+"""Typed paths from a field to a nested or computed value, such as `address.city.lower()`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pytikv.model.records.values import Subject, ValueType
 
 
 class Member(NamedTuple):
-    """One step into a value: a key of a dict, or an attribute of an instance of `owners`."""
+    """One step of a path: the dict key or attribute `name`. An attribute is read only from instances of `owners`."""
 
     name: str
     owners: tuple[type, ...] = ()
@@ -41,13 +41,13 @@ class Path(NamedTuple):
 
     @property
     def term(self) -> Term:
-        """The path without its classes."""
+        """This path as a `Term`, which has only names and no types."""
         names = [step.name for step in self.members if isinstance(step, Member)]
         functions = [step.name for step in self.members if isinstance(step, Function)]
         return Term(self.root.field, tuple(names), tuple(functions))
 
     def value(self, read: Callable[[str], object]) -> object:
-        """Return the value in one row. Raises RowError if a property fails."""
+        """Evaluate the path for one row, whose fields `read` returns by name. Raises RowError if a property fails."""
         value = read(self.root.field)
         for member in self.members:
             try:
@@ -57,12 +57,12 @@ class Path(NamedTuple):
         return value
 
     def member_names(self) -> list[str]:
-        """Return the fields of the records that the value may be."""
+        """Return the field names of all record classes that the value at this path may have."""
         views = filter(None, map(view_of, arms_but_none(self.hint)))
         return list(dict.fromkeys(field.name for view in views for field in view.fields))
 
     def attribute(self, name: str) -> Path | None:
-        """Return the path to a field or property of a nested record. None if the type declares none of this name."""
+        """Extend the path by the nested field or property `name`. Return None if the type has none."""
         owners, hints = [], []
         for arm in arms_but_none(self.hint):
             owner, field = class_of(arm), _declared(arm, name)
@@ -72,7 +72,7 @@ class Path(NamedTuple):
         return self._longer(Member(name, tuple(owners)), hints)
 
     def item(self, key: str) -> Path | None:
-        """Return the path to an item of a dict. None if the value cannot be a dict with such a key."""
+        """Extend the path by the dict item `key`. Return None if the value cannot be a dict with string keys."""
         hints: list[object] = []
         for arm in arms_but_none(self.hint):
             if arm in (Any, object):
@@ -84,7 +84,7 @@ class Path(NamedTuple):
         return self._longer(Member(key), hints)
 
     def called(self, function: Function) -> Path | None:
-        """Return the path to the result of a function. None if the function takes no value of this type."""
+        """Extend the path by a call of `function`. Return None if the function does not accept this type."""
         if not any(_may_take(function, arm) for arm in arms_but_none(self.hint)):
             return None
         return self._longer(function, [function.returns])
@@ -117,9 +117,9 @@ def _may_take(function: Function, arm: object) -> bool:
 
 
 def field_of_term(root: Path, term: Term, *, is_text: bool) -> Field | None:
-    """Return a term as a field with its type. None if the type of `root` has no such value, or code computes it.
+    """Return a typed `Field` for `term`, or None if the path `root` has no such member or it is a property.
 
-    `is_text`: the field always has a str, so that no function gives None.
+    `is_text` says that the field is always a str, so that the result is never None.
     """
     path: Path | None = root
     for name in term.members:

@@ -46,17 +46,17 @@ _TEXTS: Final = (
     *(pathlib.PurePath, ipaddress.IPv4Address, ipaddress.IPv6Address),
     *(ipaddress.IPv4Network, ipaddress.IPv6Network, zoneinfo.ZoneInfo),
 )
-"""Classes that are stored as their text."""
+"""The classes that are stored as strings."""
 _NAN_TEXTS: Final = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 
 
 def model_form(cls: Any, is_nested: bool) -> ModelForm:
-    """Return the stored form of a pydantic model."""
+    """Return the cached `ModelForm`, which converts the pydantic model `cls` to and from its stored map."""
     return cached_form(cls, is_nested, to_plain)
 
 
 def to_plain(value: Any) -> Any:
-    """Return a value that msgspec cannot encode as one that it can. Raises TypeError."""
+    """Convert a value that msgspec cannot encode to one that it can. This is the `enc_hook`. Raises TypeError."""
     kind: type = type(value)
     if is_model(kind):
         return model_form(kind, True).dump(value)
@@ -94,7 +94,7 @@ class Plain:
         self._pydantic_reader = functools.cache(functools.partial(pydantic_reader, to_plain, is_json=self.is_json))
         self.encode_unsorted: Callable[[Any], bytes] = self.library.Encoder(enc_hook=to_plain).encode
         self.encode_quickly: Callable[[Any], bytes] = self._encode_slowly
-        """Like `encode`, but raises TypeError for keys that are not texts and for elements that have no order."""
+        """Like `encode`, but raises TypeError for map keys that are not strings and for unsortable set elements."""
         if not any(class_of(arm) is collections.OrderedDict for arm in reachable(cls)):
             self.encode_quickly = self.library.Encoder(enc_hook=to_plain, order="deterministic").encode
 
@@ -109,7 +109,7 @@ class Plain:
         return self.encode_unsorted(_rebuilt(value, self.encode_unsorted, float))
 
     def encode_with_nan(self, value: Any) -> bytes:
-        """Return JSON in which NaN and infinite numbers are not null, but texts as in protobuf's JSON."""
+        """Encode `value` as JSON, writing NaN and infinities as strings, like protobuf's JSON, instead of null."""
         encoded = self.encode_unsorted(value)
         if b"null" not in encoded or not has_nan(value):
             return encoded
@@ -124,11 +124,11 @@ class Plain:
         return decode
 
     def stored_decoder(self, hint: Any, declared: Any = None) -> Callable[[Any], Any]:
-        """Like `decoder`, and sorts number keys. `declared` is the type of the value, if `hint` does not tell it."""
+        """Return a decoder for stored values, which sorts numeric map keys by the type `declared` or `hint`."""
         return with_sorted_keys(self.decoder(hint, is_stored=True), declared or hint, self.library)
 
     def _from_plain(self, hint: Any, found: Any, is_stored: bool = False) -> Any:
-        """Return the value of a type that msgspec does not know. msgspec checks its class."""
+        """Convert the decoded `found` to a type that msgspec does not support. This is the `dec_hook`."""
         if unfrozen(hint) is not hint:
             return msgspec.convert(found, unfrozen(hint))
         cls = class_of(hint)
@@ -141,14 +141,14 @@ class Plain:
         return found
 
     def convert(self, found: Any, hint: Any, *, strict: bool = True) -> Any:
-        """Convert a value that is decoded, or partly so, to a type."""
+        """Convert the decoded or partly decoded value `found` to the type `hint`."""
         value = convert(found, hint, dec_hook=self._from_plain, strict=strict)
         if self._has_validators:
             return with_validated(value)
         return value
 
     def never_stored(self, name: str, hint: Any) -> str:
-        """Describe the values of a field that the codec can never store. Empty: there are none."""
+        """Describe which values of the field `name` this codec can never store. Empty if there are none."""
         if is_model(self._cls) and model_form(self._cls, False).is_custom(name):
             return ""
         for arm in reachable(hint):
@@ -167,7 +167,7 @@ def _has_pydantic_dataclass(hint: Any) -> bool:
 
 
 def _rebuilt(value: Any, order: Callable[[Any], Any] | None, number: Callable[[float], Any]) -> Any:
-    """Return a copy of a value in which maps and sets are sorted by `order`, and floats are replaced by `number`."""
+    """Copy `value`, sorting its maps and sets by the key `order`, and passing each float through `number`."""
 
     def visit(part: Any) -> Any:
         if part is None or type(part) in (str, int):
@@ -202,14 +202,14 @@ _names_of: Final = per_class(member_hints)
 
 
 def has_nan(value: Any) -> bool:
-    """Tell whether a value contains NaN or an infinite number, at any depth."""
+    """Return True if a value contains NaN or an infinite number, at any depth."""
     numbers: list[float] = []
     _rebuilt(value, None, numbers.append)
     return not all(map(math.isfinite, numbers))
 
 
 def _foreign(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:
-    """Return the name of a class within a field that can be neither encoded nor decoded."""
+    """Return the name of an unsupported class within the field `name` of `owner`, or an empty string."""
     if is_model(owner):
         found = model_form(owner, False).foreign_class(name)
         models = [cls for arm in reachable(hint) if is_model(cls := class_of(arm))]
@@ -258,7 +258,10 @@ def with_sorted_keys(decode: Decode, hint: Any, library: Any) -> Decode:
 
 
 class _Sorter:
-    """Sorts within encoded values that have one of some types. Inner sorters are made late: a type may be recursive."""
+    """Sorts the numeric map keys in encoded values of the types `hints`.
+
+    Sorters for nested values are created lazily, because a type may be recursive.
+    """
 
     def __init__(self, hints: Iterable[Any], library: Any) -> None:
         self._library = library

@@ -25,7 +25,7 @@ from pytikv.model.records.pydantic_values import BY_NAME
 
 
 class _Maker:
-    """Makes the records of one class."""
+    """Constructs and validates the instances of one pydantic dataclass."""
 
     def __init__(self, cls: Any) -> None:
         import pydantic.dataclasses
@@ -38,11 +38,11 @@ class _Maker:
         self._encoded = {name for name, schema in field_schemas(cls).items() if traits_of(schema).is_encoded}
 
     def construct(self, values: Mapping[str, Any]) -> Any:
-        """Return the record of values that the program gives, by the names of the fields. Raises ValueError."""
+        """Build a validated record from the caller's `values`, given by field name. Raises ValueError."""
         return self._completed(self._validated(values), values)
 
     def restore(self, values: Mapping[str, Any]) -> Any:
-        """Return the record of stored values, which have the types of their fields if they fit. Raises ValueError."""
+        """Build a record from the decoded `values` of a stored row. Raises ValueError."""
         try:
             record = self._validated(values)
         except (AttributeError, TypeError):
@@ -54,7 +54,7 @@ class _Maker:
         return self._completed(record, values)
 
     def _converted_again(self, record: Any, values: Mapping[str, Any]) -> list[str]:
-        """Return the fields that validation has changed from `values`, and would change once more."""
+        """Return the fields whose validators are not idempotent: they changed `values`, and would do so again."""
         given = (values.keys() & self._fields.keys()) - self._late
         names = [name for name in given if not is_kept(values[name], getattr(record, name))]
         if not names:
@@ -108,7 +108,7 @@ class _Maker:
         return record
 
     def _serialized(self, arguments: dict[str, Any], names: set[str]) -> Any:
-        """Return what pydantic's serializer makes of some fields."""
+        """Return the fields `names` of `arguments`, as pydantic's serializer writes them."""
         draft = object.__new__(self._cls)
         for name in self._fields:
             object.__setattr__(draft, name, arguments.get(name))
@@ -121,7 +121,7 @@ _names_of = per_class(member_hints)
 
 
 def with_validated(value: Any) -> Any:
-    """Return a value that msgspec has just decoded, with each pydantic dataclass in it made anew by pydantic."""
+    """Rebuild each pydantic dataclass within a value that msgspec has decoded, so that its validators run."""
     kind: Any = type(value)
     if kind in (list, tuple, set, frozenset):
         return kind(map(with_validated, value))

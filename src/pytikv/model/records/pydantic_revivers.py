@@ -1,8 +1,8 @@
-"""Prepare decoded values that pydantic would misread. No I/O.
+"""Converts the decoded values that pydantic would misread, before they are validated.
 
-pydantic takes base64 for the bytes themselves, and does not find enum members in a `Literal` by their values. Neither
-does it find a member by a stored form of its value, such as the text of a Decimal or of a number in the key of a JSON
-map, or make a subclass of str. A *reviver* converts these parts of a value, and leaves everything else to pydantic.
+pydantic takes base64 for the bytes themselves, and does not find enum members in a `Literal` by their values. Nor does
+it find a member by the stored form of its value, such as the string of a Decimal or of a number in a JSON key, or
+construct a subclass of str. A *reviver* converts these parts of a value, and leaves everything else to pydantic.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def _is_bytes(arm: Any) -> bool:
 
 
 def _is_own_text(arm: Any) -> bool:
-    """Tell whether this is a subclass of str that pydantic accepts only as instances."""
+    """Return True if `arm` is a subclass of str that pydantic cannot construct from a plain string."""
     is_known = arm is str or is_a(arm, enum.Enum) or hasattr(arm, "__get_pydantic_core_schema__")
     return is_a(arm, str) and not is_known
 
@@ -71,7 +71,7 @@ def _as_own_text(cls: Any, found: Any) -> Any:
 
 
 def _disguised(arm: Any, is_json: bool) -> list[tuple[Any, Any]]:
-    """Return (decoded value, member) for each member of an enum whose value changes when it is stored."""
+    """Return `(decoded value, member)` for each enum member whose value is decoded as something else."""
     library: Any = msgspec.json if is_json else msgspec.msgpack
     pairs = []
     for member in choices_of(arm):
@@ -141,28 +141,28 @@ def _from_base64(found: Any) -> Any:
 
 
 def with_members(revivers: Mapping[str, Convert], found: Any) -> Any:
-    """Return a decoded record with some of its members prepared."""
+    """If `found` is a dict, return a copy in which each member is converted by its function in `revivers`."""
     if type(found) is not dict:
         return found
     return found | {name: revive(found[name]) for name, revive in revivers.items() if name in found}
 
 
 def with_items(key: Convert, value: Convert, found: Any) -> Any:
-    """Return a decoded map with its keys and values prepared."""
+    """If `found` is a dict, return a copy with its keys converted by `key` and its values by `value`."""
     if type(found) is dict:
         return {key(name): value(one) for name, one in found.items()}
     return found
 
 
 def with_elements(parts: list[Convert], found: Any) -> Any:
-    """Return a decoded list with its elements prepared. The last function serves all further elements."""
+    """If `found` is a list or tuple, convert each element by its function in `parts`. The last one repeats."""
     if not isinstance(found, (list, tuple)):
         return found
     return [parts[min(at, len(parts) - 1)](one) for at, one in enumerate(found)]
 
 
 def best_arm(choices: list[Any], found: Any) -> int | None:
-    """Return the position of the alternative that a decoded value most likely belongs to, or None."""
+    """Return the index of the union arm in `choices` that best matches the decoded `found`, or None."""
     if len(choices) == 1:
         return 0
     scores = [_likeness(arm, found) for arm in choices]

@@ -27,13 +27,13 @@ _INSTANCES: Final = {"callable": "Callable", "generator": "Iterable", "is-subcla
 
 
 class Traits(NamedTuple):
-    """What is special about a field.
+    """How pydantic validates and serializes one field.
 
     Attributes:
-        has_validator: The program has its own validator for the field.
-        has_serializer: The program has its own serializer for the field, and not only for JSON.
-        is_encoded: The field's validation may need the result of a serializer.
-        foreign_class: The name of a class of which only instances are valid.
+        has_validator: The application has its own validator for the field.
+        has_serializer: The application has its own serializer for the field, and not only for JSON.
+        is_encoded: Validation may need the serialized form of the value, as with `Json` or `Base64Bytes`.
+        foreign_class: The name of a class that pydantic accepts only as an instance, and so cannot decode.
     """
 
     has_validator: bool = False
@@ -43,7 +43,7 @@ class Traits(NamedTuple):
 
 
 def field_schemas(cls: Any) -> dict[str, Schema]:
-    """Return a complete schema for each field of a model or a pydantic dataclass."""
+    """Return a self-contained core schema for each field of a model or a pydantic dataclass."""
     if not is_pydantic_complete(cls):
         return {}
     schema: Schema = pydantic_schema(cls)
@@ -65,7 +65,7 @@ def field_schemas(cls: Any) -> dict[str, Schema]:
 
 
 def traits_of(schema: Schema) -> Traits:
-    """Return the traits of a result of `field_schemas`."""
+    """Return the `Traits` of a field, given its schema from `field_schemas`."""
     nodes = list(_nodes(schema["schema"], {one["ref"]: one for one in schema["definitions"]}))
     is_json = any(node["type"] == "json" for node in nodes)
     has_validator = any(_is_own(node["function"]["function"]) for node in nodes if node["type"].startswith("function"))
@@ -80,7 +80,7 @@ def traits_of(schema: Schema) -> Traits:
 
 
 def gets_input(node: Schema) -> bool:
-    """Tell whether the program's own code gets the input of a schema before pydantic does."""
+    """Return True if application code receives the input of the schema `node` before pydantic validates it."""
     if node.get("custom_init"):
         # The constructor of SQLModel hands its arguments on.
         return not node["cls"].__init__.__module__.startswith("sqlmodel.")
@@ -88,12 +88,12 @@ def gets_input(node: Schema) -> bool:
 
 
 def gets_result(node: Schema) -> bool:
-    """Tell whether the program's own code gets what pydantic has made of a schema, and may replace parts of it."""
+    """Return True if application code receives the validated result of `node`, and so may replace parts of it."""
     return bool(node.get("post_init")) or (node["type"] == "function-after" and _is_own_validator(node))
 
 
 def code_gets_record(cls: Any) -> bool:
-    """Tell whether a class has a validator or a constructor that gets its whole input before pydantic does."""
+    """Return True if a class has a validator or a constructor that gets its whole input before pydantic does."""
     own = pydantic_decorators(cls)
     if own is None:
         return False
@@ -103,14 +103,14 @@ def code_gets_record(cls: Any) -> bool:
 
 
 def code_gets_field(cls: Any, field: str) -> bool:
-    """Tell whether a validator gets the input of a field, or a part of it, before pydantic does."""
+    """Return True if a validator gets the input of a field, or a part of it, before pydantic does."""
     if not has_pydantic_schema(cls) or (schema := field_schemas(cls).get(field)) is None:
         return False
     return any(map(gets_input, _nodes(schema["schema"], {one["ref"]: one for one in schema["definitions"]})))
 
 
 def may_leave_type(cls: Any, field: str) -> bool:
-    """Tell whether a validator or a setting of pydantic may give a field values that its type does not describe."""
+    """Return True if a validator or a setting of pydantic may give a field values that its type does not describe."""
     if not has_pydantic_schema(cls):
         return False
     settings = settings_of(cls) or {}
@@ -123,7 +123,7 @@ def may_leave_type(cls: Any, field: str) -> bool:
 
 
 def settings_of(cls: Any) -> dict[str, object] | None:
-    """Return the settings of a model, a dataclass or a typed dict. None: it inherits those of the class around it."""
+    """Return the pydantic config of a model, dataclass or typed dict, or None if it inherits the enclosing one."""
     # A class of another library may have a field that is called `model_config`.
     return cls.model_config if is_model(cls) else pydantic_config(cls)
 
@@ -140,7 +140,7 @@ def _is_own_validator(node: Schema) -> bool:
 
 
 def has_strict_part(cls: Any) -> bool:
-    """Tell whether a model, or any type within it, may be strict."""
+    """Return True if a model, or any type within it, may be strict."""
     if not is_pydantic_complete(cls):
         return True
     nodes = nodes_of(pydantic_schema(cls))
@@ -161,18 +161,18 @@ def nodes_of(part: Any) -> Iterator[Schema]:
 
 
 def _is_text(node: Schema) -> bool:
-    """Tell whether a schema asks for an instance of a subclass of str, which `pydantic_revivers` makes."""
+    """Return True if a schema asks for an instance of a subclass of str, which `pydantic_revivers` makes."""
     return node["type"] == "is-instance" and isinstance(node["cls"], type) and issubclass(node["cls"], str)
 
 
 def _is_own(function: Any) -> bool:
-    """Tell whether a function comes from the program or a library that it uses, and not from pydantic."""
+    """Return True if `function` belongs to the application or another library, rather than to pydantic."""
     module = getattr(getattr(function, "func", function), "__module__", None) or ""
     return function is not None and module.partition(".")[0] not in ("pydantic", "pydantic_core")
 
 
 def _nodes(part: Any, definitions: dict[str, Schema]) -> Iterator[Schema]:
-    """Yield the schemas within a schema, but not the fields of nested models, which have their own form."""
+    """Yield the core schemas nested in `part`, without descending into the fields of nested models."""
     if isinstance(part, (list, tuple)):
         for one in part:
             yield from _nodes(one, definitions)

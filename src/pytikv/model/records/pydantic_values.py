@@ -47,9 +47,10 @@ _Same = Callable[[Any, Any, Any], bool]
 
 
 class ModelForm:
-    """Converts the fields of one model. `plain.model_form` makes it.
+    """Converts one pydantic model class to and from its stored map. Get it from `plain.model_form`.
 
-    `is_nested`: the model is the value of a field, not a table's class. `to_plain` converts what msgspec cannot encode.
+    `is_nested` is true for a model inside a field, and false for a table's class. `to_plain` converts the values that
+    msgspec cannot encode.
     """
 
     def __init__(self, cls: Any, is_nested: bool, to_plain: Convert) -> None:
@@ -70,17 +71,17 @@ class ModelForm:
         self.encoded = frozenset(name for name, traits in self._traits.items() if traits.is_encoded)
         self._is_usual = not self.encoded and not self._is_root
         self.may_reshape = may_reshape(cls)
-        """Whether a stored body may have other members in place of the fields."""
+        """Whether a model serializer may store other members than the fields."""
         self._is_strict = has_strict_part(cls)
         self._validators = functools.cache(self._new_validators)
         self.revivers = functools.cache(self._new_revivers)
 
     def is_custom(self, name: str) -> bool:
-        """Tell whether the program's own functions validate or serialize a field."""
+        """Return True if the field `name` has an application validator, or is stored in a serialized form."""
         return self._traits[name].has_validator or name in self.encoded
 
     def foreign_class(self, name: str) -> str:
-        """Return the name of a class in a field that pydantic accepts only as instances. Empty: there is none."""
+        """Return the name of a class in the field that pydantic cannot build from stored data, or an empty string."""
         if self.is_custom(name):
             return ""
         return self._traits[name].foreign_class
@@ -88,7 +89,7 @@ class ModelForm:
     # --- writing ------------------------------------------------------------------------------------------------------
 
     def dump(self, record: Any) -> Any:
-        """Return the stored form of a whole model."""
+        """Return the dict, or the root value, that is stored for a whole model."""
         if self._is_usual and not pydantic_extras(record) and record.__dict__.keys() == self._hints.keys():
             return record.__dict__
         values = self.values(record, self._hints)
@@ -99,20 +100,23 @@ class ModelForm:
         return values
 
     def reshaped(self, record: Any) -> dict[str, Any] | None:
-        """Return what the model's serializer writes, if that has a shape of its own and is read back as the record."""
+        """Return the model serializer's output if it has other keys than the fields and reads back as `record`.
+
+        Otherwise return None.
+        """
         if not self.may_reshape or not isinstance(record, self._cls):
             return None
         try:
             form: dict[str, Any] = record.model_dump(round_trip=True, by_alias=False, warnings=False)
             if form.keys() <= self._hints.keys() or form.keys() >= self._hints.keys():
                 return None
-        except Exception:  # the program's serializer may raise anything
+        except Exception:  # a custom serializer may raise anything
             pass_interrupt()
             return None
         return form if self._is_read_as(form, record) else None
 
     def reshaped_with_fields(self, record: Any) -> dict[str, Any] | None:
-        """Like `reshaped`, but with the model's fields too, unless its validator objects to them.
+        """Return the output of `reshaped` merged with the model's fields, or alone if the merged map is misread.
 
         The stored schema knows only the fields. Indexes, checks and readers without the class need them.
         """
@@ -124,12 +128,12 @@ class ModelForm:
     def _is_read_as(self, form: dict[str, Any], record: Any) -> bool:
         try:
             return is_kept(record, self.validate(self.revived(self._decoded(form), True), **BY_NAME))
-        except Exception:  # the program's validators may raise anything
+        except Exception:  # custom validators may raise anything
             pass_interrupt()
             return False
 
     def values(self, record: Any, names: Iterable[str]) -> dict[str, Any]:
-        """Return the stored forms of some fields. `record` may be any object that has them."""
+        """Return the values to store for the fields `names`. `record` may be any object that has these fields."""
         held = record.__dict__
         try:
             values = {name: held[name] for name in names}
@@ -142,7 +146,7 @@ class ModelForm:
         return values
 
     def _chosen(self, record: Any, name: str) -> Any:
-        """Return the first form of an encoded field that is read back as the field's value."""
+        """Choose what to store for an encoded field: the first candidate that validates back to its value."""
         value = record.__dict__[name]
         model = record
         # An update passes an object with only some fields, but the serializers need a model.
@@ -161,7 +165,7 @@ class ModelForm:
         return value  # the check of the whole record decides
 
     def _more_exact(self, form: Any, name: str, model: Any) -> Any:
-        """Return the result of a field's serializer, or the value itself if only that is read back exactly."""
+        """Return the serialized `form`, or the field's own value if only that preserves digits and time offsets."""
         value = model.__dict__[name]
         if not self._reads_alone(value, name, value, is_exact):
             return form
@@ -182,7 +186,7 @@ class ModelForm:
             return False
 
     def _reads_in_record(self, form: Any, name: str, model: Any, same: _Same = is_kept) -> bool:
-        """Tell whether a form of a field is read as its value, if validators can see the other fields."""
+        """Return True if `form` reads back as the field's value when it is validated with the other fields."""
         forms = {one: model.__dict__[one] for one in self._hints if one in model.__dict__}
         for one in self.encoded - {name}:
             forms.update((one, other) for other in self._serialized(model, one, "python"))
@@ -196,7 +200,7 @@ class ModelForm:
             return False
 
     def _serialized(self, model: Any, name: str, mode: str) -> list[Any]:
-        """Return what pydantic's serializer makes of a field, in a list that is empty if it fails."""
+        """Return `[serialized value]` for the field `name`, or `[]` if pydantic cannot serialize it."""
         import pydantic_core
 
         options: dict[str, Any] = {"mode": mode, "round_trip": True, "by_alias": False, "warnings": False}
@@ -220,7 +224,7 @@ class ModelForm:
         return {name: revive for name, revive in found.items() if revive is not None}
 
     def revived(self, found: Any, is_json: bool) -> Any:
-        """Prepare a decoded model for validation."""
+        """Convert the parts of the decoded model `found` that pydantic would misread, such as base64 bytes."""
         revivers = self.revivers(is_json)
         if self._is_root and revivers:
             return revivers["root"](found)
@@ -231,7 +235,7 @@ class ModelForm:
         return dict(with_members(self.revivers(is_json), found))
 
     def check_strictly(self, values: dict[str, Any], names: Collection[str], *, by_alias: bool) -> None:
-        """Raise ValueError if a strict field among `names` refuses the type of its value."""
+        """Raise ValueError if a strict field among `names` rejects the type of its entry in `values`."""
         import pydantic
 
         if not self._is_strict or not names:
@@ -248,7 +252,7 @@ class ModelForm:
             pass  # a validator needs another field, whose stored form was refused
 
     def read_field(self, name: str, found: Any, *, is_json: bool, is_stored: bool = False) -> Any:
-        """Return the value of one field from its decoded form, which a row or a file has. Raises ValueError."""
+        """Validate the decoded value `found`, from a row or a file, as the field `name`. Raises ValueError."""
         if (revive := self.revivers(is_json).get(name)) is not None:
             found = revive(found)
         *first, last = self._validators(name, is_stored)
@@ -258,7 +262,7 @@ class ModelForm:
         return last(found)
 
     def read_column(self, name: str, found: list[Any], *, is_json: bool) -> list[Any]:
-        """Like `read_field`, for many values of a field that is not encoded."""
+        """Validate many decoded values of the field `name`, which must not be in `encoded`. Raises ValueError."""
         revive = self.revivers(is_json).get(name)
         (validate,) = self._validators(name, True)
         if revive is None:
@@ -266,7 +270,7 @@ class ModelForm:
         return list(map(validate, map(revive, found)))
 
     def refusing_field(self, found: Mapping[str, Any], is_json: bool) -> str:
-        """Return the first field of a decoded model whose own validators raise, or an empty text."""
+        """Return the first field of the decoded model `found` whose validation fails, or an empty string."""
         import pydantic_core
 
         for name, schema in self._schemas.items():
@@ -274,13 +278,13 @@ class ModelForm:
                 value = self.revivers(is_json).get(name, lambda same: same)(found[name])
                 validate = functools.partial(pydantic_core.SchemaValidator(schema).validate_python, **BY_NAME)
                 _after(self._placer(name, True), validate)(value)
-            except Exception:  # whatever the program's validator raises
+            except Exception:  # whatever a custom validator raises
                 pass_interrupt()
                 return name
         return ""
 
     def _new_validators(self, name: str, is_stored: bool) -> list[Convert]:
-        """Return validators to try in turn: that of an encoded field, and that of its type."""
+        """Return the validators to try in order: an encoded field's full validator, and then that of its type."""
         import pydantic
         import pydantic_core
 
@@ -303,7 +307,7 @@ cached_form: Final = per_class(ModelForm)
 
 
 def _validator_of(cls: Any) -> Callable[..., Any]:
-    """Return `cls.model_validate`, or an adapter if `by_name` does not reach all fields."""
+    """Return a `model_validate` for `cls` that accepts field names, even where pydantic insists on aliases."""
     validate: Callable[..., Any] = cls.model_validate
     parameters = inspect.signature(validate).parameters
     if "by_name" in parameters or any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
@@ -342,7 +346,7 @@ def _of_model(to_plain: Convert, cls: Any, is_json: bool) -> Convert:
 
 
 def pydantic_reader(to_plain: Convert, hint: Any, is_stored: bool, *, is_json: bool) -> Convert:
-    """Return a function that converts decoded values to a type of pydantic within another kind of record."""
+    """Return a function that validates decoded values as the pydantic type `hint`, for non-pydantic records."""
     import pydantic
 
     read: Convert = functools.partial(pydantic.TypeAdapter(hint).validate_python, **BY_NAME)
@@ -363,7 +367,7 @@ def _after(prepare: Convert | None, read: Convert) -> Convert:
 # SQLModel class has, nor any record within them. These classes look for aliases. So each stored field is moved to where
 # its class looks, and any other member that an alias would find is left out.
 #
-# Some values rightly have aliases: the input of a program or a file, the result of the program's own serializer, and
+# Some values rightly have aliases: the input of a caller or a file, the result of a custom serializer, and
 # what the first releases stored for a class with `serialize_by_alias`. There, an alias counts if the field's name is
 # missing.
 
@@ -373,19 +377,19 @@ _WITH_FIELDS: Final = ("model-fields", "dataclass-args", "typed-dict")
 
 
 class _Lookup(NamedTuple):
-    """Where one class looks for its fields."""
+    """The input keys under which one pydantic class looks for its fields."""
 
     title: str
     paths: Mapping[str, list[_Path]]
-    """The places of each field, in the order in which they are tried."""
+    """The key paths of each field, in the order in which pydantic tries them."""
     moves: Mapping[str, _Path]
-    """The place to which a field is moved."""
+    """The key path to which each aliased field is moved before validation."""
     was_dumped: bool
     """Whether the first releases stored the fields under their aliases."""
 
     @property
     def aliased(self) -> list[str]:
-        """The fields that the class looks for in another place than their name."""
+        """The fields that have an alias, and so may not be found by their names."""
         return [name for name, paths in self.paths.items() if paths != [(name,)]]
 
 
@@ -394,12 +398,12 @@ _Lookups = Mapping[Any, _Lookup]
 
 
 def placer(hint: Any, *, is_stored: bool) -> Convert | None:
-    """Return a function that prepares a value for validation by name. None: values of this type need none."""
+    """Return a function that moves stored fields to their aliases where pydantic needs that, or None if never."""
     return _placer(hint, {}, is_stored)
 
 
 def model_placer(cls: Any, *, is_stored: bool) -> Convert | None:
-    """Like `placer`, for a model whose `model_validate` does not take `by_name`."""
+    """Return the function that moves fields to their aliases, for a model whose validation lacks `by_name`."""
     lookups = _lookups_in(cls, is_constructed=False)
     if not any(one.aliased for one in lookups.values()):
         return None
@@ -465,7 +469,7 @@ def _record_placer(arm: Any, lookups: _Lookups, is_stored: bool) -> Convert:
 
 
 def may_reshape(cls: Any) -> bool:
-    """Tell whether a stored model may have other members in place of its fields, which a model validator converts."""
+    """Return True if `cls` has a model serializer and validator, so that it may not be stored as its fields."""
     if not is_model(cls) or is_root_model(cls):
         return False
     own = pydantic_decorators(cls)
@@ -477,7 +481,7 @@ def _unchanged(found: Any) -> Any:
 
 
 def _placed(lookup: _Lookup, aliased: list[str], found: Any, is_stored: bool) -> Any:
-    """Return a record in which the class finds each field's own value. Raises ValueError if there is no such record."""
+    """Return the dict `found` with its fields moved to their aliases. Raises ValueError if aliases collide."""
     if type(found) is not dict:
         return found
     present = [name for name in aliased if name in found]
@@ -499,7 +503,7 @@ def _placed(lookup: _Lookup, aliased: list[str], found: Any, is_stored: bool) ->
 
 
 def _with_value(held: Any, path: _Path, value: Any) -> Any:
-    """Return a copy of nested dicts with a value at a path. pydantic also finds a position as the key of a dict."""
+    """Return a copy of the nested dicts `held` with `value` at `path`. A list index becomes a dict key."""
     if not path:
         return value
     members = held if isinstance(held, dict) else {}
@@ -519,7 +523,7 @@ def _first_value(record: dict[str, Any], paths: list[_Path]) -> Any:
 
 
 def _lookups_in(model: Any, *, is_constructed: bool) -> _Lookups:
-    """Return the lookups of a model and all records within it. `is_constructed`: its own `__init__` gets the fields."""
+    """Return the `_Lookup` of `model` and of each nested class. With `is_constructed`, `__init__` gets the input."""
     if not is_pydantic_complete(model):
         model.model_rebuild(raise_errors=False)
     found = {}
@@ -530,7 +534,7 @@ def _lookups_in(model: Any, *, is_constructed: bool) -> _Lookups:
 
 
 def _lookup_of(node: Schema, *, is_entry: bool) -> _Lookup:
-    """Return the lookup of a record's core schema. `is_entry`: its `model_validate` gets the fields."""
+    """Return the `_Lookup` for a record's core schema. With `is_entry`, its `model_validate` gets the input."""
     cls, config = node["cls"], node.get("config", {})
     takes_names = config.get("validate_by_name") or config.get("populate_by_name")
     parameters: Mapping[str, object] = {}

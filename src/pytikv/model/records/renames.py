@@ -1,7 +1,8 @@
-"""The one rule for renamed fields, for readers, upgrades, indexes and descriptions. No I/O.
+"""Resolves renamed fields, in the same way for reads, upgrades, indexes and stored descriptions.
 
-`renames` maps old names to present ones, the oldest first. A program that knows a new name writes all names, and one
-from before the rename changes only the name that it knows. So if the values differ, the oldest name has the newest.
+`renames` maps old names to current ones, the oldest first. A release that knows a new name writes all names, and a
+release from before the rename changes only the name that it knows. So if the values differ, the oldest name has the
+newest value.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def resolved(members: dict[str, Any], renames: Mapping[str, str]) -> dict[str, A
 
 
 def with_old_names(members: Mapping[str, Any], renames: Mapping[str, str]) -> dict[str, Any]:
-    """Return members in which each renamed field also has its old names."""
+    """Return a copy of `members` in which each renamed field also appears under its old names."""
     return {**members, **{old: members[new] for old, new in renames.items() if new in members}}
 
 

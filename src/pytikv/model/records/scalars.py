@@ -20,7 +20,7 @@ DECIMAL_DIGITS: Final = (38, 9)
 
 
 class TextKey(NamedTuple):
-    """The form of a type in text keys. `is_sorted`: the texts sort like the values, whatever follows them."""
+    """How a type is written in text keys. `is_sorted` means that the strings sort like the values, with any suffix."""
 
     write: Callable[[Any], str]
     read: Callable[[str], Any]
@@ -28,7 +28,7 @@ class TextKey(NamedTuple):
 
 
 class Scalar(NamedTuple):
-    """One scalar type."""
+    """How one scalar type is represented in schemas, keys, text files and Arrow."""
 
     cls: type
     schema: Mapping[str, str]
@@ -36,16 +36,16 @@ class Scalar(NamedTuple):
     arrow: str
     """The name of the Arrow type of a column."""
     key_name: str = ""
-    """The name in the catalog's form of a key or an index. Empty: a key cannot contain the type."""
+    """The type's name in the catalog's description of a key or index. Empty if keys cannot contain the type."""
     is_kept_by_keys: bool = False
-    """Whether a key returns the value as it was given. Times and Decimals come back equal, but in another form."""
+    """Whether decoding a key gives back the exact value. Times and Decimals come back equal, but normalized."""
     text_key: TextKey | None = None
     read_text: Callable[[str], Any] | None = None
-    """Converts the cell of a text file. Raises ValueError. None: see `formats.conversion.text_values`."""
+    """Parses a cell of a text file, or raises ValueError. If None, `formats.conversion.text_values` does it."""
     pattern: str | None = None
-    """A regular expression for stored texts that an Arrow column of texts can take without a conversion."""
+    """A regular expression for stored strings that can go into an Arrow string column without conversion."""
     is_number: bool = False
-    """Whether values can be equal to those of other such types, and are written with a country's separators."""
+    """Whether the type is numeric: it compares with other numbers, and text files may use locale separators."""
     pydantic_names: tuple[str, ...] = ()
     """The types of pydantic whose values are instances of `cls`."""
 
@@ -172,7 +172,7 @@ PYDANTIC_TYPES: Final[Mapping[str, type]] = {name: scalar.cls for scalar in SCAL
 
 
 def scalar_of(cls: type) -> Scalar | None:
-    """Return the entry of a class or of its nearest base class, or None.
+    """Return the `Scalar` for `cls` or its nearest base class, or None.
 
     >>> scalar_of(bool).name, scalar_of(type("Email", (str,), {})).name, scalar_of(list)
     ('bool', 'str', None)

@@ -8,7 +8,7 @@ from pytikv.introspection.libraries import sql_attribute_name
 
 
 def sql_advice(value: object) -> str:
-    """Describe a value such as `User.age + 1`, and what to write. Empty for a value that is not of SQLAlchemy."""
+    """Return error advice if `value` is a SQLAlchemy expression, such as `User.age + 1`, else an empty string."""
     # A protobuf class that was made from a descriptor has None as its module.
     if not str(type(value).__module__).startswith("sqlalchemy.") or not hasattr(value, "get_children"):
         return ""
@@ -17,7 +17,7 @@ def sql_advice(value: object) -> str:
 
 
 def _field_in(expression: Any) -> str:
-    """Return the first field that an expression names, or an empty text."""
+    """Return the first field that an expression names, or an empty string."""
     if hasattr(expression, "class_"):
         return str(expression.key)
     if name := sql_attribute_name(expression):

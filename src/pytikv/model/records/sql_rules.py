@@ -1,7 +1,7 @@
-"""The rules that a class of SQLModel or SQLAlchemy declares for a SQL database. No I/O.
+"""Extracts the SQL constraints and column behaviour that a SQLModel or SQLAlchemy class declares, as *rules*.
 
-Neither library is imported. A class without their attributes, such as an ordinary pydantic model, has no rules.
-A kind of constraint, option or column type that is not known here is a rule that no table keeps.
+Neither library is imported. A class without their attributes, such as an ordinary pydantic model, has no rules. An
+unknown constraint, option or column type becomes a rule of the kind "other", which no table enforces.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _EVENTS: Final = tuple(f"{when}_{write}" for when in ("before", "after") for wri
 
 
 class Rule(NamedTuple):
-    """One rule about some fields."""
+    """One SQL constraint or column behaviour that a class declares for `fields`."""
 
     kind: Kind
     fields: tuple[str, ...]
@@ -62,7 +62,7 @@ class Rule(NamedTuple):
 
 
 def sql_rules(cls: Any) -> list[Rule]:
-    """Return the rules of a class."""
+    """Return the SQL constraints and column behaviour that `cls` declares, sorted."""
     rules = [Rule("relationship", (name,)) for name in getattr(cls, "__sqlmodel_relationships__", ())]
     if hasattr(getattr(cls, "__table__", None), "constraints") and hasattr(cls, "__mapper__"):
         rules += _of_table(cls)
@@ -76,7 +76,7 @@ def sql_rules(cls: Any) -> list[Rule]:
 
 
 def sql_names(cls: Any) -> tuple[list[str], dict[str, str]]:
-    """Return the SQL tables of a class, and its fields by their columns. Both are empty without `table=True`."""
+    """Return the SQL table names of `cls`, and a map from columns to fields. Both are empty without `table=True`."""
     if not hasattr(cls, "__mapper__"):
         return [], {}
     mapper = cls.__mapper__
@@ -151,7 +151,7 @@ def _of_constraint(constraint: Any, fields: tuple[str, ...]) -> Iterator[Rule]:
 
 
 def _of_options(holder: Any, fields: tuple[str, ...]) -> Iterator[Rule]:
-    """Yield the options of a constraint or a unique index that affect which rows it allows."""
+    """Yield a rule for each option of a constraint or unique index that affects which rows it allows."""
     given = {name: value for name, value in holder.dialect_kwargs.items() if value is not None and value is not False}
     if len(fields) > 1 and str(getattr(holder, "match", None) or "SIMPLE").upper() != "SIMPLE":
         given["match"] = holder.match
@@ -238,13 +238,13 @@ _KNOWN: Final = frozenset(
     }
 )
 _EXACT_COLLATIONS: Final = ("c", "posix", "binary", "bin")
-"""The collations, or the last words of their names, that compare texts as a table does."""
+"""The collations, or the last words of their names, that compare strings bytewise, as tables do."""
 _LENGTHS: Final = {"UUID": 36, "IPv4Address": 15, "IPv6Address": 45, "IPvAnyAddress": 45, "EmailStr": 254}
-"""The longest text of some types. That of an email address is from RFC 5321."""
+"""The maximum string length of some types. That of an email address is from RFC 5321."""
 
 
 class Declared(NamedTuple):
-    """What a class says of a field."""
+    """A field's name, type hint and pydantic constraints, for comparison with its SQL column type."""
 
     name: str
     hint: Any
@@ -252,7 +252,7 @@ class Declared(NamedTuple):
     """The constraints in its `Field`."""
 
     def limit(self, keyword: str) -> int | None:
-        """Return the lowest value that a constraint such as `max_length` has, or None."""
+        """Return the smallest value that the field declares for a constraint such as `max_length`, or None."""
         notes = [*self.notes, *notes_of(self.hint)]
         notes += [inner for note in notes for inner in getattr(note, "metadata", ())]
         return min((value for note in notes if isinstance(value := getattr(note, keyword, None), int)), default=None)
@@ -264,7 +264,7 @@ def class_names(value: object) -> set[str]:
 
 
 def type_remedies(column_type: Any, field: Declared) -> Iterator[str]:
-    """Yield each rule of a column type that does not hold, with what to write."""
+    """Yield advice for each limit or conversion of a SQL column type that the field does not enforce itself."""
     cls = column_type if isinstance(column_type, type) else type(column_type)
     kinds = {one.__name__ for one in cls.__mro__}
     is_own = cls.__module__.partition(".")[0] not in ("sqlalchemy", "sqlmodel")

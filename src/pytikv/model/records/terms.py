@@ -1,6 +1,6 @@
-"""A *term* is a value that follows from one field without any code of the program, such as `email.lower()`. No I/O.
+"""Terms: values that are derived from one field without application code, such as `email.lower()`.
 
-Its text is stored, and serves as the name of an index's part. `Records` knows that name like the name of a property.
+A term's string form is stored as the name of an index column. `Records` looks it up like the name of a property.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Function(NamedTuple):
     compute: Callable[[Any], object]
 
     def of(self, value: object) -> object:
-        """Return the result for a value, which is None if the value has another class."""
+        """Apply the function to `value`. Return None if `value` is not an instance of `takes`."""
         if isinstance(value, enum.Enum):
             value = value.value
         if isinstance(value, self.takes):
@@ -66,7 +66,7 @@ class Term:
 
     @staticmethod
     def parse(text: str) -> Term:
-        """Return the term with this `text`. Any other text is taken for the name of a field."""
+        """Parse the string form of a term. Any other string is taken as a plain field name."""
         match = text.endswith(("]", ")")) and re.fullmatch(_TERM, text)
         if not match or isinstance(text, _FieldName):
             return Term(text)
@@ -90,7 +90,7 @@ class Term:
 
     @property
     def is_field(self) -> bool:
-        """Whether it is the field itself."""
+        """Whether the term is a plain field, without members or functions."""
         return not self.members and not self.functions
 
     @property
@@ -99,11 +99,11 @@ class Term:
         return (self.field, *self.members)
 
     def renamed(self, names: Mapping[str, str]) -> Term:
-        """Return the term after some fields have got new names."""
+        """Return the term with its field renamed according to `names`, which maps old names to new ones."""
         return Term(names.get(self.field, self.field), self.members, self.functions)
 
     def of(self, value: object) -> object:
-        """Return the value of the term, given that of its field. It is None if a member is missing."""
+        """Evaluate the term, given the `value` of its field. Return None if a nested member is missing."""
         for name in self.members:
             value = _member(value, name)
         for name in self.functions:
@@ -129,7 +129,7 @@ def _field_names(cls: type) -> frozenset[str]:
 
 
 def is_unset(record: Any, name: str) -> bool:
-    """Tell whether this is a protobuf message in which a field is not set."""
+    """Return True if this is a protobuf message in which a field is not set."""
     if not hasattr(record, "HasField"):
         return False
     return bool(record.DESCRIPTOR.fields_by_name[name].has_presence) and not record.HasField(name)

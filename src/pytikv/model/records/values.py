@@ -44,24 +44,24 @@ _NONE: Final = type(None)
 _MAX_DIGITS: Final = 4000
 """A Decimal with more digits before its point could take minutes to become an int."""
 NO_TABLE: Final = ""
-"""The table of the columns that `columns` returns for a class."""
+"""The placeholder table name of the columns that `columns` creates for a class without a table."""
 
 
 def owner_of(table: str, cls: type) -> str:
-    """Return what messages call the table or class that has a field."""
+    """Return "table 'NAME'" for use in a message, or "class NAME" if there is no table."""
     if table == NO_TABLE:
         return f"class {cls.__name__}"
     return f"table {table!r}"
 
 
 class Subject(typing.NamedTuple):
-    """A field of a table."""
+    """Identifies a field of a table, for error messages."""
 
     table: str
     cls: type
     field: str
     is_untyped: bool = False
-    """Whether it has no annotation against which the values of conditions could be checked."""
+    """Whether the field lacks an annotation, so that the values in conditions cannot be checked."""
 
     def error(self, text: str) -> RowError:
         """Return an error about this field."""
@@ -86,7 +86,7 @@ def names_of(classes: Iterable[type]) -> str:
 
 
 def comparable(value: object) -> object:
-    """Return the form in which a value is compared: an enum's value, and a time in UTC. Keys have this form too."""
+    """Normalize `value` for comparison, as keys do: an enum becomes its value, and an aware datetime UTC."""
     if type(value) in _PLAIN:
         return value
     if isinstance(value, enum.Enum):
@@ -99,15 +99,15 @@ def comparable(value: object) -> object:
 
 
 class ValueType:
-    """The type of a field, or of its elements. Immutable.
+    """Converts and checks values against the type of a field, or of its elements. Immutable.
 
     Attributes:
-        classes: The possible classes of its values, or None if unknown.
-        exact: The classes whose values go into keys as they are.
+        classes: The possible classes of the values, or None if unknown.
+        exact: The classes whose instances go into keys without conversion.
         choices: The values of a `Literal`, or None.
-        key_classes: The classes that its values have in keys, without None. None if unknown.
-        is_rounded: Whether its ints become floats in keys, so that different values can have one key.
-        is_loose: Whether keys may not sort and compare like its values, because these have several classes.
+        key_classes: The classes that the values have in keys, other than NoneType. None if unknown.
+        is_rounded: Whether ints become floats in keys, so that different values can share a key.
+        is_loose: Whether the order of keys may differ from that of the values, because these have several classes.
     """
 
     def __init__(
@@ -133,11 +133,11 @@ class ValueType:
         return self.classes is None or _NONE in self.classes
 
     def may_be(self, *classes: type) -> bool:
-        """Tell whether a value may be an instance of one of some classes."""
+        """Return True if a value of this type may be an instance of any of `classes`."""
         return self.classes is None or any(issubclass(one, classes) for one in self.classes)
 
     def element(self, *, is_computed: bool) -> ValueType:
-        """Return the type of the elements of a collection. `is_computed`: a property returns it."""
+        """Return the type of this collection's elements. `is_computed` means that a property returns the collection."""
         hints = [hint for arm in self._arms if arm is not _NONE for hint in _element_hints(arm)]
         hint: object = object
         if hints:
@@ -154,17 +154,17 @@ class ValueType:
 
     @cached_property
     def may_object(self) -> bool:
-        """Whether `objection` can find anything."""
+        """Whether this type needs the check of `objection`. Plain scalar types do not."""
         return self._condition_check is not None
 
     def objection(self, value: object) -> str:
-        """Explain why no value of this type equals that of a condition, or return an empty text."""
+        """Return an error message if no value of this type can equal a condition's `value`, else an empty string."""
         if self._condition_check is None:
             return ""
         return self._objection(self._condition_check, value)
 
     def objection_to_change(self, value: object) -> str:
-        """Like `objection`, for the value of an update. The class may convert it, and checks the result itself."""
+        """Return an error message if an update's `value` violates a `Literal` in this type, else an empty string."""
         if self._change_check is None:
             return ""
         return self._objection(self._change_check, value)
@@ -192,10 +192,10 @@ class ValueType:
     # --- the conversion -----------------------------------------------------------------------------------------------
 
     def typed(self, value: object, *, is_held: bool = False) -> object:
-        """Return the value of this type that a value stands for. Raises RowError if there is none.
+        """Convert `value` to this type, such as an int to a Decimal. Raises RowError if that is not possible.
 
-        `is_held`: the value comes from a record, so any number is converted that Python finds equal. A caller's 0.1
-        is refused for a Decimal, because it would not equal `Decimal("0.1")`.
+        With `is_held`, the value comes from a record, and any number is converted if the result compares equal. A
+        caller's 0.1 is refused for a Decimal, because it would not equal `Decimal("0.1")`.
         """
         classes = self.classes
         if type(value) in self.exact or value is None:
@@ -210,14 +210,14 @@ class ValueType:
         return value
 
     def in_keys(self, value: object, *, is_held: bool = False) -> object:
-        """Like `typed`, for a value that goes into a key or an index entry."""
+        """Convert `value` for use in a key or index entry: like `typed`, but `int | float` always gives a float."""
         value = self.typed(value, is_held=is_held)
         if self.is_rounded and isinstance(value, int):
             return self._float_if_declared(value)
         return value
 
     def convert(self, value: object) -> object:
-        """Like `typed`, for the value of a condition, which is also made `comparable`."""
+        """Convert the `value` of a condition to this type, and normalize it with `comparable`. Raises RowError."""
         value = self.typed(value)
         if type(value) in _PLAIN:
             return value
@@ -232,7 +232,7 @@ class ValueType:
         return comparable(value)
 
     def _of_other_class(self, value: object, classes: tuple[type, ...], *, is_held: bool) -> object:
-        """Convert a value that stands for exactly one value of the type."""
+        """Convert a `value` that has none of `classes`, if the conversion is unambiguous. Raises RowError."""
         if type(value) is int and decimal.Decimal in classes:
             return decimal.Decimal(value)
         if type(value) is float and int in classes and not self._is_float and value.is_integer():
@@ -280,7 +280,7 @@ class ValueType:
 
     @cached_property
     def _members(self) -> tuple[list[ValueType], bool]:
-        """The types of the members of its tuple, and whether one type stands for any number of members."""
+        """The types of the tuple's elements, and whether one type applies to any number of elements."""
         declared = [arm for arm in self._arms if is_a(arm, tuple)]
         if len(declared) != 1:
             return [], False
@@ -290,7 +290,7 @@ class ValueType:
 
 
 def _equal_value(value: Any, classes: tuple[type, ...]) -> object:
-    """Return the value of one of some classes that conditions find equal to a value, or None."""
+    """Convert a number or enum member to an equal instance of one of `classes`. Return None if there is none."""
     if isinstance(value, enum.Enum) and fits(value.value, classes):
         return value.value
     if not isinstance(value, NUMBERS):
@@ -307,7 +307,7 @@ def _equal_value(value: Any, classes: tuple[type, ...]) -> object:
 
 
 def is_text_of_pydantic(arm: Any) -> bool:
-    """Tell whether this is a type of pydantic that is written as a text, such as a URL or an address."""
+    """Return True if `arm` is a pydantic type that is written as a string, such as a URL or an address."""
     cls = class_of(arm)
     return cls is not None and cls.__module__ == "pydantic.networks" and not is_record(cls)
 
@@ -349,7 +349,7 @@ def _key_classes(classes: tuple[type, ...] | None) -> frozenset[type] | None:
 
 
 def _element_hints(arm: object) -> tuple[object, ...]:
-    """Return the types of what `in` finds in a collection. `object` stands for an unknown one."""
+    """Return the types of a collection's elements, or of a map's keys. `object` stands for an unknown type."""
     given = tuple(one for one in typing.get_args(arm) if one is not ...)
     if not given or not is_a(arm, collections.abc.Collection):
         return (object,)
@@ -367,11 +367,14 @@ def _element_hints(arm: object) -> tuple[object, ...]:
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 _KNOWN: Final = frozenset((*BY_CLASS, *_COLLECTIONS, dict))
 _FAMILIES: Final = (numbers.Number, (set, frozenset), (bytes, bytearray), str, list, tuple, Mapping)
-"""Python may find values of different classes equal if they are of one family."""
+"""Values of different classes can compare equal only if they are in the same one of these groups."""
 
 
 class ValueCheck:
-    """Judges values for one type. `is_lenient`: something converts them, so only those of a `Literal` are judged."""
+    """Checks whether any value of the type `hint` can equal a given value.
+
+    With `is_lenient`, application code may convert values, so only `Literal` choices are checked.
+    """
 
     def __init__(self, hint: object, *, is_lenient: bool) -> None:
         alternatives = arms_but_none(hint)
@@ -381,7 +384,7 @@ class ValueCheck:
         self._arms = [_Arm(arm, is_lenient=is_lenient) for arm in alternatives if not _is_literal(arm)]
 
     def objection(self, value: object) -> str:
-        """Return the impossible part of a value and what may stand there, or an empty text."""
+        """Describe the part of `value` that this type cannot hold, and what it allows. Empty if `value` is possible."""
         if value is None or stored_value(value) in self._choices:
             return ""
         found = [arm.objection(value) for arm in self._arms if arm.may_equal(value)]
@@ -396,7 +399,7 @@ class ValueCheck:
 
 
 class _Arm:
-    """One alternative of a type. The checks of its parts are made on demand, since a type may contain itself."""
+    """Checks values against one arm of a type. Nested checks are created lazily, since a type may be recursive."""
 
     def __init__(self, hint: Any, *, is_lenient: bool) -> None:
         self.name: str = getattr(class_of(hint), "__name__", "")
@@ -409,7 +412,7 @@ class _Arm:
             self._classes = (dict,)
 
     def may_equal(self, value: object) -> bool:
-        """Tell whether a value may equal one of this class, whatever it contains."""
+        """Return True if the class of `value` allows it to equal a value of this arm. Contents are not examined."""
         if self._classes is None or isinstance(value, self._classes):
             return True
         # An unknown class may have its own idea of equality.
@@ -418,7 +421,7 @@ class _Arm:
         return any(_may_equal_instance(value, cls) for cls in self._classes)
 
     def objection(self, value: Any) -> str:
-        """Like `ValueCheck.objection`, for the parts of a value."""
+        """Describe the first element or field of `value` that this arm cannot hold, or return an empty string."""
         if self._has_fixed_keys and isinstance(value, Mapping):
             for key in value:
                 if key not in self._members:
@@ -429,7 +432,7 @@ class _Arm:
         return ""
 
     def _parts(self, value: Any) -> Iterable[tuple[ValueCheck, object]]:
-        """Return the values within a value, each with its check."""
+        """Return `(check, item)` for each element, key, value or field directly within `value`."""
         if self._kind is not None:
             return self._fields(value)
         checks = self._arguments
@@ -474,7 +477,7 @@ class _Arm:
 
 
 def has_literal(hint: object) -> bool:
-    """Tell whether a type has a `Literal` at any depth."""
+    """Return True if a type has a `Literal` at any depth."""
     return any(map(_is_literal, reachable(hint)))
 
 

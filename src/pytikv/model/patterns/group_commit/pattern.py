@@ -1,4 +1,4 @@
-"""`GroupCommit`, which finds the queue of a call, and starts and ends the background task of each queue."""
+"""`GroupCommit`, with the caller's side of each call (`Call`) and the background task of a queue (`Committer`)."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ Ts = TypeVarTuple("Ts")
 
 
 class _QueueKey(NamedTuple):
-    """What the calls of a group have in common: their key, and the settings by which a store treats their commit."""
+    """What all calls of a group must share: their key, and the request settings that apply to their commit."""
 
     key: Hashable
     user_token: Any = None
@@ -92,7 +92,7 @@ class GroupCommit:
         in_child(self, GroupCommit._leave_to_parent)
 
     def _leave_to_parent(self) -> None:
-        """Forget the calls of the parent, which never end in a forked child."""
+        """In a forked child, forget the parent's queues, whose calls will never finish here."""
         self._queues = {}
 
     def run(self, fn: Callable[[Any, Unpack[Ts]], T], *args: *Ts, key: Hashable = None) -> T:
@@ -127,7 +127,10 @@ class GroupCommit:
 
     @contextlib.contextmanager
     def _queued(self, call: Call, key: _QueueKey) -> Iterator[Queue | None]:
-        """Keep a call in the queue of its key. The first call makes the queue, gets None, and runs alone."""
+        """Keep `call` in the queue of `key` during the block. The first call creates the queue, and gets None.
+
+        None tells the call to run alone, so an uncontended call needs no background task.
+        """
         if current_block() and surrounding_transactions():
             raise InvalidArgument(
                 "GroupCommit.run was called inside the block of another transaction, which the group might wait for. "
@@ -238,11 +241,11 @@ class Call:
         self._has_unchecked_error = False
 
     def run_alone(self) -> Any:
-        """Run the function like `db.run`."""
+        """Run the function in its own transaction, as `db.run` does."""
         return self._borrower.run_alone()
 
     async def run_in_task(self, queue: Queue) -> Any:
-        """Take part in the groups of a queue that the call has joined, and return the function's result."""
+        """Run the function whenever `queue` signals its turn, and return its result after the commit."""
         while (signal := await self._next_signal(queue)) is Signal.RUN:
             txn = self._borrow()
             try:
@@ -268,7 +271,7 @@ class Call:
         return self.run_alone() if signal is Signal.RUN_ALONE else self._committed_result()
 
     def leave(self, queue: Queue) -> bool:
-        """Take the call out of its queue and group. Return whether its writes may be applied."""
+        """Remove the call from `queue` and from its group. Return True if its writes may have been committed."""
         # The traceback of the error refers to this object.
         self._error = None
         may_be_applied = queue.leave(self.member, self._backend.rt.now()) is not Outcome.NOT_APPLIED
@@ -288,7 +291,8 @@ class Call:
         error = self._error
         self.member.has_failed = error is not None
         needs_retry = error is not None and (may_retry(error, None) or isinstance(error, TransactionTooLarge))
-        # A taken id hides a stored row from the function. The commit finds that out only if the insert is not undone.
+        # An insert assumes that its key is free, which hides any stored row. The commit checks that only if the insert
+        # is not undone.
         self._has_unchecked_error = error is not None and txn.has_assumed_free_keys
         has_unchecked_result = error is None and txn.has_undone_assumption()
         must_leave = needs_retry or txn.wants_own_commit or has_unchecked_result
@@ -310,7 +314,7 @@ class Call:
             raise
 
     async def _next_signal(self, queue: Queue) -> Signal:
-        """Return RUN, RUN_ALONE or COMMITTED. Raises DeadlineExceeded and CommitUndetermined."""
+        """Wait for RUN, RUN_ALONE or COMMITTED, and return it. Raises DeadlineExceeded and CommitUndetermined."""
         member = self.member
         await self._wait()
         signal = member.signal.result() if member.signal.done() else None
@@ -348,20 +352,20 @@ class Call:
 
 
 # --- committer --------------------------------------------------------------------------------------------------------
-# Begins and commits the transactions of one queue. It runs in the background, and calls no code of the program.
+# Begins and commits the transactions of one queue. It runs in the background, and calls no application code.
 
 logger: Final = logging.getLogger("pytikv")
 
 ATTEMPTS: Final = 8
-"""A group that still conflicts may have a call that can never commit."""
+"""The attempts of a group. If it still conflicts, one of its calls may be unable to commit, so all run alone."""
 PATIENCE_S: Final = 1.0
-"""A function or a commit may hold up the other calls for this time."""
+"""The longest time for which one function or one commit may delay the other calls."""
 _SLOW_COMMIT: Final = 4
-"""On a slow link, a commit may instead take so many times as long as the one before."""
+"""On a slow link, a commit may instead take this many times as long as the previous one."""
 
 
 class Committer:
-    """One call of `run` for the calls at the head of a queue. Each of its attempts is a group."""
+    """Commits the calls at the head of a queue, with retries. Each attempt forms a new group."""
 
     def __init__(self, db: AsyncTransactionClient, queue: Queue) -> None:
         self._db = db
@@ -374,7 +378,7 @@ class Committer:
         self._conflicted: list[Member] | None = None
 
     async def run(self) -> None:
-        """Commit one group, or decide how its calls go on."""
+        """Commit one group. If all attempts fail, tell the affected calls to run alone."""
         try:
             await run_shared(self._db, self._attempt, ATTEMPTS, self._note_arrivals)
         except TikvError as error:
@@ -398,7 +402,7 @@ class Committer:
                 queue.announce(group, Signal.COMMITTED if txn.outcome is Outcome.APPLIED else Signal.UNDETERMINED)
 
     async def _wait_for_functions(self, group: Group) -> None:
-        """Wait until the group is closed, or until a slow function has kept its other calls for too long."""
+        """Wait until the group is closed, or until a slow function has delayed the other calls for too long."""
         began, seconds = self._rt.now(), self._queue.limits.seconds
         with ignore_timeout():
             await self._rt.wait(group.closed, began + seconds)
@@ -434,7 +438,7 @@ class Committer:
         queue.commit_s = min(self._rt.now() - began, patience_s)
 
     async def _separate_duplicates(self, group: Group) -> None:
-        """Let the calls that have inserted an existing key run alone. The error of the commit names only one."""
+        """After KeyExists, find all calls that inserted an existing key, and make them run alone."""
         members, taken = list(group.members), set[bytes]()
         with contextlib.suppress(TikvError), deadline(self._patience_s):
             taken.update(await self._db.snapshot().batch_get(group.txn.inserted_keys()))
@@ -443,7 +447,7 @@ class Committer:
         self._queue.dismiss(duplicates)
 
     async def _recover(self, group: Group, error: TikvError, largest_group: int) -> None:
-        """Find out whether a failed commit is applied, and dissolve its group if it is not."""
+        """Find out whether a commit that raised `error` took effect, and dissolve the group if it did not."""
         group.lost_commit = quote_error(error)
         if isinstance(error, CommitUndetermined):
             await was_committed(group.txn, error)
@@ -452,7 +456,7 @@ class Committer:
 
 
 def _common_context(members: list[Member]) -> context:
-    """Attribute a commit to the tenant and the source of its calls, where they all agree."""
+    """Return the request context for a commit: the tenant and source of `members`, where they all agree."""
     tenant_id = _common({member.context.tenant_id for member in members})
     request_source = _common({member.context.request_source for member in members})
     return context(tenant_id=tenant_id, request_source=request_source)
@@ -463,7 +467,7 @@ def _common(values: set[str | None]) -> str | None:
 
 
 def _is_about_one_call(error: WriteConflict, members: list[Member]) -> bool:
-    """Tell whether a smaller group would conflict less. At the busy row or range itself, only turns help."""
+    """Return True if at most one call wrote the conflicting key, so that a smaller group would conflict less."""
     if len(members) < 2 or getattr(error, "key_range", None) is not None:
         return False
     return sum(error.key in member.keys for member in members) <= 1

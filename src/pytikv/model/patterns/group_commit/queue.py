@@ -1,13 +1,14 @@
-"""The calls of one key, and the group that they are forming. No I/O and no clock. Any thread may call any method.
+"""The waiting calls of one key, and the group that they are forming. No I/O and no clock. Thread-safe.
 
     waiting -> running -> in the group -> committed
        ^                      |
        `--- the group fails --'---> alone
 
 The functions of a group build on each other's writes, so a group commits whole or not at all. After a failure that one
-call may have caused, its calls come back in two halves, until that call is alone.
+call may have caused, its calls are retried in two halves, and so on until that call runs alone.
 
-The oldest calls go first, unless these are giving up. Their groups would all be dissolved, so the newest go first then.
+The oldest calls go first. But while calls are timing out, the newest go first, because each old call that gives up
+would dissolve its group.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Limits(NamedTuple):
 
 
 class Signal(enum.Enum):
-    """What a waiting caller is told."""
+    """What a waiting caller is told to do next, or the outcome of its group's commit."""
 
     RUN = enum.auto()
     RUN_ALONE = enum.auto()
@@ -61,11 +62,11 @@ class Member:
     signal: SharedFuture[Signal] = dataclasses.field(default_factory=SharedFuture)
     group: Group | None = None
     loan: SharedTransaction | None = None
-    """The transaction of its function, while that runs."""
+    """The shared transaction as it is lent to this call's function, while the function runs."""
     keys: Collection[bytes] = ()
-    """What it has written or locked in that group."""
+    """The keys that the call has written or locked in its current group."""
     has_failed: bool = False
-    """Whether its function has raised an error there."""
+    """Whether the call's function has raised an error in its current group."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -96,10 +97,10 @@ class Queue:
         self.commit_s = 0.0
         """How long the last commit took."""
         self.first_call: SharedFuture[None] = SharedFuture()
-        """Gets its result at the end of the call that found no queue, and has run alone."""
+        """Completes when the call that created this queue, and ran alone, has ended."""
         self.has_committer = False
         self.group_size = limits.calls
-        """It is lower after conflicts over the rows of single calls, which a large group would always have."""
+        """The current limit on calls per group. It shrinks after conflicts on keys that only one call wrote."""
         self._conflicts: deque[bytes | None] = deque(maxlen=_CONFLICTS_KEPT)
         self._overloaded_until = 0.0
         self._mutex = mutex()
@@ -116,12 +117,12 @@ class Queue:
             self.waiting[member] = None
 
     def finish(self, member: Member, now: float, *, stays: bool) -> None:
-        """End a call's turn, and start that of the next call. Unless the call `stays`, it must then run alone."""
+        """End `member`'s turn and start the next. Unless it `stays` in the group, the member must then run alone."""
         with self._mutex:
             self._finish(member, now, stays)
 
     def leave(self, member: Member, now: float) -> Outcome:
-        """Take a call out in any state, and return what is known of its writes. May be called again."""
+        """Remove `member` in any state, and return whether its writes may be applied. May be called again."""
         with self._mutex:
             group = member.group
             if next(iter(self.waiting), None) is member or (group is not None and not group.is_over):
@@ -141,9 +142,10 @@ class Queue:
     # --- for the committer --------------------------------------------------------------------------------------------
 
     def open(self, txn: Lender, last_number: int, now: float) -> Group:
-        """Begin a group, and start the turn of its first call.
+        """Begin a group in `txn`, and signal its first call to run.
 
-        Calls after `last_number` have arrived since the transaction began, so it may lack commits that they know of.
+        Calls numbered above `last_number` are excluded. They arrived after `txn` began, so its snapshot may lack
+        commits that they have seen.
         """
         with self._mutex:
             candidates, is_overloaded = self._candidates(last_number, now), now < self._overloaded_until
@@ -152,7 +154,7 @@ class Queue:
         return group
 
     def begin_commit(self, group: Group) -> bool:
-        """Return whether a group may commit. From then on, a call that leaves cannot take its writes back."""
+        """Mark `group` as committing, or return False if it is dissolved. Afterwards, leaving undoes no writes."""
         with self._mutex:
             if group.running is not None:
                 # A larger group could end with another slow function.
@@ -161,12 +163,12 @@ class Queue:
             return group.is_committing
 
     def announce(self, group: Group, signal: Signal) -> None:
-        """End a group whose commit is applied, or may be."""
+        """End a group whose commit has succeeded or is undetermined, and send `signal` to its members."""
         with self._mutex:
             group.is_over = True
             self.group_size = min(self.limits.calls, self.group_size + self.group_size // 8 + 1)
             members, group.members = group.members, []
-            # An error that rests on writes which may not exist must be found again.
+            # A function's error may depend on writes that were never committed, so that call must run again.
             doubtful = [one for one in members if one.has_failed and signal is Signal.UNDETERMINED]
             self._put_back(doubtful, self.limits.calls)
             for member in members:
@@ -174,19 +176,22 @@ class Queue:
                     member.signal.set_result(signal)
 
     def is_new_conflict(self, key: bytes | None) -> bool:
-        """Note a conflict, and tell whether none of the latest had its key. Small groups lose at a busy row too."""
+        """Record a conflict on `key`, and return True if no recent conflict had that key.
+
+        A repeated key is a hot row, on which smaller groups would conflict too.
+        """
         with self._mutex:
             is_new = key not in self._conflicts
             self._conflicts.append(key)
         return is_new
 
     def dissolve(self, group: Group, largest_group: int) -> None:
-        """End a group that is not applied. Its calls wait again for groups of that size, or with 0 run alone."""
+        """Abandon an uncommitted group. Its calls retry in groups of at most `largest_group`, or alone for 0."""
         with self._mutex:
             self._dissolve(group, largest_group)
 
     def dismiss(self, members: Iterable[Member] | None = None) -> None:
-        """Let some of the waiting calls run alone, or all."""
+        """Tell `members`, by default all waiting calls, to leave the queue and run alone."""
         with self._mutex:
             for member in [*(self.waiting if members is None else members)]:
                 if member in self.waiting:
@@ -239,7 +244,7 @@ class Queue:
         return len(group.members) < most_calls and group.txn.written_bytes < self.limits.size
 
     def _candidates(self, last_number: int, now: float) -> Iterator[Member]:
-        """Return the calls for a group. Those that may lack the time for a commit get one only if nobody else waits."""
+        """Choose the calls for the next group. Calls that may lack time to commit are used only if no others wait."""
         needed_s = 2 * self.commit_s
         # In an overloaded queue every call would come at its last moment, and would close its group at once.
         if len(self.waiting) > self.limits.calls:
@@ -254,7 +259,7 @@ class Queue:
         return iter(in_time or late)
 
     def _note_loss(self, member: Member, now: float) -> None:
-        """Serve the newest calls first for a while, because the oldest are about to be cancelled too."""
+        """After a call has given up, serve the newest calls first for a while, as the oldest will give up too."""
         self._overloaded_until = max(self._overloaded_until, now + min(now - member.began, _OVERLOAD_S))
 
     def _dissolve(self, group: Group, largest_group: int) -> None:
