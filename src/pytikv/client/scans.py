@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import abc
 from collections.abc import AsyncIterator, Iterator
 from typing import Generic, TypeVar
 
@@ -15,6 +16,7 @@ from pytikv.rt.caller import CallerRuntime
 from pytikv.settings.strictness import Hazard, report
 
 
+# No `abc.ABC`: its metaclass would slow down `isinstance` on transactions. Type checkers enforce the abstract methods.
 class AsyncScans:
     """The asyncio methods. A subclass has `_pages` and `_is_strict`."""
 
@@ -22,13 +24,13 @@ class AsyncScans:
     _PAGING = Paging()
     """How pages grow without the argument `batch_size`."""
 
+    @abc.abstractmethod
     def _pages(self, spec: ScanSpec) -> Pages:
-        """Return the pages of a scan. Each subclass implements this."""
-        raise NotImplementedError
+        """Return the pages of a scan."""
 
+    @abc.abstractmethod
     def _is_strict(self) -> bool:
-        """Return the option `strict`. Each subclass implements this."""
-        raise NotImplementedError
+        """Return the option `strict`."""
 
     def _scan(
         self,

@@ -7,6 +7,7 @@ everything again and reports only the differences. The informer retries after in
 
 from __future__ import annotations
 
+import abc
 import asyncio
 import builtins
 import contextlib
@@ -38,7 +39,7 @@ _PAUSE_CAP_S: Final = 30.0
 _HOPELESS: Final = (Forbidden, ConfigError)
 
 
-class _Reading(Generic[R]):
+class _Reading(abc.ABC, Generic[R]):
     """The read methods of both informers.
 
     They never answer from an incomplete copy. Before the first list has arrived, a blocking informer waits like
@@ -48,8 +49,9 @@ class _Reading(Generic[R]):
     _cache: Cache[R]
     _namespace: str
 
+    @abc.abstractmethod
     def _complete(self) -> Cache[R]:
-        raise NotImplementedError
+        """Return the cache, once it has the first complete list of objects."""
 
     def get(self, name: str, namespace: str | None = None) -> R | None:
         """Return an object from the copy, or None if it does not exist.
