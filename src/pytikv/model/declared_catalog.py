@@ -69,10 +69,10 @@ class _UnstoredRules(Rules):
         await import_for_call(
             backend.rt, "pytikv.model.binding.automatic.legacy", "pytikv.model.schema.definition.declared"
         )
-        from pytikv.model.binding.automatic.legacy import LegacyMetadata, read_conflicts
+        from pytikv.model.binding.automatic.legacy import LegacyMetadata, read_mismatches
 
-        past = LegacyMetadata(view.row, None if value is None else decode(value, place))
-        reason = next(read_conflicts(self._declaration, self._schema, past), "")
+        past = LegacyMetadata(place, view.row, None if value is None else decode(value, place))
+        reason = next(read_mismatches(self._declaration, self._schema, past), "")
         self._verdict = (view.value, reason)
         return reason
 

@@ -169,9 +169,9 @@ class FirstUse:
             check_schema(schema)
             return schema, None
 
-        past, declaration = LegacyMetadata(row, described), self._declaration
+        past, declaration = LegacyMetadata(self._place, row, described), self._declaration
         self._rows.catalog.refuse_moved(declaration.moved(row))
-        for reason in legacy.unfinished_conversions(past, self._place):
+        for reason in legacy.unfinished_conversions(past):
             raise self._refusal(reason)
         own = legacy.with_earlier_defaults(self._own_schema(), past)
         codecs = () if described or self._place.is_text else filter(None, map(codec_of, first_rows))
@@ -181,8 +181,8 @@ class FirstUse:
                 for codec in codecs
                 if codec != own.codec
             ),
-            legacy.read_conflicts(declaration, own, past),
-            legacy.write_conflicts(declaration, own, past),
+            legacy.read_mismatches(declaration, own, past),
+            legacy.schema_mismatches(declaration, own, past),
             legacy.unchecked_references(declaration, row) if first_rows else (),
         ):
             raise self._refusal(reason)

@@ -12,7 +12,8 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from functools import cached_property
+from typing import Final
 
 from pytikv.model.binding.automatic import legacy_types
 from pytikv.model.schema.catalog.row import BUILDING, READY, CatalogRow, marked_version
@@ -42,13 +43,40 @@ FieldName = tuple[str, str]
 """The name of a record, which is empty for the row itself, and the stored name of one of its fields."""
 
 
-class LegacyMetadata(NamedTuple):
+@dataclasses.dataclass(frozen=True)
+class LegacyMetadata:
     """The catalog row and the legacy description of a table that no migration owns."""
 
+    place: TableLocation
     row: CatalogRow
     description: Description | None
     schema: StoredSchema | None = None
     """The automatic schema, if the table has one."""
+
+    @cached_property
+    def _noted(self) -> list[tuple[Description, bool]]:
+        """Each class that the catalog row lists, and whether a later description has replaced it."""
+        return [
+            # A class has a state once a later description has been stored.
+            (decode(json.dumps(one["description"]).encode(), self.place), bool(one.get("state")))
+            for one in self.row.stored_facts.get("classes", ())
+            if one.get("description")
+        ]
+
+    @property
+    def noted_classes(self) -> list[Description]:
+        """The classes that have used the table and differ from its description, in the order of their first use."""
+        return [cls for cls, _ in self._noted]
+
+    @property
+    def newer_classes(self) -> list[Description]:
+        """Those of `noted_classes` that were used after the description was stored."""
+        return [cls for cls, is_replaced in self._noted if not is_replaced]
+
+    @property
+    def recorded_classes(self) -> list[Description]:
+        """The described class, if there is one, followed by `newer_classes`."""
+        return list(filter(None, [self.description, *self.newer_classes]))
 
 
 def convert_advice(version: int) -> str:
@@ -62,7 +90,7 @@ def convert_advice(version: int) -> str:
 # --- reads ------------------------------------------------------------------------------------------------------------
 
 
-def read_conflicts(declaration: Declaration, own: StoredSchema | None, past: LegacyMetadata) -> Iterator[str]:
+def read_mismatches(declaration: Declaration, own: StoredSchema | None, past: LegacyMetadata) -> Iterator[str]:
     """Yield a message for each reason why the class would read wrong values from the existing rows.
 
     `own` is the schema of the class, or None if no schema can express its fields.
@@ -89,14 +117,9 @@ def type_conflicts(schema: StoredSchema, past: LegacyMetadata, described: Descri
     if described.codec == "protobuf":
         from pytikv.model.binding.automatic.legacy_messages import message_differences
 
-        yield from message_differences(schema, _recorded_classes(past, schema.place))
+        yield from message_differences(schema, past.recorded_classes)
     elif described.has_meanings:
-        yield from legacy_types.conflicts(schema, _recorded_classes(past, schema.place))
-
-
-def _recorded_classes(past: LegacyMetadata, place: TableLocation) -> list[Description]:
-    """Return the described class, and then those that were used after it, in the order of their first use."""
-    return list(filter(None, [past.description, *noted_classes(past.row, place, only_newer=True)]))
+        yield from legacy_types.conflicts(schema, past.recorded_classes)
 
 
 def _of_names(own: StoredSchema, past: LegacyMetadata, described: Description) -> Iterator[str]:
@@ -158,7 +181,7 @@ def _may_lack(row: CatalogRow, described: Description, name: FieldName) -> bool:
 # --- writes -----------------------------------------------------------------------------------------------------------
 
 
-def unfinished_conversions(past: LegacyMetadata, place: TableLocation) -> Iterator[str]:
+def unfinished_conversions(past: LegacyMetadata) -> Iterator[str]:
     """Yield a message if some rows may still await an upgrade or a legacy `migrate`.
 
     A stored schema ignores the versions of rows, so such rows would never be converted.
@@ -166,7 +189,7 @@ def unfinished_conversions(past: LegacyMetadata, place: TableLocation) -> Iterat
     complete = past.row.oldest_version(MAX_TIMESTAMP)
     if (version := upgraded_version(past.row, past.description)) > complete:
         yield _awaits_upgrade(version)
-    if (version := migrated_version(past.row)) > complete or (place.is_text and version):
+    if (version := migrated_version(past.row)) > complete or (past.place.is_text and version):
         yield (
             f"a migrate to version {version} is unfinished: {convert_advice(version)}. If it had no convert, the "
             "function is lambda row: row"
@@ -206,8 +229,11 @@ def with_earlier_defaults(own: StoredSchema, past: LegacyMetadata) -> StoredSche
     return own.with_record(edited(own.record, TOP)) if changed else own
 
 
-def write_conflicts(declaration: Declaration, own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
-    """Yield a message for each reason why `own` cannot become the table's schema, although the class can read it."""
+def schema_mismatches(declaration: Declaration, own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
+    """Yield a message for each reason why `own` cannot become the table's schema, although the class can read it.
+
+    Call this after `read_mismatches`, whose checks it does not repeat.
+    """
     yield from _of_indexes(declaration, past.row)
     yield from _of_links(declaration, past.row)
     for name in _omitted_fields(own, past):
@@ -217,11 +243,10 @@ def write_conflicts(declaration: Declaration, own: StoredSchema, past: LegacyMet
         yield f"the class lacks version={version}: {_WRITE_IN_FULL}"
     if past.description is None:
         return
-    classes = _recorded_classes(past, own.place)
+    classes = past.recorded_classes
     yield from _of_options(own, classes)
     for text in _narrower_fields(own, classes):
         yield f"{text}: {_WRITE_IN_FULL}. If all classes have the narrower type, {ADOPT}"
-    yield from _changed_defaults(own, past)
     yield from _ambiguous_defaults(own, past)
     for _, field, old in _fields_that_rows_may_lack(own, past):
         if has_computed_default(field) and not old.is_required and old.default != (None,):
@@ -254,7 +279,7 @@ def _of_options(own: StoredSchema, classes: list[Description]) -> Iterator[str]:
 
 def _ambiguous_defaults(own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
     """Yield a message for each field that rows may lack, and for which earlier classes had different defaults."""
-    recorded = [dict(described_fields(cls)) for cls in _recorded_classes(past, own.place)]
+    recorded = [dict(described_fields(cls)) for cls in past.recorded_classes]
     for record, field, old in _fields_that_rows_may_lack(own, past):
         others = [fields.get((record, old.identity), old).default for fields in recorded]
         if old.default and any(other not in ((), old.default) for other in others):
@@ -346,27 +371,17 @@ def _fields_in(field: Field) -> Iterator[tuple[str, Field]]:
         yield from ((record.name, nested) for nested in record.fields.values())
 
 
-def noted_classes(row: CatalogRow, place: TableLocation, *, only_newer: bool = False) -> list[Description]:
-    """Decode the other classes that the catalog row lists as users of the table, in the order of their first use.
-
-    With `only_newer`, omit the classes that were replaced by a later description.
-    """
-    # A class has a state once a later description has been stored.
-    noted = [one for one in row.stored_facts.get("classes", ()) if not (only_newer and one.get("state"))]
-    forms = filter(None, (one.get("description") for one in noted))
-    return [decode(json.dumps(form).encode(), place) for form in forms]
-
-
 def earlier_fields(past: LegacyMetadata, own: StoredSchema) -> dict[FieldName, FieldDescription]:
     """Return the fields of all classes that have used the table, each with the default that old rows rely on.
 
     If the classes since the description had several defaults for a field, the default of `own` is preferred.
     """
     # A class that was never applied may have added a field.
-    unapplied = noted_classes(past.row, own.place)
-    found = dict(pair for one in filter(None, [*unapplied, past.description]) for pair in described_fields(one))
+    found = dict(
+        pair for one in filter(None, [*past.noted_classes, past.description]) for pair in described_fields(one)
+    )
     missing = {(record, name): field.missing for record, field in schema_fields(own) for name in field.stored_names}
-    for cls in _recorded_classes(past, own.place):
+    for cls in past.recorded_classes:
         found |= {name: one for name, one in described_fields(cls) if one.default and one.default == missing.get(name)}
     for record, field in schema_fields(past.schema) if past.schema else ():
         if field.missing:

@@ -3,19 +3,33 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from pytikv.model.binding.automatic.legacy_types import without_records
 from pytikv.model.errors import RowError
 from pytikv.model.records import wire
 from pytikv.model.schema.definition.description import Description
-from pytikv.model.schema.definition.fields import Record, records_in
+from pytikv.model.schema.definition.fields import Field, Record, records_in
 from pytikv.model.schema.definition.fit import type_conflict
 from pytikv.model.schema.definition.message_types import message_class
 from pytikv.model.schema.definition.messages import message_fields, oneof_conflict
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.schema.definition.subtypes import includes
 from pytikv.model.schema.definition.text import type_text
+
+
+class _Pair(NamedTuple):
+    """A message of the schema, paired with its legacy description. `prefix` is the path to its fields."""
+
+    prefix: str
+    record: Record
+    earlier: Record
+
+    @property
+    def shared_fields(self) -> list[tuple[Field, Field]]:
+        """The schema's field and the described field, for each field number that both messages have."""
+        by_number = {field.number: field for field in self.record.fields.values()}
+        return [(by_number[old.number], old) for old in self.earlier.fields.values() if old.number in by_number]
 
 
 def message_differences(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
@@ -33,49 +47,52 @@ def message_differences(schema: StoredSchema, classes: Sequence[Description]) ->
 def narrower_message_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
     """Yield a message for each field for which `schema` allows fewer values than one of `classes` did."""
     for described in classes:
-        if described.descriptor and schema.codec == described.codec:
-            yield from _narrower_in(_record_of(described), schema.record, "")
-
-
-def _narrower_in(earlier: Record, record: Record, prefix: str) -> Iterator[str]:
-    by_number = {field.number: field for field in record.fields.values()}
-    for old in earlier.fields.values():
-        if field := by_number.get(old.number):
-            path = prefix + field.name
-            if not includes(without_records(field.type), without_records(old.type)):
-                yield f"the field {path!r} allows fewer values than {type_text(old.type)}, its stored type"
-            for inner in zip(records_in(old.type), records_in(field.type), strict=False):
-                yield from _narrower_in(*inner, f"{path}.")
-
-
-def _record_of(described: Description) -> Record:
-    cls: Any = message_class(described.message, described.descriptor)
-    return Record("", message_fields(cls.DESCRIPTOR))
+        for pair in _paired_messages(schema, described):
+            for field, old in pair.shared_fields:
+                if not includes(without_records(field.type), without_records(old.type)):
+                    path = pair.prefix + field.name
+                    yield f"the field {path!r} allows fewer values than {type_text(old.type)}, its stored type"
 
 
 def _differences(schema: StoredSchema, described: Description) -> dict[str, str]:
     """Map each compared field, number and oneof to a message about its difference, or to "" if it matches."""
+    found: dict[str, str] = {}
+    conflicting: list[str] = []
+    for pair in _paired_messages(schema, described):
+        # If the type of a field conflicts, the fields inside it have nothing in common.
+        if pair.prefix.startswith(tuple(conflicting)):
+            continue
+        found.update(_changed_numbers(pair))
+        reason = oneof_conflict(pair.shared_fields)
+        found[f"oneofs of {pair.prefix}"] = reason and f"the fields {reason}"
+        for field, old in pair.shared_fields:
+            path, reason = pair.prefix + field.name, type_conflict(old, field.type)
+            found[path] = reason and f"the field {path!r} has the type {type_text(old.type)} in the store, and {reason}"
+            if reason:
+                conflicting.append(f"{path}.")
+    return found
+
+
+def _changed_numbers(pair: _Pair) -> Iterator[tuple[str, str]]:
+    for name, field in pair.record.fields.items():
+        if old := pair.earlier.fields.get(name):
+            path = pair.prefix + name
+            moved = f"the field {path!r} has the number {old.number} in the store, and not {field.number}"
+            yield f"number of {path}", "" if old.number == field.number else moved
+
+
+def _paired_messages(schema: StoredSchema, described: Description) -> list[_Pair]:
+    """Pair the message of `schema` and each one nested in it with its description. Outer messages come first."""
     if not described.descriptor or schema.codec != described.codec:
-        return {}
-    return dict(_of_record(_record_of(described), schema.record, ""))
-
-
-def _of_record(earlier: Record, record: Record, prefix: str) -> Iterator[tuple[str, str]]:
-    for name, field in record.fields.items():
-        if old := earlier.fields.get(name):
-            moved = f"the field {prefix + name!r} has the number {old.number} in the store, and not {field.number}"
-            yield f"number of {prefix}{name}", "" if old.number == field.number else moved
-    by_number = {field.number: field for field in record.fields.values()}
-    pairs = [(by_number[old.number], old) for old in earlier.fields.values() if old.number in by_number]
-    reason = oneof_conflict(pairs)
-    yield f"oneofs of {prefix}", reason and f"the fields {reason}"
-    for field, old in pairs:
-        path = prefix + field.name
-        reason = type_conflict(old, field.type)
-        yield path, reason and f"the field {path!r} has the type {type_text(old.type)} in the store, and {reason}"
-        if not reason:
-            for inner in zip(records_in(old.type), records_in(field.type), strict=False):
-                yield from _of_record(*inner, f"{path}.")
+        return []
+    cls: Any = message_class(described.message, described.descriptor)
+    pairs = [_Pair("", schema.record, Record("", message_fields(cls.DESCRIPTOR)))]
+    # The list grows while it is searched.
+    for pair in pairs:
+        for field, old in pair.shared_fields:
+            nested = zip(records_in(field.type), records_in(old.type), strict=False)
+            pairs += [_Pair(f"{pair.prefix}{field.name}.", record, earlier) for record, earlier in nested]
+    return pairs
 
 
 def check_numbers(known: Container[str], bodies: Iterable[bytes]) -> None:

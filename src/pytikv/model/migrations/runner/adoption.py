@@ -23,7 +23,6 @@ from pytikv.model.binding.automatic.legacy import (
     LegacyMetadata,
     described_fields,
     fields_for,
-    noted_classes,
     omitted_options,
     type_conflicts,
 )
@@ -79,7 +78,7 @@ async def read_past(reader: Reader, schema: StoredSchema) -> LegacyMetadata:
     """Read the catalog row, the description and any automatic schema of a table. Raises SchemaError."""
     row, stored = CatalogRow.decode(await reader.get(schema.place.catalog_key)), await read_stored(reader, schema.place)
     automatic = await read_schema(reader, schema.place) if row.is_automatic else None
-    return LegacyMetadata(row, stored, automatic)
+    return LegacyMetadata(schema.place, row, stored, automatic)
 
 
 def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
@@ -151,7 +150,7 @@ def _after_upgrade(
     upgrade = RowUpgrade(schema, functions, past)
     # With text keys, the upgrade does what is left of a `migrate`.
     work = {} if schema.place.is_text else past.row.work
-    test = make_test(past._replace(row=dataclasses.replace(past.row, work=work)))
+    test = make_test(dataclasses.replace(past, row=dataclasses.replace(past.row, work=work)))
     return lambda row: test(upgrade.converted(row))
 
 
@@ -233,7 +232,7 @@ def _fits_running_release(schema: StoredSchema, past: LegacyMetadata) -> bool:
         return False
     described = dict(described_fields(written_by))
     # An automatic schema has bound every class since it was stored.
-    newer = [] if past.schema else noted_classes(past.row, schema.place, only_newer=True)
+    newer = [] if past.schema else past.newer_classes
     newest = described | dict(pair for one in newer for pair in described_fields(one))
     nested = [Record.of(arm) for field in schema.fields.values() for arm in definitions_in(field.type).values()]
     for name, record in [(TOP, schema.record), *((one.name, one) for one in nested)]:
@@ -260,7 +259,7 @@ def _matches(known: Mapping[tuple[str, str], FieldDescription], record: str, fie
 
 
 def _differences(schema: StoredSchema, past: LegacyMetadata, upgrade: Functions) -> Iterator[str]:
-    row, described, automatic = past
+    row, described, automatic = past.row, past.description, past.schema
     if automatic is not None:
         yield from _of_automatic_schema(schema, automatic)
     yield from _of_keys(schema, row)
@@ -361,7 +360,7 @@ class EarlierRows:
     def __init__(
         self, schema: StoredSchema, past: LegacyMetadata, demand: Demand, now: datetime.datetime | None = None
     ) -> None:
-        row, described, _ = past
+        row, described = past.row, past.description
         self._schema = schema
         self._rows = shared_rows(schema)
         self._constraints = Constraints(schema if demand == "rules" else schema.replace(checks={}))

@@ -25,7 +25,7 @@ class PendingConversions:
     """
 
     def __init__(self, schema: StoredSchema, past: LegacyMetadata) -> None:
-        row, described, _ = past
+        row, described = past.row, past.description
         self._version = schema.version
         self._codec = shared_rows(schema).codec
         self._is_adopted = bool(row.schema)
