@@ -30,6 +30,7 @@ from tests.support import (
     selection,
     watch_witness,
     windows,
+    worker_shares,
 )
 from tests.support.interrupts import leftovers_of_interrupts
 from tests.support.paths import ROOT
@@ -82,6 +83,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(memory_files)
     pluginmanager.register(windows)
     pluginmanager.register(packed_reports)
+    pluginmanager.register(worker_shares)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -144,7 +146,7 @@ def _import_own_share(config: pytest.Config) -> None:
     In a fresh checkout, all workers would otherwise compile the same module at the same moment.
     """
     worker = getattr(config, "workerinput", None)
-    if worker is None or config.args != config.getini("testpaths"):
+    if worker is None or "share" in worker or config.args != config.getini("testpaths"):
         return
     paths = sorted(path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py"))
     number, size = int(worker["workerid"].removeprefix("gw")), len(paths) // worker["workercount"]

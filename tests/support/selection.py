@@ -7,6 +7,7 @@
 * Where the parameters of a test multiply, `make test` runs enough cases for each value to occur, and the other cases
   count as long. The tests of a file take turns with the values of a fixture. `make test-tikv` runs all combinations,
   and so does a run that names files or has `-k`.
+* `make test` draws at most `_QUICK_EXAMPLES` examples for a property test. All other runs draw the full number.
 """
 
 from __future__ import annotations
@@ -17,11 +18,13 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
+import hypothesis
 import pytest
 
 from tests.support.cases import covering, names_of
 
 _LONG_TIMEOUT_S = 600
+_QUICK_EXAMPLES = 8
 _FIXTURE_VALUES = pytest.StashKey[list[tuple[str, int]]]()
 """The values of fixtures in the quick cases of a file so far, each as a name and a position."""
 _MARKS = {
@@ -38,12 +41,22 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     for name, meaning in _MARKS.items():
         config.addinivalue_line("markers", f"{name}: {meaning}")
+    if is_quick_run(config) and not config.getoption("--hypothesis-profile"):
+        _limit_examples()
+
+
+def _limit_examples() -> None:
+    """Limit the examples of all property tests. A profile would not reach those that set their own number."""
+    wanted = hypothesis.settings.max_examples.fget
+    limited = property(lambda settings: min(wanted(settings), _QUICK_EXAMPLES))
+    # The metaclass of `settings` refuses assignments.
+    type.__setattr__(hypothesis.settings, "max_examples", limited)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pycollect_makeitem(collector: pytest.Collector, obj: object) -> list[pytest.Item] | None:
     """Build nothing for a long function in `make test`. Each worker would do that, only to deselect it."""
-    if not inspect.isfunction(obj) or collector.config.getoption("--long") or not _is_whole_suite(collector.config):
+    if not inspect.isfunction(obj) or not is_quick_run(collector.config):
         return None
     mark = _long_mark(getattr(obj, "pytestmark", []))
     return [] if _is_long(mark, 0) else None
@@ -67,6 +80,11 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> Iterator[None]:
     else:
         # Without any case, pytest would build the function without its parameters. The last one is deselected below.
         cases[:] = [case for case in quick if id(case) in needed] or cases[:1]
+
+
+def is_quick_run(config: pytest.Config) -> bool:
+    """Return True for `make test` without a selection of tests."""
+    return _is_whole_suite(config) and not config.getoption("--long")
 
 
 def _is_whole_suite(config: pytest.Config) -> bool:

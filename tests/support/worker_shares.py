@@ -1,0 +1,68 @@
+"""A pytest plugin that divides the test files of the quick run among the workers of xdist.
+
+Otherwise each worker would import all files and build all cases, which takes a third as long as running them.
+Workers cannot take over each other's tests here. So a run with `--long`, whose files differ much more in their
+duration, keeps the scheduler of its `--dist` option.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+from xdist import dsession
+from xdist.scheduler import EachScheduling
+from xdist.workermanage import WorkerController
+
+from tests.support.selection import is_quick_run
+
+_SPECS = pytest.StashKey[list[object]]()
+_OTHERS_FILES = pytest.StashKey[set[Path]]()
+
+
+def pytest_xdist_setupnodes(config: pytest.Config, specs: Sequence[object]) -> None:
+    config.stash[_SPECS] = list(specs)
+
+
+def pytest_configure_node(node: WorkerController) -> None:
+    """Give a worker its share. The replacement of a crashed worker has a new id, but the same specification."""
+    if is_quick_run(node.config):
+        node.workerinput["share"] = [spec is node.gateway.spec for spec in node.config.stash[_SPECS]].index(True)
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    config = session.config
+    worker = getattr(config, "workerinput", {})
+    if "share" in worker:
+        files = sorted(path for folder in config.args for path in (config.rootpath / folder).rglob("test_*.py"))
+        config.stash[_OTHERS_FILES] = set(files) - set(files[worker["share"] :: worker["workercount"]])
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    return True if collection_path in config.stash.get(_OTHERS_FILES, ()) else None
+
+
+def pytest_xdist_make_scheduler(config: pytest.Config) -> EachScheduling | None:
+    if not is_quick_run(config):
+        return None
+    # xdist would show the number of the first worker's tests.
+    patch, status_line = pytest.MonkeyPatch(), dsession.get_workers_status_line
+    config.add_cleanup(patch.undo)
+    patch.setattr(dsession, "get_workers_status_line", lambda workers: status_line(_with_total(workers)))
+    return _Shares(config)
+
+
+def _with_total(workers: Sequence[tuple[object, int]]) -> list[tuple[object, int]]:
+    total = sum(tests for _, tests in workers)
+    return [(status, total if status is dsession.WorkerStatus.CollectionDone else 0) for status, _ in workers]
+
+
+class _Shares(EachScheduling):
+    """Lets each worker run the tests that it has collected."""
+
+    def schedule(self) -> None:
+        # The progress and the exit status depend on this number.
+        session = self.config.pluginmanager.get_plugin("session")
+        session.testscollected = sum(map(len, self.node2collection.values()))
+        super().schedule()
