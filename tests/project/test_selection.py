@@ -38,6 +38,25 @@ def test_partly_long(digit): ...
 def test_only_long_cases(digit): ...
 """
 
+LOGGING_SAMPLE = """
+import os, pathlib, uuid
+from hypothesis import HealthCheck, given, settings, strategies as st
+
+def log(event):
+    pathlib.Path(f"{event}-{uuid.uuid4()}").touch()
+
+log("import")
+
+def test_crash():
+    if __name__ == "test_b":
+        os._exit(1)
+
+@settings(max_examples=20, deadline=None, suppress_health_check=list(HealthCheck))
+@given(st.integers())
+def test_property(number):
+    log("example")
+"""
+
 
 @given(st.lists(st.integers(1, 5), min_size=2, max_size=4), st.sampled_from([1, 2]))
 def test_the_chosen_cases_have_all_combinations_of_the_given_size(lengths, size):
@@ -68,3 +87,21 @@ def test_quick_and_long_cases_complement_each_other(tmp_path):
     assert len({*quick, *long}) == 17
     assert set(quick) & set(long) == {"partly_long[1]"}
     assert len(narrowed) == 13
+
+
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.parametrize(("arguments", "imports", "examples"), [([], 4, 8), (["--long"], 8, 20)], ids=["quick", "long"])
+def test_workers_run_each_test_once_even_if_one_crashes(tmp_path, arguments, imports, examples):
+    (tmp_path / "pytest.ini").write_text(f"[pytest]\ntestpaths = sample\npythonpath = '{ROOT}'\n")
+    (tmp_path / "sample").mkdir()
+    for name in "abcd":
+        (tmp_path / "sample" / f"test_{name}.py").write_text(LOGGING_SAMPLE)
+    plugins = ["-ptests.support.selection", "-ptests.support.worker_shares"]
+    command = [sys.executable, "-m", "pytest", *plugins, "-n2", "--dist=worksteal", *arguments]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "2 workers [8 items]" in done.stdout
+    assert "1 failed, 7 passed" in done.stdout
+    # The replacement of the crashed worker imports as many files as each of the two others.
+    assert len(list(tmp_path.glob("import-*"))) == imports + imports // 2
+    assert len(list(tmp_path.glob("example-*"))) == 4 * examples

@@ -1,6 +1,6 @@
 """A pytest plugin that divides the test files of the quick run among the workers of xdist.
 
-Otherwise each worker would import all files and build all cases, which takes a third as long as running them.
+Otherwise each worker would import all files and build all cases, only to run a few of them.
 Workers cannot take over each other's tests here. So a run with `--long`, whose files differ much more in their
 duration, keeps the scheduler of its `--dist` option.
 """
