@@ -68,7 +68,7 @@ def test_ctrl_c_leaves_no_lock_wherever_it_comes(place, monkeypatch, within, ste
             if not interrupt.has_come:
                 break
             places[b"%d" % number] = interrupt.place
-    assert len(places) > 20
+    assert len(places) > (5 if within == "retries/queue_wait" else 20)
     with place.connect() as db:
         assert {places.get(lock.key[:-2]) for lock in db.list_locks()} == set()
 

@@ -31,7 +31,9 @@ def test_generated_workloads():
         # Where calls fail in any case, chance decides whether one more attempt fits in before the time is over.
         assert failures(on) <= failures(off) + bool(failures(off)), seed
         more_failures += failures(on) - failures(off)
-        assert mean_s(on) <= 1.5 * mean_s(off) + 0.1, seed
+        # Under overload, plain retries lower the mean by starving the slow calls, which turns serve by their deadlines.
+        factor = 2 if failures(on) < failures(off) else 1.5
+        assert mean_s(on) <= factor * mean_s(off) + 0.1, seed
         # A report reads what the bystanders write, so they may wait for one run of it.
         reports_s = sum(request.think_s + 2 * ALONE_S for request in requests if request.kind == "report")
         assert slowest_bystander_s(on) <= slowest_bystander_s(off) + 2 * TRIP_S + reports_s, seed
