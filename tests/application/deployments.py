@@ -270,7 +270,7 @@ class Operator:
                 await self._fleet.run(self._index_command("build_index", release, table, index), is_quiet=attempt > 1)
             except REFUSALS as error:
                 # Of two builds at once, one may only learn that the other has failed.
-                if not isinstance(error, UniqueViolation) and "another program changed it" not in str(error):
+                if not isinstance(error, UniqueViolation) and "another process changed it" not in str(error):
                     raise
                 self._note("failed builds", release)
                 reason = Call(f"rows have duplicates: {error}", lambda db: bool(broken(db, rules)))

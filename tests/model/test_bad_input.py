@@ -395,7 +395,7 @@ def test_contradictory_declarations(make: Any, says: str) -> None:
 def test_two_tables_with_one_name() -> None:
     first = declare(index=["age"])
     assert declare(index=["age"], codec="msgpack", version=2).name == first.name
-    with pytest.raises(SchemaError, match="this program has another table 'declared'"):
+    with pytest.raises(SchemaError, match="this process already declares a table 'declared'"):
         declare(index=["age"], shards=4)
     assert declare(index=["age", "city"]).name == first.name
     assert declare(index=["city"], shards=4, prefix=b"elsewhere").name == first.name

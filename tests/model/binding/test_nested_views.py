@@ -79,7 +79,7 @@ def test_the_advice_for_an_element_without_an_id_works(db):
         return [line.off for line in whole.get(db, 1).lines]
 
     assert write("tv tv pen pad") == [5, 6, 1, 0]
-    with pytest.raises(RowError, match="remove the element and all that look like it"):
+    with pytest.raises(RowError, match="remove the element and all equal ones"):
         write("tv car pen pad")
     assert (write("pen pad"), write("tv car pen pad")) == ([1, 0], [0, 0, 1, 0])
 

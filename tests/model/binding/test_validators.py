@@ -184,7 +184,7 @@ def test_a_changed_key(db, options):
     create(db, old)
     old.put_many(db, [old.cls(name="Cat"), old.cls(name="dog")])
     for read in (lambda: new.get(db, "Cat"), lambda: new.select().allow_scan().all(db)):
-        with pytest.raises(RowError, match="take the validator off the key"):
+        with pytest.raises(RowError, match="remove the validator from the key"):
             read()
     assert (new.get(db, "dog").name, old.get(db, "Cat").name) == ("dog", "Cat")
     new.delete(db, "Cat")

@@ -85,9 +85,9 @@ def test_a_writer_that_cannot_compute_the_entries_is_refused(db, fields):
 )
 def test_a_changed_expression_needs_a_build(db, changed):
     users, later = filled(db), Table("user", Row, key="id", unique=[changed])
-    with pytest.raises(SchemaError, match="declared otherwise than it is stored"):
+    with pytest.raises(SchemaError, match="declared differently from the stored one"):
         later.select().using("login").all(db)
-    with pytest.raises(SchemaError, match="declared otherwise than it is stored"):
+    with pytest.raises(SchemaError, match="declared differently from the stored one"):
         later.put(db, Row(3, "Cy"))
     users.put(db, Row(3, "Cy"))
     assert ids_of(db, users, "cy") == [3]

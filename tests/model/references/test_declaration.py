@@ -83,7 +83,7 @@ def test_a_name_is_this_table_or_an_earlier_or_a_later_one(table):
     earlier = table("earlier")
     refs = {"id": Ref("earlier"), "number": Ref("later"), "maybe": Ref("child")}
     child = table("child", index=["number", "maybe"], refs=refs)
-    with pytest.raises(SchemaError, match="'later', which this program has not declared"):
+    with pytest.raises(SchemaError, match="'later', which this process has not declared"):
         list(child.references.outgoing)
     later = table("later")
     assert [one.parent for one in child.references.outgoing] == [earlier, later, child]

@@ -190,7 +190,7 @@ def test_transactions_that_guards_cannot_protect_are_refused(db, option):
     family.posts.put(db, Row(-1, parent))
     with db.begin(isolation="SI", **{option: True if option == "pipelined" else db.current_timestamp()}) as txn:
         for call in (family.add_child, family.users.delete):
-            with pytest.raises(InvalidArgument, match=f"must keep a reference valid.*{option}"):
+            with pytest.raises(InvalidArgument, match=f"must enforce a reference.*{option}"):
                 call(txn, parent)
         family.posts.update(txn, -1, note=1)
     assert family.posts.select().all(db) == [Row(-1, parent, note=1)]

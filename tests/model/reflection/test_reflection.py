@@ -102,7 +102,7 @@ def test_both_clients_reflect(driver):
     driver.do(table.put(driver.db, USERS[1]))
     reflected = driver.do(Table.reflect(driver.db, "user", prefix=b"app/"))
     assert driver.do(reflected.get(driver.db, 1)) == ROWS[1]
-    with pytest.raises(SchemaError, match="the store has no table 'user': pytikv table ls"):
+    with pytest.raises(SchemaError, match="the database has no table 'user': pytikv table ls"):
         driver.do(Table.reflect(driver.db, "user"))
 
 

@@ -426,7 +426,9 @@ def test_a_table_of_a_released_version(db, commit):
     assert users.by(db.snapshot(), email="b") == User(2, "Oslo", "b", ["s", "t"])
     script = Table("user", User, key="id")
     if commit == "e7ed9f8":
-        with pytest.raises(SchemaError, match=r"the catalog does not describe it.*let a class that declares it write"):
+        with pytest.raises(
+            SchemaError, match=r"the catalog does not describe it.*first write with a class that declares it"
+        ):
             script.put(db, ROME)
         users.update(db, 2)
     script.put(db, ROME)

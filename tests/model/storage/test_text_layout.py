@@ -313,7 +313,7 @@ def test_a_named_index_finds_the_values_beside_none(db: Any) -> None:
 
 def test_keys_without_a_text_or_with_too_few_parts_are_refused(db: Any) -> None:
     table = Table("user", User, key=("email", "id"), keys="text")
-    with pytest.raises(RowError, match="in the key: it has no text form"):
+    with pytest.raises(RowError, match="in the key: text keys do not support its type"):
         table.get(db, (None, 1))
     with pytest.raises(RowError, match="in the key: it is not valid Unicode"):
         table.get(db, ("\ud800", 1))

@@ -44,7 +44,7 @@ def test_the_partial_index_of_an_earlier_release_may_use_the_code_of_the_class(d
 def test_a_partial_index_sees_no_group_through_a_property():
     index = Index("email", where=lambda one: one.has_photo)
     table = Table("pictured", Student, key="id", index=[index], groups={"photo": ["photo"]})
-    with pytest.raises(RowError, match="no fields of groups"):
+    with pytest.raises(RowError, match="cannot read the fields in groups"):
         encoded_row(table, Student(1, "a"))
 
 

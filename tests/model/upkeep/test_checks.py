@@ -153,7 +153,7 @@ def test_a_continued_check_finds_and_repairs_all_damage(db, twice_indexed, jobs)
 
 
 def test_a_check_does_not_continue_at_a_key_of_something_else(db, people):
-    with pytest.raises(InvalidArgument, match="is no position of a check of table 'person'"):
+    with pytest.raises(InvalidArgument, match="is not a position from a check of table 'person'"):
         people.check(db, after=b"other")
     with pytest.raises(WrongType, match="after must be bytes"):
         people.check(db, after="ab")
@@ -172,7 +172,7 @@ def test_a_continued_check_counts_what_follows_its_position(db, people):
     positions = [row_key_of(people, 29), first_entry, entry_of(people, PEOPLE[0]).key]
     reports = [people.check(db, after=after) for after in positions]
     assert [(one.rows, one.entries) for one in reports] == [(10, 40), (0, 40), (0, 39)]
-    with pytest.raises(InvalidArgument, match="is no position"):
+    with pytest.raises(InvalidArgument, match="is not a position"):
         people.check(db, after=end_of_rows)
 
 

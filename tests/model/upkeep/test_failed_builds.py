@@ -68,7 +68,7 @@ def test_an_index_is_not_replaced_by_one_that_fails(db, fault):
     old = Table("order", Order, key="id", index=[Index("note", name="it")])
     new = Table("order", Order, key="id", index=[Index(field, unique=is_unique, name="it")])
     old.put_many(db, [order(0), order(1), order(2, **{field: value})])
-    with pytest.raises(SchemaError, match="index 'it' is declared otherwise"):
+    with pytest.raises(SchemaError, match="index 'it' is declared differently"):
         new.build_index(db, "it", batch=2)
     assert old.select(note="").count(db.snapshot()) == 3
 
@@ -99,6 +99,6 @@ def test_the_error_says_if_the_index_could_not_be_taken_out_of_use(db, monkeypat
     filled(db, release(NAME), 2)
     table = release(NAME, unique=["name"])
     monkeypatch.setattr(Transitions, "retire", fail)
-    with pytest.raises(UniqueViolation, match=r"may still refuse such rows to all programs \(down\)"):
+    with pytest.raises(UniqueViolation, match=r"may still make all writers refuse such rows \(down\)"):
         table.build_index(db, "name")
     assert table.index_states(db) == {"name": "building"}

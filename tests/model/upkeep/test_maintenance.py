@@ -176,7 +176,7 @@ def test_an_index_that_is_declared_otherwise_is_dropped_and_built_again(db, pref
     del older
     table = Table("person", Person, key="id", prefix=prefix, **after)
     for use in (table.select().using("email").first, lambda db: table.build_index(db, "email")):
-        with pytest.raises(SchemaError, match=r"index 'email' .*(is declared otherwise|its declaration changed)"):
+        with pytest.raises(SchemaError, match=r"index 'email' .*(is declared differently|its declaration changed)"):
             use(db)
     plain = Table("person", Person, key="id", prefix=prefix)
     plain.drop_index(db, "email")

@@ -142,7 +142,7 @@ def test_a_caller_whose_check_another_has_finished_gets_no_empty_report(db, dama
     def finish_elsewhere(progress):
         rival.submit(damaged.check, db, name="nightly").result()
 
-    with ThreadPoolExecutor(1) as rival, pytest.raises(JobCancelled, match="another program has finished"):
+    with ThreadPoolExecutor(1) as rival, pytest.raises(JobCancelled, match="another process has finished"):
         damaged.check(db, batch=8, name="nightly", on_progress=finish_elsewhere)
 
 

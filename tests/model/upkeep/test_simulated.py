@@ -134,7 +134,7 @@ class Building(Work):
                         await db.run(self.mend, violation.value[0], pessimistic=True)
                 except TikvError as error:
                     # If the build of another client fails, it takes the index out of use.
-                    if not error.retryable and "another program changed it" not in str(error):
+                    if not error.retryable and "another process changed it" not in str(error):
                         raise
                     await rt.sleep(0.05)
             self.builds[name] += 1

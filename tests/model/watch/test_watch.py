@@ -289,9 +289,9 @@ def test_a_watch_stops_at_the_changes_that_it_would_misread(db):
         remove_schema(db, users)
         commit(db, (grouped.put, User(1, photo="photo")))
         remove_schema(db, grouped)
-        with pytest.raises(SchemaError, match="other groups"):
+        with pytest.raises(SchemaError, match="other field groups"):
             take(changes, 1)
-    with pytest.raises(SchemaError, match="other groups"):
+    with pytest.raises(SchemaError, match="other field groups"):
         users.watch(db)
 
 

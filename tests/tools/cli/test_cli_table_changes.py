@@ -105,7 +105,7 @@ def test_a_table_whose_class_is_gone_can_be_dropped(shop):
     assert shop("table", "drop", "text", "--yes", **without).code == 1
     assert shop("table", "drop", "text", "--yes", "--prefix", "app/", **without).code == 0
     assert [line.split()[0] for line in shop("table", "ls", **without).out.splitlines()] == ["user2"]
-    assert "the store has no table 'user'" in shop("table", "drop", "user", "--yes", **without).err
+    assert "the database has no table 'user'" in shop("table", "drop", "user", "--yes", **without).err
 
 
 def test_a_watch_sees_each_row_of_a_dropped_table_deleted(db):
@@ -142,7 +142,7 @@ def test_a_program_that_writes_during_a_drop_never_gets_a_wrong_index(new_place,
             assert drop_stored_table(db, people) == 2
             assert list(db.snapshot().scan()) == []
         else:
-            with pytest.raises(SchemaError, match="a program used it meanwhile"):
+            with pytest.raises(SchemaError, match="a process used it meanwhile"):
                 drop_stored_table(db, people)
             people.build_index(db, "email")
             assert people.select(email="b").all(db) == [Person(2, "b")]

@@ -88,7 +88,7 @@ def test_the_target_of_a_restore_gets_no_writes(store):
     store.monkeypatch.setattr(doctor_tables, "PILE", 1)
     store.add_logins([1])
     done = store.run(*ONCE)
-    assert "sweep login is skipped: the store has an unfinished restore" in done.out
+    assert "sweep login is skipped: the database has an unfinished restore" in done.out
     assert "expired rows pile up in table 'login'; first let the restore" in done.err
 
 

@@ -136,7 +136,7 @@ def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated
 
     def bind(stored: StoredSchema | None) -> Rows[Any]:
         if stored is None:
-            raise schema.error("it is no longer managed, because it was dropped or restored meanwhile")
+            raise schema.error("it no longer has a stored schema, because it was dropped or restored meanwhile")
         view = fit(declared, stored)._replace(indexes={name: name for name in schema.indexes})
         own = declared.replace(indexes=schema.indexes)
         rows = _StructRows(records, own, stored, view, bindings, keeps_updated=keeps_updated)
@@ -251,7 +251,7 @@ def _refusal(parent: Parent) -> ReferenceViolation:
     link = parent.link
     text = (
         f"cannot delete the row {shown(given_key(parent.key))} of table {link.target.place.name!r}, because rows of "
-        f"table {link.child.name!r} refer to it in {link.name!r}. This program does not declare their present rule, "
-        f"on_delete={link.on_delete!r}, which ends with pytikv schema finish: wait for that, or change these rows first"
+        f"table {link.child.name!r} refer to it in {link.name!r}. This release no longer declares their "
+        f"on_delete={link.on_delete!r}, which stays stored until pytikv schema finish: change these rows first"
     )
     return violation(link, parent.key, text)

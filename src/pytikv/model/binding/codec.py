@@ -208,8 +208,8 @@ class TranslatedBody(Body[R]):
             text = (
                 f"has an element with a value in {error.omitted!r}, which the class omits, and this write changes or "
                 f"replaces that element, so the value could be lost: write it with a class that has {error.omitted!r}. "
-                "To give the value up, first remove the element and all that look like it, in a write of its own. "
-                "Elements that each have another value in a field 'id' can always be changed"
+                "To discard the value, first remove the element and all equal ones in a separate write. "
+                "Elements with distinct values in a field 'id' can always be changed"
             )
             raise self._records.error(text, error.field) from None
 

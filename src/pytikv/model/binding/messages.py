@@ -132,7 +132,7 @@ class UnknownFields(Participant):
             text = (
                 "has an element with fields that the class does not have, and this write replaces that element, so "
                 "their values would be lost: change the element as it was read, or write it with a class that has "
-                "all fields. To give the values up, first remove the element in a write of its own"
+                "all fields. To discard the values, first remove the element in a separate write"
             )
             raise self._records.error(text, error.field) from None
         except ValueError:

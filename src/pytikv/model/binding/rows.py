@@ -305,7 +305,7 @@ class _BoundRules(Rules):
                 return f"its index {name!r} is declared with a function or a property: use the migration's expression"
         # Before its adoption, a table may have moved a field out of a group without rewriting its rows.
         if lacking := groups.lacking_group(row.rows, own.groups, own.all_names):
-            return f"older rows have other groups ({lacking}): give the class a field of that group"
+            return f"older rows have other field groups ({lacking}): give the class a field of that group"
         return ""
 
     async def fits(self, backend: TxnBackend, view: View) -> bool:

@@ -115,8 +115,8 @@ class ValidatorCheck(RecordChecks):
         row = self._encoder.stored.at(row_key, value)
         if not self._has_stored_key(row, record):
             return self._error(
-                "reads with another key, so a put would add a second row: take the validator off the key, and "
-                "normalize new keys before you make their records"
+                "reads with another key, so a put would add a second row: remove the validator from the key, and "
+                "normalize new keys before you create their records"
             )
         # Only a validator can read a row that lacks the types of its schema, as an adopted row may.
         if plain is None:

@@ -259,8 +259,8 @@ def _ending(referrer: Referrer, child: Child) -> ReferenceViolation:
     link = referrer.link
     text = (
         f"{_cannot_delete(referrer, child.parent)}, because rows of table {link.child.name!r} refer to it in "
-        f"{link.name!r} with on_delete={link.on_delete!r}, which an earlier migration ends: first deploy the release "
-        "with that migration, and run pytikv schema finish"
+        f"{link.name!r} with on_delete={link.on_delete!r}, which an earlier migration removes: first deploy the "
+        "release with that migration, and run pytikv schema finish"
     )
     return violation(link, child.parent, text)
 
@@ -269,8 +269,8 @@ def _undeclared(referrer: Referrer, hit: Hit) -> ReferenceViolation:
     link = referrer.link
     text = (
         f"{_cannot_delete(referrer, hit.parent)}, because rows of table {link.child.name!r} refer to it in "
-        f"{link.name!r}. This program does not declare that reference (on_delete={link.on_delete!r}), so it leaves "
-        "these rows alone: import that table with its refs, or delete the rows first"
+        f"{link.name!r}. This process does not declare that reference, so it cannot apply "
+        f"on_delete={link.on_delete!r}: import that table with its refs"
     )
     return violation(link, hit.parent, text)
 

@@ -104,7 +104,7 @@ def _fault_of_child(rows: Rows[Any], fields: tuple[str, ...], ref: object) -> st
     if not fields or not records.fields.keys() >= set(fields):
         return f"must consist of fields of {records.cls.__name__}: {', '.join(records.fields)}"
     if schema.is_text:
-        return "cannot be kept with text keys, because other programs write such tables"
+        return "cannot be enforced with text keys, because software without pytikv may write such tables"
     has_index = any(finds_children(index, fields) for index in schema.indexes.values())
     if not has_index and schema.key_fields[: len(fields)] != fields:
         return f"needs a key or an index of all rows that begins with its fields: add index=[{_spec(fields)}]"
@@ -124,7 +124,7 @@ def _fault_of_parent(reference: Reference) -> str:
     child, parent = reference.child.rows, reference.parent.rows
     table, key = f"table {parent.schema.name!r}", parent.schema.key_fields
     if parent.schema.is_text:
-        return f"cannot refer to {table}, because other programs write tables with text keys"
+        return f"cannot refer to {table}, because it has text keys, so software without pytikv may write it"
     if parent.schema.expires is not None:
         return f"cannot refer to {table}, because its rows expire without a delete"
     if len(key) != len(reference.fields):

@@ -80,7 +80,7 @@ def refuse_unguarded(txn: AsyncTransaction, table: str) -> None:
         reason = "a transaction with a given start_ts would miss the changes since then: leave that option out"
     else:
         return
-    raise InvalidArgument(f"this write to table {table!r} must keep a reference valid, and {reason}")
+    raise InvalidArgument(f"this write to table {table!r} must enforce a reference, but {reason}")
 
 
 @dataclasses.dataclass(slots=True)

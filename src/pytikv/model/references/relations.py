@@ -58,7 +58,7 @@ class Relations:
         for fields, ref in self._refs.items():
             if fields not in self._resolved:
                 raise SchemaError(
-                    f"table {self.rows.schema.name!r} refers to table {parent_name(ref)!r}, which this program has "
+                    f"table {self.rows.schema.name!r} refers to table {parent_name(ref)!r}, which this process has "
                     "not declared with the same prefix: import it, or correct the name"
                 )
         return [self._resolved[fields] for fields in self._refs]

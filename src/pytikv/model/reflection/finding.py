@@ -31,7 +31,7 @@ from pytikv.model.storage.table_schema import Part, check_name
 
 _SAMPLE: Final = 256
 _ENDS: Final = 16
-_ADVICE: Final = "The next write by its program stores a schema"
+_ADVICE: Final = "The next write by its application stores a schema"
 
 
 async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflection:
@@ -45,7 +45,7 @@ async def find(db: AsyncTransactionClient, name: str, prefix: bytes) -> Reflecti
         if (found := await _at(snapshot, TableLocation(name, prefix, is_text))) is not None:
             return found
     raise SchemaError(
-        f"the store has no table {name!r}{f' with the prefix {prefix!r}' if prefix else ''}: pytikv table ls lists "
+        f"the database has no table {name!r}{f' with the prefix {prefix!r}' if prefix else ''}: pytikv table ls lists "
         "its tables and their prefixes"
     )
 

@@ -184,7 +184,9 @@ class _Rules(Rules):
 
     async def refuse_misfit(self, backend: TxnBackend, view: View) -> None:
         if not await self.fits(backend, view):
-            raise SchemaError(f"table {self._schema.name!r} has another key or other groups by now: reflect it again")
+            raise SchemaError(
+                f"table {self._schema.name!r} now has another key or other field groups: reflect it again"
+            )
 
     def digest(self) -> str:
         return checksum(ascii(self._reflection.description).encode())

@@ -128,7 +128,7 @@ def listed(name: str, values: Iterable[T]) -> tuple[T, ...]:
     """Return the argument `name` as a tuple. Raises WrongType for a string, bytes or a value that is not iterable."""
     # Tuples and lists come first, because the check for an abstract class is slow.
     if isinstance(values, (str, bytes, bytearray)) or not isinstance(values, (tuple, list, Iterable)):
-        raise WrongType(f"{name} must be a list, not {shown(values)}: put a single one in brackets")
+        raise WrongType(f"{name} must be a list, not {shown(values)}: put a single value in brackets")
     return tuple(take_all(values))
 
 

@@ -344,7 +344,7 @@ class Layout:
             return verdict(index.where, record)
         except Exception as error:
             pass_interrupt()
-            hint = " (it sees no fields of groups)" if self.schema.groups else ""
+            hint = " (it cannot read the fields in groups)" if self.schema.groups else ""
             raise self._records.error(
                 f"cannot evaluate where= of index {index.name!r} for {shown(record)}{hint}: {error!r}"
             ) from error

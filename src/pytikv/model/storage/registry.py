@@ -38,7 +38,7 @@ def register(schema: DeclaredTable) -> Registration:
         collector.collect()
         if _conflicts(place, schema):
             raise SchemaError(
-                f"this program has another table {schema.name!r} with other keys or groups: use that one, or choose "
+                f"this process already declares a table {schema.name!r} with another key or other groups: choose "
                 "another name or prefix"
             )
     if schema.is_text:

@@ -119,7 +119,7 @@ class TextEncoding(KeyEncoding):
                     return form.write(plain)
                 except ValueError as error:
                     raise self._records.error(f"cannot be {shown(value)} in {what}: {error}", part.field) from error
-        raise self._records.error(f"cannot be {shown(value)} in {what}: it has no text form", part.field)
+        raise self._records.error(f"cannot be {shown(value)} in {what}: text keys do not support its type", part.field)
 
     def values_of(self, parts: tuple[Part, ...], texts: Sequence[str], each: str | None = None) -> tuple[Any, ...]:
         """Parse the strings `texts` into the values of `parts`. Raises RowError."""

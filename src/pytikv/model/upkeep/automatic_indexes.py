@@ -41,7 +41,7 @@ async def drop_index(
     await refuse_owned(snapshot, place, "drop_index")
     if name in declared.schema.indexes:
         raise InvalidArgument(
-            f"table {place.name!r} still declares index {name!r}: remove it from the declaration in every program, "
+            f"table {place.name!r} still declares index {name!r}: remove it from the declaration in every application, "
             "then drop it"
         )
     has_schema = bool(CatalogRow.decode(await snapshot.get(place.catalog_key)).schema)
@@ -79,7 +79,7 @@ async def _drop_stored(
 
     async def write(txn: AsyncTransaction, row: CatalogRow) -> None:
         if not row.is_automatic or name in row.live():
-            raise SchemaChanged(f"another program has changed table {stored.name!r} meanwhile: drop the index again")
+            raise SchemaChanged(f"another process has changed table {stored.name!r} meanwhile: drop the index again")
         await write_schema(txn, row, schema)
 
     await Transitions(rows.catalog.declaration, backend_of(db)).change(write)

@@ -136,7 +136,7 @@ class Build(TableJob):
             await self._transitions.retire(lambda row: [name] if row.is_in(name, BUILDING, self._began) else [])
             await forget_job(self._db, self._label.name)
         except TikvError as error:
-            cause.add_note(f"index {name!r} may still refuse such rows to all programs ({error}): build it again")
+            cause.add_note(f"index {name!r} may still make all writers refuse such rows ({error}): build it again")
 
     def _is_wanted(self, row: CatalogRow) -> bool:
         # A concurrent build may have finished. The remaining steps then change nothing.
@@ -144,10 +144,10 @@ class Build(TableJob):
 
     def _interrupted(self, row: CatalogRow) -> SchemaError:
         name = self._name
-        reason = self._declaration.status(row, name).reason if name in row.outdated else "another program changed it"
+        reason = self._declaration.status(row, name).reason if name in row.outdated else "another process changed it"
         return SchemaError(
             f"index {name!r} of table {self._schema.name!r} was not built, because {reason}: build it again when "
-            "all programs that write the table declare it alike"
+            "all applications that write the table declare it in the same way"
         )
 
     # --- steps --------------------------------------------------------------------------------------------------------

@@ -238,7 +238,7 @@ class Check(TableJob):
                 return dict(passes[at:])
             if any(low <= after < high for low, high in spans):
                 return {name: behind(spans, after), **dict(passes[at + 1 :])}
-        raise InvalidArgument(f"{shown(after)} is no position of a check of table {self._schema.name!r}")
+        raise InvalidArgument(f"{shown(after)} is not a position from a check of table {self._schema.name!r}")
 
     @property
     def _parents(self) -> list[TableLocation]:
@@ -339,7 +339,7 @@ class Check(TableJob):
                 self._require_fit_to_class(row)
                 entries = layout.entries(record, row.encoded_key, row.key, names)
                 if self._may_misplace and layout.is_former_key(row.key, layout.key_of(record)):
-                    reason = "its key has a number of another class than the field declares"
+                    reason = "its stored key has another numeric type than the field declares"
                     problems.append(Problem("misplaced", "", row.row_key, None, given_key(row.key), reason))
             except RowError as error:
                 # Nobody could correct an expired row, because no read returns it. A sweep deletes it.
@@ -485,7 +485,7 @@ class NamedCheck(Check):
         ledger = await stored_ledger(self._db, place, label, identity)
         await self._walker(related=self._parents).inspect(ledger, passes, self._keep, self._tell_tally, self._finish)
         if not self._has_finished:
-            raise JobCancelled(f"another program has finished the job {label.name!r}, and has got its report")
+            raise JobCancelled(f"another process has finished the job {label.name!r}, and received its report")
         return self._report
 
     async def _keep(self, txn: AsyncTransaction, checkpoint: Checkpoint, findings: Findings) -> dict[str, int]:

@@ -130,7 +130,7 @@ class _Drop(TableJob):
         for index, other in (await overlapping_indexes(await self._db.snapshot(), self._schema, own)).items():
             raise SchemaError(
                 f"table {self._place.name!r} was not dropped: text keys cannot distinguish its index {index!r} "
-                f"from one of table {other!r}. truncate deletes its rows"
+                f"from one of table {other!r}. Use truncate to delete its rows"
             )
 
     async def _delete_rows(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
@@ -165,8 +165,8 @@ class _Drop(TableJob):
 
     def _in_use(self) -> SchemaError:
         return SchemaError(
-            f"the rows of table {self._place.name!r} were deleted, but the table still exists, because a program used "
-            "it meanwhile: stop that program and drop the table again. To keep it, build its indexes again"
+            f"the rows of table {self._place.name!r} were deleted, but the table still exists, because a process used "
+            "it meanwhile: stop that process and drop the table again. To keep the table, build its indexes again"
         )
 
 

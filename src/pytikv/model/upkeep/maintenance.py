@@ -35,7 +35,7 @@ class Maintenance(TableJob):
 
         async def step(txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
             if name in (await self._catalog.read(txn)).live():
-                raise SchemaError(f"index {name!r} of table {table!r} was not dropped: another program builds it")
+                raise SchemaError(f"index {name!r} of table {table!r} was not dropped: another process is building it")
             return await delete_pairs(self._catalog, txn, found)
 
         await self._transitions.remove(name)

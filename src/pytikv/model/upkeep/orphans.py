@@ -113,7 +113,7 @@ class LinkCheck(TableJob):
         row = await self._db.run(self._catalog.read)
         if not all((one := link.among(row.links)) is not None and row.trusts(one) for link in stored):
             raise SchemaError(
-                f"the references of table {self._schema.name!r} are not checked, because a restore or another program "
+                f"the references of table {self._schema.name!r} are not checked, because a restore or another process "
                 "changed them or their indexes meanwhile: apply again"
             )
         return Progress(progress.rows, 0, None)
@@ -154,7 +154,7 @@ class LinkCheck(TableJob):
             await self._walker().look(spans, self._look, add)
         if not count:
             return None
-        text = f"table {self._schema.name!r} lacks the parents of {count:,} of its references, for example: "
+        text = f"table {self._schema.name!r} has {count:,} references to missing parent rows, for example: "
         if self._declaration.digest:
             # A failed migration removes its link, so no later check would list the rows.
             return SchemaError(text + "; ".join(examples))

@@ -254,7 +254,7 @@ class Sweep(TableJob):
         try:
             return noted_entries(note)
         except InvalidArgument:
-            logger.warning("table %r has a damaged late note: a sweep with full=True finds its rows", self._schema.name)
+            logger.warning("table %r has a damaged list of expired rows: run a sweep with full=True", self._schema.name)
             return ()
 
     async def _settle(self, entries: Sequence[bytes], *, are_noted: bool = False) -> None:

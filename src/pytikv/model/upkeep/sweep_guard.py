@@ -49,7 +49,7 @@ class SweepGuard:
         except (SchemaError, StorageError) as error:
             raise self._refusal(str(error), "run pytikv doctor") from None
         if run:
-            raise self._refusal(f"the store has {run}", "finish that first")
+            raise self._refusal(f"the database has {run}", "finish that first")
 
     async def run(self, txn: AsyncTransaction, work: Callable[[AsyncTransaction, *Ts], Awaitable[T]], *args: *Ts) -> T:
         """Run `work(txn, *args)`, and check before and after it that the table may be swept."""

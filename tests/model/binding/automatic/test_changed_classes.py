@@ -51,7 +51,7 @@ def test_only_a_migration_gives_a_field_a_type_that_another_class_exceeds(db, mi
     _, one = RELEASES[name]()
     before = pairs(db)
     assert len(dicts(db, one)) == 2
-    with pytest.raises(SchemaError, match=r"allows fewer values than .*, its stored type: let a class"):
+    with pytest.raises(SchemaError, match=r"allows fewer values than .*, its stored type: first write with a class"):
         one.put(db, one.cls(3))
     assert pairs(db) == before
     migrations.make([one], "initial")
@@ -68,7 +68,7 @@ def test_a_class_with_a_tighter_constraint_stores_no_schema(db):
 @pytest.mark.parametrize("name", ["wider", "staff", "expiry", "revision"])
 def test_a_script_with_the_first_class_stores_no_schema_that_would_stop_the_last(db, name):
     first, last = RELEASES[name]()
-    with pytest.raises(SchemaError, match="let a class that declares it write first"):
+    with pytest.raises(SchemaError, match="first write with a class that declares it"):
         first.delete(db, 3)
     last.delete(db, 3)
     first.delete(db, 3)

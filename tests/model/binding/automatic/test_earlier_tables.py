@@ -188,7 +188,7 @@ def test_a_backup_of_format_1_replaces_a_table_that_has_a_schema(tmp_path, monke
 def test_a_smaller_class_writes_once_the_full_one_has(db_0_6):
     script = table("grouped", name=TEXT)
     read(db_0_6, script)
-    with pytest.raises(SchemaError, match="lacks the stored field 'photo': let a class that declares it write first"):
+    with pytest.raises(SchemaError, match="lacks the stored field 'photo': first write with a class that declares it"):
         script.put(db_0_6, script.cls(1, "b"))
     assert_opens(db_0_6, old.grouped())
     script.put(db_0_6, script.cls(1, "b"))
@@ -214,7 +214,7 @@ def test_a_validator_that_changes_an_indexed_value_is_noticed_before_the_first_w
 
 def test_another_rule_for_a_stored_reference_is_refused(db_0_6):
     _, children = old.family("restrict")
-    with pytest.raises(SchemaError, match="has on_delete='cascade' in the store"):
+    with pytest.raises(SchemaError, match="is stored with on_delete='cascade'"):
         children.delete(db_0_6, 1)
 
 
@@ -223,7 +223,7 @@ def test_another_rule_for_a_stored_reference_is_refused(db_0_6):
 
 def test_a_changed_default(db_0_6, migrations):
     one = table("default", tier=(str, "gold"))
-    with pytest.raises(SchemaError, match="give the field missing='free' in that file"):
+    with pytest.raises(SchemaError, match="give the field missing='free' in the migration"):
         one.get(db_0_6, 1)
     adopt(db_0_6, migrations, one, lambda text: text.replace('"gold"', '"free"'))
     assert dicts(db_0_6, one) == [{"id": key, "tier": "free"} for key in old.IDS]

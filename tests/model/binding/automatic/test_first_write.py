@@ -238,7 +238,7 @@ def test_a_migration_that_owns_the_table_ends_additions(db, migrations):
     migrations.apply(db)
     with pytest.raises(SchemaError, match="is not in its schema"):
         new.put(db, new.cls(2))
-    with pytest.raises(SchemaError, match="managed by migrations"):
+    with pytest.raises(SchemaError, match="has migrations, so"):
         new.build_index(db, "city")
 
 

@@ -33,7 +33,7 @@ def db_0_3(db):
 def test_each_release_opens_the_table_at_once_or_after_the_advised_migration(db_0_3, migrations, tier):
     teams, members = release(tier)
     if tier != "free":
-        with pytest.raises(SchemaError, match="give the field missing='free' in that file"):
+        with pytest.raises(SchemaError, match="give the field missing='free' in the migration"):
             teams.get(db_0_3, 1)
         path = migrations.make([teams, members], "initial")
         path.write_text(path.read_text().replace(f'"{tier}"', '"free"'))
@@ -79,7 +79,7 @@ def test_a_new_class_is_compared_with_one_that_the_description_lacks(db_0_4):
 def test_a_smaller_class_deletes_no_field_of_another_service(db_0_4):
     """One service has added `nick` and `bio`. Then `points` was added, perhaps by another service."""
     smaller, whole = table(name=TEXT, bio=TEXT), table(name=TEXT, nick=TEXT, bio=TEXT, points=NUMBER)
-    with pytest.raises(SchemaError, match="let a class that declares it write first"):
+    with pytest.raises(SchemaError, match="first write with a class that declares it"):
         smaller.put(db_0_4, smaller.cls(1))
     whole.update(db_0_4, 1, name="a")
     smaller.put(db_0_4, smaller.cls(1, "b", "short"))

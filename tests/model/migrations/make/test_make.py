@@ -166,8 +166,8 @@ def test_another_type_waits_for_finish(folder, old, new, types):
         (int, float, "stored differently"),
         (list[int] | None, list[str] | None, "stored differently"),
         (record(n=str), record(n=uuid.UUID), "'x.n' cannot change from str to UUID"),
-        (record(n=int), Any, "only the old type knows"),
-        (dict[str, bytes], dict[str, Any], "only the old type knows"),
+        (record(n=int), Any, "cannot be decoded without the old type"),
+        (dict[str, bytes], dict[str, Any], "cannot be decoded without the old type"),
         (model(at=datetime.datetime), model(at=datetime.date | datetime.datetime), "could be read as a date"),
         (enum.Enum("E", "A B"), enum.Enum("E", "A NEW B"), "B has moved from 2 to 3"),
         (NamedTuple("P", [("x", int), ("y", int)]), NamedTuple("P", [("y", int), ("x", int)]), "x has moved"),
@@ -182,7 +182,7 @@ def test_a_conversion_is_refused_with_the_recipe(folder, old, new, reason):
 
 def test_a_wider_type_must_not_change_the_entries_of_an_index(folder):
     folder.make(table({"x": int}, index=["x"]))
-    with pytest.raises(SchemaError, match="form of the old type"):
+    with pytest.raises(SchemaError, match="encoded the values with the old type"):
         folder.make(table({"x": int | float}, index=["x"]))
 
 
@@ -380,7 +380,7 @@ def test_an_empty_file_keeps_a_release_from_passing_a_backfill(folder):
 def test_a_union_cannot_gain_a_record_that_passes_for_another(folder):
     card, bank = {"owner": str, "number": (str, "")}, {"owner": str, "iban": str}
     folder.make(table(model(id=int, pay=model("Card", **card))))
-    with pytest.raises(SchemaError, match="would pass for a Card"):
+    with pytest.raises(SchemaError, match="could be read as a Card"):
         folder.make(table(model(id=int, pay=model("Card", **card) | model("Bank", **bank))))
     tagged = model("Card", kind=(Literal["card"], "card"), **card) | model("Bank", kind=Literal["bank"], **bank)
     before, _ = folder.make(table(model(id=int, pay=tagged)))
@@ -406,7 +406,7 @@ def test_no_step_on_a_field_lets_one_record_of_a_union_pass_for_another(folder, 
 
     folder.make(messages(old, has_tags=tags == "always"))
     if tags != "always":
-        with pytest.raises(SchemaError, match="would pass for a"):
+        with pytest.raises(SchemaError, match="could be read as a"):
             folder.make(messages(new, has_tags=tags != "never"), **answers)
         folder.make(messages(old, has_tags=True))
     assert any(folder.make(messages(new, has_tags=True), **answers))

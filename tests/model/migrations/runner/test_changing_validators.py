@@ -93,7 +93,7 @@ def test_without_strict_apply_warns(folder, db, lowering):
 
 def test_a_changed_key_is_refused_until_the_validator_is_removed(folder, db, lowering):
     new = Table("user", model("User", id=Annotated[int, pydantic.AfterValidator(lambda id: min(id, 1))]), key="id")
-    with pytest.raises(SchemaError, match="take the validator off the key"):
+    with pytest.raises(SchemaError, match="remove the validator from the key"):
         folder.write(2, AGE).apply(db)
     del new
     gc.collect()

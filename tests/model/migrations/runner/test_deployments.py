@@ -339,7 +339,7 @@ def test_truncate_keeps_the_records(shop, db):
 def test_the_calls_that_go_by_a_declaration_refuse_a_managed_table(db):
     table, before = orders(), pairs(db)
     for call, name in [(table.build_index, "user"), (table.drop_index, "other")]:
-        with pytest.raises(SchemaError, match="is managed by migrations"):
+        with pytest.raises(SchemaError, match="has migrations, so"):
             call(db, name)
     assert pairs(db) == before
 

@@ -117,7 +117,7 @@ def spare(db):
 """
 CASCADE = 'AddReference("order", "user", "user", on_delete="cascade")'
 RESTRICT = 'AddReference("order", "user", "user")'
-ENDING = r"cannot delete the row 1 of table 'user'.*on_delete='cascade', which an earlier migration ends"
+ENDING = r"cannot delete the row 1 of table 'user'.*on_delete='cascade', which an earlier migration removes"
 
 
 @pytest.fixture

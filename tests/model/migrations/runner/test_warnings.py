@@ -75,7 +75,7 @@ def test_a_validator_that_changes_the_key(folder, db, said, options):
     created(folder, db, old, {"name": "Ann"}, {"name": "bob"})
     new = Table("user", model("User", name=Lowered, age=(int, 0)), key="name", **options)
     assert "reads with another key" in said(folder.apply, db)
-    assert [(one.row, "off the key" in one.reason) for one in new.check(db).problems] == [("Ann", True)]
+    assert [(one.row, "from the key" in one.reason) for one in new.check(db).problems] == [("Ann", True)]
     with pytest.raises(RowError, match=r"name.* from 'Ann' to 'ann'"):
         new.update(db, "Ann", age=1)
 

@@ -147,11 +147,14 @@ def test_a_writer_says_why_it_cannot_maintain_an_undeclared_index():
         (of_name | {"covers": ["tags"]}, "covers a nested field"),
         (of_name | {"types": ["date"]}, "types are date, and those in the writer's class text"),
         (of_name | {"types": [""]}, "its types are"),
-        (of_tags, "which field has the elements"),
+        (of_tags, "which of its fields is the list"),
         (of_tags | {"elements": 1, "element_types": "date"}, "elements have the type date"),
     ]:
         assert wanted in write_plan(writer, form).blocked["x"]
-    assert "no text form" in write_plan(declaration(("photo", bytes), keys="text"), {"fields": ["photo"]}).blocked["x"]
+    assert (
+        "text keys do not support"
+        in write_plan(declaration(("photo", bytes), keys="text"), {"fields": ["photo"]}).blocked["x"]
+    )
 
     untyped = {"fields": ["anything"], "types": [""], "each": True, "element_types": "date"}
     for form, each in [(of_name, None), (of_tags | {"elements": 1}, "tags"), (untyped, "anything")]:

@@ -95,7 +95,7 @@ def test_a_step_is_refused_only_by_the_newest_catalog_row(db):
 
 def test_a_build_fails_if_its_index_is_dropped_after_the_last_step(db, other):
     old, new = filled(db, release(NAME), 1), release(NAME, index=["name"])
-    with pytest.raises(SchemaError, match="was not built, because another program changed it"):
+    with pytest.raises(SchemaError, match="was not built, because another process changed it"):
         new.build_index(db, "name", on_progress=lambda _: old.drop_index(other, "name"))
     assert (new.index_states(db), old.index_states(db)) == ({"name": "missing"}, {})
 
@@ -111,14 +111,14 @@ def test_a_build_that_another_one_overtakes_leaves_no_position(db, other):
 
 def test_a_drop_stops_if_another_program_builds_the_index(db, other):
     indexed = filled(db, release(NAME, index=["name"]), 4)
-    with pytest.raises(SchemaError, match="another program builds it"):
+    with pytest.raises(SchemaError, match="another process is building it"):
         release(NAME).drop_index(db, "name", batch=2, on_progress=lambda _: indexed.build_index(other, "name"))
     assert indexed.select(name="").count(db) == 4
 
 
 def test_a_table_that_gets_a_row_during_its_drop_keeps_all_of_that_row(db, other):
     table = filled(db, release(NAME, groups={"large": ["name"]}), 1)
-    with pytest.raises(SchemaError, match="a program used it meanwhile"):
+    with pytest.raises(SchemaError, match="a process used it meanwhile"):
         drop_stored_table(db, table, lambda _: table.put(other, table.cls(7, "Ann")))
     assert table.select().all(db) == [table.cls(7, "Ann")]
 
@@ -211,7 +211,7 @@ def test_a_drop_gives_the_catalog_back_to_a_row_that_was_written_under_a_lease(d
     table = filled(db, release(), 1)
     before, pairs = list(db.snapshot().scan()), row_pairs_of(table, table.cls(0))
     during_the_next_wait(monkeypatch, lambda: core_of(db).run(lambda txn: txn.batch_put(pairs)))
-    with pytest.raises(SchemaError, match="a program used it meanwhile"):
+    with pytest.raises(SchemaError, match="a process used it meanwhile"):
         drop_stored_table(db, table)
     assert list(db.snapshot().scan()) == before
 

@@ -37,7 +37,7 @@ def extended(
         if rules.same_index(index, schema.indexes):
             continue
         if name in schema.indexes:
-            raise stored.error(f"the index {name!r} is declared otherwise than it is stored")
+            raise stored.error(f"the index {name!r} is declared differently from the stored one")
         schema = schema.replace(indexes={**schema.indexes, name: index})
     fit(declared, schema)
     check_schema(schema)

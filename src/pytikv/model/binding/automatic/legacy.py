@@ -36,7 +36,7 @@ _ADOPT_AS_STORED: Final = (
     "run pytikv schema make initial with the class that wrote the table, then schema apply and schema finish. After "
     "that, schema make NAME writes the migration for the change"
 )
-_WRITE_IN_FULL: Final = "let a class that declares it write first, which stores the table's schema"
+_WRITE_IN_FULL: Final = "first write with a class that declares it, which stores the table's schema"
 _IF_REMOVED: Final = "If it was removed from all classes, declare it again, and remove it later with a migration"
 
 FieldName = tuple[str, str]
@@ -141,7 +141,7 @@ def _changed_defaults(own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
         if old.default and _has_constant_default(field) and old.default != field.missing:
             yield (
                 f"the default of the field {field.name!r} has changed, and rows may lack that field: run pytikv schema "
-                f"make initial, give the field missing={old.default[0]!r} in that file, and run pytikv schema apply"
+                f"make initial, give the field missing={old.default[0]!r} in the migration, and run pytikv schema apply"
             )
 
 
@@ -309,12 +309,12 @@ def _of_indexes(declaration: Declaration, row: CatalogRow) -> Iterator[str]:
         elif name not in declaration.forms and name in blocked:
             yield (
                 f"its index {name!r} cannot be maintained by the class ({blocked[name]}): {_WRITE_IN_FULL}. If no "
-                f"class does, drop it with table.drop_index(db, {name!r})"
+                f"class declares it, drop it with table.drop_index(db, {name!r})"
             )
         elif name in declaration.forms and has_code:
             yield f"its index {name!r} was computed by code, so its entries must be compared with the rows: {ADOPT}"
         elif change := declaration.change(row, name):
-            yield f"its index {name!r} is declared otherwise than it is stored ({change}): {_ADOPT_AS_STORED}"
+            yield f"its index {name!r} is declared differently from the stored one ({change}): {_ADOPT_AS_STORED}"
     repairs = {*row.stored_memory.get("recoded", ()), *row.stored_memory.get("unrepaired", ())}
     for name in sorted(repairs.intersection(row.live())):
         yield f"its index {name!r} may have entries that other code has computed: {ADOPT}"
@@ -331,7 +331,7 @@ def _of_links(declaration: Declaration, row: CatalogRow) -> Iterator[str]:
         if own is None:
             yield f"the class lacks the reference of {link.name!r} to {link.target.place.name!r}: {_WRITE_IN_FULL}"
         elif own.on_delete != link.on_delete:
-            yield f"the reference of {link.name!r} has on_delete={link.on_delete!r} in the store: {_ADOPT_AS_STORED}"
+            yield f"the reference of {link.name!r} is stored with on_delete={link.on_delete!r}: {_ADOPT_AS_STORED}"
 
 
 def unchecked_references(declaration: Declaration, row: CatalogRow) -> Iterator[str]:

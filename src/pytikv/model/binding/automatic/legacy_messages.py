@@ -67,7 +67,8 @@ def _differences(schema: StoredSchema, described: Description) -> dict[str, str]
         found[f"oneofs of {pair.prefix}"] = reason and f"the fields {reason}"
         for field, old in pair.shared_fields:
             path, reason = pair.prefix + field.name, type_conflict(old, field.type)
-            found[path] = reason and f"the field {path!r} has the type {type_text(old.type)} in the store, and {reason}"
+            stored = type_text(old.type)
+            found[path] = reason and f"the field {path!r} has the type {stored} in existing rows, and {reason}"
             if reason:
                 conflicting.append(f"{path}.")
     return found
@@ -77,7 +78,7 @@ def _changed_numbers(pair: _Pair) -> Iterator[tuple[str, str]]:
     for name, field in pair.record.fields.items():
         if old := pair.earlier.fields.get(name):
             path = pair.prefix + name
-            moved = f"the field {path!r} has the number {old.number} in the store, and not {field.number}"
+            moved = f"the field {path!r} has the number {old.number} in existing rows, and not {field.number}"
             yield f"number of {path}", "" if old.number == field.number else moved
 
 
@@ -107,6 +108,6 @@ def check_numbers(known: Container[str], bodies: Iterable[bytes]) -> None:
     for number in numbers:
         if f"#{number}" not in known:
             raise RowError(
-                f"it stores the field number {number}, which the file leaves out. Declare it, or reserve the number "
+                f"it stores the field number {number}, which the migration omits. Declare it, or reserve the number "
                 f'with dropped=[("NAME", "#{number}")] in CreateTable'
             )

@@ -56,7 +56,7 @@ def conflicts(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[
     for path, types in described.items():
         reason = conflict(types.stored, types.own)
         if reason and all(conflict(one[path].stored, types.own) for one in later if path in one):
-            yield f"the field {path!r} has the type {types.stored_text} in the store, and {reason}"
+            yield f"the field {path!r} has the type {types.stored_text} in existing rows, and {reason}"
 
 
 def narrower_fields(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:

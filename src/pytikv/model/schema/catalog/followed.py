@@ -42,6 +42,6 @@ async def refuse_followed(txn: AsyncTransaction, table: str, catalog_key: bytes)
     """Raise Followed if the table is being replicated from another database, so its catalog must not change."""
     if await is_followed(backend_of(txn), catalog_key, txn.start_ts):
         raise Followed(
-            f"table {table!r} is in a copy that follows another store, whose writers would not see this change: make "
-            "it in that store, or finish the copy first"
+            f"table {table!r} is in a copy that follows another database, whose writers would not see this change: "
+            "make the change in that database"
         )

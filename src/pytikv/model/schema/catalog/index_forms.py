@@ -136,7 +136,7 @@ def described_index(
         return "it covers a nested field"  # this class may know only a part of the value
     elements = form.get("elements", len(parts) == 1)
     if form.get("each") and not elements:
-        return "the catalog does not say which field has the elements"
+        return "the catalog does not say which of its fields is the list in each="
     each = parts[elements - 1].field if form.get("each") else None
     index = IndexSchema(name, parts, bool(form.get("unique")), covering, where, each)
     stored, own = form.get("types", []), _parts(schema, parts, records).get("types", [])
@@ -148,7 +148,7 @@ def described_index(
         try:
             check_text(dataclasses.replace(schema, indexes={name: index}), records)
         except SchemaError:
-            return "its fields have no text form in the writer's class"
+            return "its fields have types in the writer's class that text keys do not support"
     return index
 
 

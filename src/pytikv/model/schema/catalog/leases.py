@@ -260,7 +260,7 @@ class Leases:
         left_s = deadline - backend.rt.now()
         if left_s <= 0:
             raise DeadlineExceeded(
-                f"timed out while giving other programs {LEASE_S:g} s to notice a change of a table's catalog: "
+                f"timed out while giving other processes {LEASE_S:g} s to notice a change of a table's catalog: "
                 "no row was written, try again"
             )
         await backend.rt.sleep(min(seconds, left_s))

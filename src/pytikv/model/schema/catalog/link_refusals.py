@@ -16,8 +16,8 @@ def _reference(link: Link) -> str:
 def expiring_parent(link: Link) -> SchemaError:
     """Return the error for a table that has `expires` and is the parent of `link`."""
     return SchemaError(
-        f"the rows of table {link.target.place.name!r} cannot expire, because {_reference(link)} needs them: remove "
-        "expires, or remove the reference with a migration"
+        f"the rows of table {link.target.place.name!r} cannot expire, because {_reference(link)} refers to them: "
+        "remove expires, or remove the reference with a migration"
     )
 
 

@@ -137,7 +137,7 @@ class Catalog:
         """Raise SchemaError if `change`, a result of `Declaration.moved`, reports other keys, shards or groups."""
         if change.startswith("groups"):
             error = SchemaError(
-                f"table {self._schema.name!r} has rows that another release stored with other groups ({change}): "
+                f"table {self._schema.name!r} has rows that another release stored with other field groups ({change}): "
                 "declare the group in this release too"
             )
             raise free_of_values(error)

@@ -53,7 +53,7 @@ async def refuse_owned(reader: Reader, place: TableLocation, operation: str) -> 
     """Raise SchemaError if a migration owns the table, so that `operation` must be done by a migration too."""
     if await is_owned(reader, place):
         raise SchemaError(
-            f"table {place.name!r} is managed by migrations, so {operation} does not work on it: write a migration "
+            f"table {place.name!r} has migrations, so {operation} does not work on it: write a migration "
             "with pytikv schema make, and run pytikv schema apply and finish"
         )
 
@@ -65,7 +65,7 @@ class SchemaChanged(SchemaError):
 def require_own_schema(declaration: Declaration, row: CatalogRow) -> None:
     """Raise SchemaChanged if `row` has another schema than the one that `declaration` is bound to."""
     if declaration.digest not in ("", row.schema):
-        raise SchemaChanged(f"the schema of table {declaration.schema.name!r} has changed meanwhile: run again")
+        raise SchemaChanged(f"the schema of table {declaration.schema.name!r} changed during the job: run it again")
 
 
 class Transitions:

@@ -181,7 +181,7 @@ class Declaration:
         if row.indexes.get(name) == READY:
             return IndexStatus("ready")
         if name in row.outdated:
-            return IndexStatus("outdated", f"a program wrote rows and could not maintain it ({row.outdated[name]})")
+            return IndexStatus("outdated", f"a process wrote rows and could not maintain it ({row.outdated[name]})")
         return IndexStatus("unbuilt", "the table had rows before the index was declared, or it was dropped")
 
     def refuse_foreign(self, row: CatalogRow) -> None:

@@ -29,15 +29,15 @@ from pytikv.model.schema.definition.wire_types import PROTOBUF, wire_conflict
 
 NEW_FIELD: Final = """Convert it in three releases:
   1. Add a new field, write both, and add a Backfill of the new one to `after`.
-  2. Read the new field, and still write both. Add an empty file (make --empty): then apply refuses to skip a step.
+  2. Read the new field, and still write both. Add an empty migration (make --empty), so that apply cannot skip this.
   3. Drop the old field.
-If all programs can stop meanwhile, one file can do it all, with pytikv schema apply --stopped."""
+If all applications can stop meanwhile, one migration can do it all, with pytikv schema apply --stopped."""
 
 NEW_TABLE: Final = """Move the rows to a new table in three releases:
   1. Declare the new table, write both, and add a Run step that copies the rows to `after`.
-  2. Read the new table, and still write both. Add an empty file (make --empty): then apply refuses to skip a step.
+  2. Read the new table, and still write both. Add an empty migration (make --empty), so that apply cannot skip this.
   3. Drop the old table.
-If all programs can stop meanwhile, one file can do it all, with pytikv schema apply --stopped."""
+If all applications can stop meanwhile, one migration can do it all, with pytikv schema apply --stopped."""
 
 _OPTION_KINDS: Final = {"revision": "int", "updated": "datetime", "expires": "datetime"}
 
@@ -46,7 +46,7 @@ def conversion_reason(schema: StoredSchema, path: Path, old: Type, new: Type) ->
     """Return why the field at `path` cannot change from `old` to `new` in place, with advice, or "" if it can."""
     for changed, kept in lookalikes(old, new):
         return (
-            f"the field {'.'.join(path)!r} cannot gain or lose {changed}, whose values would pass for a {kept}. "
+            f"the field {'.'.join(path)!r} cannot gain or lose {changed}, whose values could be read as a {kept}. "
             + _tag_advice(kept)
         )
     reason = wire_conflict(old, new) if schema.codec == PROTOBUF else ""
@@ -56,12 +56,12 @@ def conversion_reason(schema: StoredSchema, path: Path, old: Type, new: Type) ->
         in_keys: list[Path] = [(name,) for name in schema.key_fields]
         in_keys += [one for index in schema.indexes.values() for one in rules.index_paths(index)]
         if any(one[0] == path[0] and path[-1] in one for one in in_keys):
-            reason = "the key or an index has the values in the form of the old type"
+            reason = "the key or an index has encoded the values with the old type"
     if not reason:
         return ""
     recipe = NEW_TABLE if path[0] in schema.key_fields else NEW_FIELD
     if new == ANY:
-        recipe = f"If a pydantic serializer is the cause, give it when_used='json', and no file is needed. {recipe}"
+        recipe = f"If a pydantic serializer is the cause, give it when_used='json' instead of migrating. {recipe}"
     return f"the field {'.'.join(path)!r} cannot change from {type_text(old)} to {type_text(new)}: {reason}. {recipe}"
 
 
@@ -69,7 +69,7 @@ def check_unions(old: StoredSchema, new: StoredSchema) -> None:
     """Raise SchemaError if the changes from `old` to `new` make the records of a union harder to distinguish."""
     for one, other in new_lookalikes(old.record.type, new.record.type):
         raise new.error(
-            f"with these fields, a {one} would pass for a {other} in their union. {_tag_advice(other)}. Change the "
+            f"with these fields, a {one} could be read as a {other} in their union. {_tag_advice(other)}. Change the "
             "fields in a later release"
         )
 
@@ -204,7 +204,7 @@ def misreadings(old: Type, new: Type) -> Iterator[str]:
     """Yield each reason why values stored with the type `old` could be misread under the type `new`."""
     for before, after in _type_pairs(old, new):
         if after == ANY and _needs_type(before):
-            yield "only the old type knows what the stored values mean"
+            yield "the stored values cannot be decoded without the old type"
         texts, new_texts = _stored_as_text(before), _stored_as_text(after)
         for kind, other in itertools.product(sorted(texts), sorted(new_texts - texts)):
             yield f"a stored {kind} could be read as a {other}, since both are stored as text"

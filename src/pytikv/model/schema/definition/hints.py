@@ -154,7 +154,9 @@ class _Translator:
             return {"$ref": name}
         self._records += 1
         if self._records > MAX_RECORDS:
-            raise SchemaError(f"records such as {name} occur in over {MAX_RECORDS} places: declare some fields as dict")
+            raise SchemaError(
+                f"records such as {name} are nested over {MAX_RECORDS} times: declare some fields as dict"
+            )
         return Record(name, by_name(self._members(view, (*around, arm)))).type
 
     def _members(self, view: classes.ClassView, around: tuple[Any, ...]) -> list[Field]:

@@ -45,7 +45,7 @@ def _descend(field: Field, rest: Path) -> tuple[Record, Path]:
     if len(records) == 1:
         return records.popitem()[1], rest
     if not records:
-        raise NoSuchFieldError(f"the field {field.name!r} defines no record")
+        raise NoSuchFieldError(f"the field {field.name!r} has no nested fields")
     choices = " or ".join(f"{field.name}.{name}" for name in records)
     raise NoSuchFieldError(f"the field {field.name!r} has several records: write {choices}")
 
