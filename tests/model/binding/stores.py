@@ -13,7 +13,7 @@ from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.stored_schema import read_schema, write_schema
-from pytikv.model.schema.catalog.write_plans import first_rows
+from pytikv.model.schema.catalog.write_plans import initial_catalog_rows
 from pytikv.model.schema.definition.declared import schema_of
 from pytikv.model.storage.dispatch import in_client
 from tests.support.table_parts import inner_table
@@ -29,7 +29,9 @@ def create(db, *tables):
             catalogs[name].add_link(link_of(schema, ref, CatalogRow({}, {}, rows=parent.declaration.rows)), parent)
 
     async def store(txn):
-        rows = first_rows({one.place: catalogs[name].declaration for name, one in schemas.items()}, txn.start_ts)
+        rows = initial_catalog_rows(
+            {one.place: catalogs[name].declaration for name, one in schemas.items()}, txn.start_ts
+        )
         for schema in schemas.values():
             await _store(txn, rows[schema.place], schema)
 
