@@ -76,7 +76,7 @@ def no_waits(monkeypatch):
     monkeypatch.setattr(log_writer, "_LOOK_EVERY_S", 0.02)
     monkeypatch.setattr(steps, "IDLE_EVERY_S", 0.02)
     monkeypatch.setattr(following, "RETRY_AFTER_S", 0)
-    monkeypatch.setattr(following, "CHORES_EVERY_S", 0)
+    monkeypatch.setattr(following, "FLUSH_EVERY_S", 0)
 
 
 class Data:

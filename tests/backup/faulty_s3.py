@@ -159,7 +159,7 @@ def follower_meets_404(server, db, url, patch):
         return Response("404 page not found", 404)
 
     patch.setattr(following, "RETRY_AFTER_S", 0)
-    patch.setattr(following, "CHORES_EVERY_S", 0)
+    patch.setattr(following, "FLUSH_EVERY_S", 0)
     patch.setattr(steps, "WAIT_S", 0.01)
     listings = []
     with running(backup, db.url, url) as follower:

@@ -107,7 +107,7 @@ _IMPATIENT_COMMAND = """
 from pytikv.backup.follow import following, steps
 from pytikv.tools.cli import main
 from pytikv.tools.cli.backup import runs
-runs._LOG_EVERY_S = following.CHORES_EVERY_S = following.RETRY_AFTER_S = steps.IDLE_EVERY_S = 0.3
+runs._LOG_EVERY_S = following.FLUSH_EVERY_S = following.RETRY_AFTER_S = steps.IDLE_EVERY_S = 0.3
 main()
 """
 

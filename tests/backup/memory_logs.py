@@ -25,7 +25,7 @@ def follow(writer, steps):
     for _ in range(steps):
         writer.write(FollowStep([change(writer.position + 1)], writer.position + 1))
         writer.flush()
-        writer.tidy()
+        writer.maintain()
 
 
 def read(folder, decrypt=None, ts=None):

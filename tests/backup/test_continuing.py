@@ -12,7 +12,7 @@ import pytikv
 from pytikv.backup import RangeChanged, backup, copy, restore, unfinished, verify
 from pytikv.backup.format.manifests import LEDGER
 from pytikv.backup.markers import MARKER_PREFIX
-from pytikv.backup.store import occupancy, writer
+from pytikv.backup.store import target_range, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.client.handover import connect_for_admin
 from pytikv.client.txn.gc.visibility import Visibility
@@ -135,9 +135,9 @@ def test_a_killed_run_repeats_no_step_and_reads_few_pairs_again(data, run, kill,
     # The stores also confirm steps that are older than the safe point.
     monkeypatch.setattr(Visibility, "notice_s", 0.0)
     collect(target)
-    own_keys, digest = occupancy.own_keys, occupancy.digest
-    monkeypatch.setattr(occupancy, "own_keys", lambda *given: written.extend(given[2].keys) or own_keys(*given))
-    monkeypatch.setattr(occupancy, "digest", lambda block: read.extend(block.keys) or digest(block))
+    own_keys, digest = target_range.own_keys, target_range.digest
+    monkeypatch.setattr(target_range, "own_keys", lambda *given: written.extend(given[2].keys) or own_keys(*given))
+    monkeypatch.setattr(target_range, "digest", lambda block: read.extend(block.keys) or digest(block))
     assert run(target).pairs == len(data.txn(target)) == PAIRS
     assert len(written) == left
     assert len(set(read)) <= 2 * STEP, "the last step of each run may be unconfirmed"

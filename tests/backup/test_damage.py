@@ -12,7 +12,7 @@ import pytest
 from fsspec.implementations.local import LocalFileSystem
 
 from pytikv.backup import BackupDamaged, BackupError, PartsLost, backup, list_backups, prune_backups, restore, verify
-from pytikv.backup.store import occupancy
+from pytikv.backup.store import target_range
 from tests.backup.following import at_once
 from tests.backup.running import command
 
@@ -226,7 +226,7 @@ def test_a_continued_restore_does_not_take_the_range_of_a_damaged_part_for_done(
 
     (source, _, part), target = with_lost_part(data, folder, 0), data.new()
     with monkeypatch.context() as patch:
-        patch.setattr(occupancy, "refuse_changes", interrupt)
+        patch.setattr(target_range, "refuse_changes", interrupt)
         with pytest.raises(KeyboardInterrupt):
             restore(folder, target, to="latest", skip_damaged=True)
     if is_repaired:

@@ -49,4 +49,4 @@ def test_a_search_finds_each_segment_that_the_damage_has_not_touched():
     for at in range(0, 2200, 7):
         damaged = sound[:at] + rng.randbytes(rng.choice([0, 1, 200])) + sound[at + rng.choice([0, 1, 200, 10**6]) :]
         untouched = [segment for segment, item in zip(segments, stored, strict=True) if item in damaged]
-        assert list(logs.sound_segments(damaged)) == untouched
+        assert list(logs.intact_segments(damaged)) == untouched

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from pytikv import InvalidArgument, Timestamp
 from pytikv.backup import BackupError, BackupInfo, Unfinished
-from pytikv.backup.follow.following import Standing, standing
+from pytikv.backup.follow.following import NoteStatus, note_status
 from pytikv.backup.format import manifests
 from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.moments import check_log_moment, to_timestamp
 from pytikv.backup.plan import backup_plan, restore_plan, retention
-from pytikv.backup.plan.entry import TargetFacts, judge_age, plan_copy
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import Choice, choose_moment, moment_in
+from pytikv.backup.plan.start_plan import TargetFacts, check_copy_age, plan_copy
 from pytikv.backup.plan.tables import PartIndex
 from pytikv.backup.spans import Span, joined
 from pytikv.client.txn.admin.followers import Note
@@ -99,7 +99,7 @@ def test_without_the_moment_of_the_backup_only_the_end_of_its_log_is_known():
     ("to", "ts", "may_be_late"), [(START, START, False), (END, END, False), (END + 1, END, True), ("latest", END, True)]
 )
 def test_without_a_head_a_moment_says_what_is_unknown(to, ts, may_be_late):
-    log = LOG._replace(doubt="the head is missing")
+    log = LOG._replace(head_problem="the head is missing")
     choice = moment_in(to, "folder", log)
     assert choice.unknown.startswith("without the head")
     assert (choice.ts, "commits after" in choice.unknown) == (ts, may_be_late)
@@ -145,15 +145,15 @@ def test_latest_continues_only_the_restore_of_the_same_table_and_backup(is_text)
 )
 def test_a_copy_that_continues_tells_its_age(age, text):
     for marker in (replace(MARKER, ts=Timestamp.compose(10**12)), replace(MARKER, ts=None, began=10**9)):
-        assert f"began {text} ago" in judge_age(marker, 10**9 + age, allow_old=True)
+        assert f"began {text} ago" in check_copy_age(marker, 10**9 + age, allow_old=True)
 
 
 def test_a_copy_is_old_after_an_hour_unless_its_age_is_unknown():
     marker = replace(MARKER, ts=None, began=0)
-    judge_age(marker, 3600, allow_old=False)
+    check_copy_age(marker, 3600, allow_old=False)
     with pytest.raises(BackupError, match="--allow-old"):
-        judge_age(marker, 3601, allow_old=False)
-    assert judge_age(replace(marker, began=None), 3601, allow_old=False) == ""
+        check_copy_age(marker, 3601, allow_old=False)
+    assert check_copy_age(replace(marker, began=None), 3601, allow_old=False) == ""
 
 
 @pytest.mark.parametrize(("follows", "start_over", "has_data"), [(0, 0, 1), (1, 1, 1), (1, 0, 0)])
@@ -205,19 +205,19 @@ def test_a_log_continues_only_a_backup_of_the_same_data_for_the_same_recipients(
 @pytest.mark.parametrize(
     ("stored", "expected"),
     [
-        ({}, Standing.SOUND),
-        ({"reached": 51}, Standing.SOUND),
-        ({"reached": 49}, Standing.PUT_BACK),
-        ({"reached": 0}, Standing.PUT_BACK),
-        ({"run": "other"}, Standing.TAKEN_OVER),
-        ({"run": "other", "reached": 49}, Standing.PUT_BACK),
-        ({"run": "other", "reached": 0}, Standing.TAKEN_OVER),
-        ({"run": "other", "reached": 49, "since": 20}, Standing.TAKEN_OVER),
+        ({}, NoteStatus.INTACT),
+        ({"reached": 51}, NoteStatus.INTACT),
+        ({"reached": 49}, NoteStatus.REWOUND),
+        ({"reached": 0}, NoteStatus.REWOUND),
+        ({"run": "other"}, NoteStatus.TAKEN_OVER),
+        ({"run": "other", "reached": 49}, NoteStatus.REWOUND),
+        ({"run": "other", "reached": 0}, NoteStatus.TAKEN_OVER),
+        ({"run": "other", "reached": 49, "since": 20}, NoteStatus.TAKEN_OVER),
     ],
 )
 def test_a_note_tells_a_successor_from_a_source_that_was_put_back(stored, expected):
     own = Note(b"", b"", 10, run="own", reached=50)
-    assert standing(own._replace(**stored), own) is expected
+    assert note_status(own._replace(**stored), own) is expected
 
 
 # --- retention --------------------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import BackupDamaged, BackupError
-from pytikv.backup.folder.chains import Chains, Rest, parts_ahead
+from pytikv.backup.folder.chains import Chains, RegionRemainder, parts_ahead
 from pytikv.backup.folder.claims import Claim
 from pytikv.backup.folder.folders import Entry, Folder, path_mistake, url_mistake, without_secrets
 from pytikv.backup.format import manifests, parts
@@ -195,7 +195,9 @@ def test_spare_jobs_write_up_to_three_parts_while_the_next_is_read(monkeypatch, 
             yield parts.Block(end, [], [], [])
 
     place.write = write
-    steps = Chains(place, PLAN.id, None, parts_ahead(jobs, 1)).steps(Piece(0, PLAN.regions[0], Rest(0, 0, {})), read)
+    steps = Chains(place, PLAN.id, None, parts_ahead(jobs, 1)).steps(
+        Piece(0, PLAN.regions[0], RegionRemainder(0, 0, {})), read
+    )
     written = [step.result.part for step in steps if step.result]
     assert [part.span.end for part in written] == ends
     assert max(unwritten) <= ahead

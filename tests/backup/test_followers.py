@@ -427,7 +427,7 @@ def test_a_follower_gives_up_if_its_target_stays_out_of_reach(data, folder, monk
 
     source = data.filled(txn=5, raw=0)
     with running(backup, source, folder) as follower:
-        monkeypatch.setattr(following, "PATIENCE_S", 0.01)
+        monkeypatch.setattr(following, "GIVE_UP_AFTER_S", 0.01)
         monkeypatch.setattr(Folder, "write", fail)
         with pytest.raises(BackupError, match="cannot write"):
             follower.result()

@@ -58,7 +58,7 @@ def test_a_follower_without_news_makes_no_request_after_its_first_head(files):
     made = requests_to(files)
     writer = start(files)
     writer.flush()
-    writer.tidy()
+    writer.maintain()
     assert made == ["list", "write"]
 
 
@@ -106,13 +106,13 @@ def test_an_idle_log_is_listed_every_ten_minutes_and_for_a_hundredth_of_the_time
     writer = start(files)
     files.before = lambda request: clock.sleep(listing_s * (request == "list"))
     clock.sleep(600)
-    writer.tidy()
+    writer.maintain()
     del files.held[MANIFEST]
     clock.sleep(rest_s - 1)
-    writer.tidy()
+    writer.maintain()
     clock.sleep(1)
     with pytest.raises(BackupDamaged, match="is missing: begin a new backup"):
-        writer.tidy()
+        writer.maintain()
 
 
 def test_a_busy_log_is_listed_when_a_bundle_is_due(files, monkeypatch):
@@ -125,7 +125,7 @@ def test_a_busy_log_is_listed_when_a_bundle_is_due(files, monkeypatch):
         follow(writer, 1)
         assert "list" in made
         for _ in range(10):
-            writer.tidy()
+            writer.maintain()
     # Small segments become one, which compresses better.
     assert [len(logs.segments_in(file, files.held[file.file])) for file in log_in(files).extents] == [1, 1]
 
@@ -137,7 +137,7 @@ def test_merging_takes_half_of_the_time_and_two_seconds_at_most(files, clock, id
     files.before = lambda _: clock.sleep(0.25)
     clock.sleep(idle_s)
     began = clock.now
-    writer.tidy()
+    writer.maintain()
     assert clock.now - began == merging_s
 
 
@@ -148,7 +148,7 @@ def test_a_merge_that_fails_is_only_a_warning(files, caplog):
     follow(start(files), 2)
     writer = start(files)
     files.before = refuse
-    writer.tidy()
+    writer.maintain()
     assert "will be tried again: access denied" in caplog.text
 
 
@@ -158,7 +158,7 @@ def test_a_damaged_segment_is_left_out_of_the_bundles(files, clock, caplog):
     files.held[third.file] = bytes(third.size)
     writer = start(files)
     clock.sleep(1)
-    writer.tidy()
+    writer.maintain()
     assert sorted((file.first, file.last) for file in log_in(files).extents) == [(0, 1), (2, 2), (3, 4)]
     assert caplog.text.count(f"{third.file} is damaged") == 1
 
@@ -263,7 +263,7 @@ def test_every_head_must_belong_to_the_backup_and_the_furthest_counts(files):
         files.held[logs.head_name(f"{number:012}")] = logs.encode_head(head)
         assert log_in(files).head == head
     files.held[logs.head_name(RUN)] = logs.encode_head(Head("other", 1, []))
-    assert "belongs to another backup" in log_in(files, may_guess=True).doubt
+    assert "belongs to another backup" in log_in(files, may_guess=True).head_problem
 
 
 # --- laying a log over its backup -------------------------------------------------------------------------------------

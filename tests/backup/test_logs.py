@@ -331,7 +331,7 @@ def test_changes_that_have_arrived_are_saved_although_the_source(data, folder, m
     data.put(source, {b"last": b"write"})
 
     def end_after_a_change(watch):
-        monkeypatch.setattr(following, "CHORES_EVERY_S", 3600 if how == "fails" else 0)
+        monkeypatch.setattr(following, "FLUSH_EVERY_S", 3600 if how == "fails" else 0)
         yield None
         yield next(step for step in steps_of(watch) if step and step.changes)
         if how == "fails":

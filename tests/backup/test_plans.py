@@ -18,9 +18,9 @@ from msgspec.structs import replace
 from pytikv import InvalidArgument, Timestamp
 from pytikv.backup import BackupDamaged, BackupError, Unfinished
 from pytikv.backup.markers import TRANSITIONS, Event, State, in_state, next_state, state_of
-from pytikv.backup.plan.entry import TargetFacts
 from pytikv.backup.plan.requests import RestoreRequest, Scope
 from pytikv.backup.plan.restore_plan import BackupFacts, choose_moment, moment_in, plan_restore, select
+from pytikv.backup.plan.start_plan import TargetFacts
 from pytikv.backup.spans import Span, joined, pieces
 from pytikv.model.upkeep.footprint import TableLocation, footprint
 from tests.backup.plan_samples import ALL, END, LOG, MANIFEST, MARKER, MIDDLE, ORIGIN, PARTS, START, USER

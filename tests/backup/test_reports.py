@@ -223,12 +223,12 @@ def test_without_a_plan_the_most_frequent_backup_is_rebuilt_from_parts_that_do_n
     wanted = [add_part(place, *keys) for keys in ((b"a", b"b"), (b"b", b"c"), (b"c", b"d"))]
     add_part(place, b"c", b"e")
     add_part(place, b"d", b"e", "other")
-    manifest, lost, [doubt] = salvaged(place)
+    manifest, lost, [uncertainty] = salvaged(place)
     assert (manifest.parts, manifest.plan.spans) == ([*wanted, *lost], [Span("txn", b"a", b"e")])
     assert [(part.span, part.size, part.payload, part.expiring) for part in lost] == [
         (Span("txn", b"d", b"e"), 0, 0, 0)
     ]
-    assert "moment is unknown" in doubt
+    assert "moment is unknown" in uncertainty
 
 
 @pytest.mark.parametrize(("saved", "lost", "doubts"), [(b"", 1, 0), (b"a", 0, 0), (b"A", 0, 1)])

@@ -13,7 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_sta
 import pytikv
 from pytikv.backup import BackupError, backup, copy, restore, unfinished
 from pytikv.backup.markers import MARKER_PREFIX
-from pytikv.backup.store import occupancy
+from pytikv.backup.store import target_range
 from pytikv.backup.store.marking import Markers
 
 KEYS = [b"%s%d" % (group, n) for group in (b"a", b"b") for n in range(3)]
@@ -195,7 +195,7 @@ def test_each_run_fails_or_its_result_equals_the_model(data, tmp_path, monkeypat
     before(monkeypatch, pytikv.TransactionClient, "run", Run.pause)
     before(monkeypatch, pytikv.Transaction, "lock_keys", Run.pause)
     before(monkeypatch, Markers, "guard", Run.pause)
-    before(monkeypatch, occupancy, "refuse_changes", lambda run: run.later.clear())
+    before(monkeypatch, target_range, "refuse_changes", lambda run: run.later.clear())
     sources = []
     for index, keys in enumerate([KEYS, KEYS[1:5], [b"z"]]):
         url, pairs = data.new(), dict.fromkeys(keys, b"source %d" % index)

@@ -117,9 +117,9 @@ def test_workers_get_small_shares_of_a_log_that_is_read_once(data, keyspaces, fo
     rng = random.Random(1)
     changes = {b"key_%04d" % rng.randrange(200): rng.choice([None, b"", rng.randbytes(50)]) for _ in range(150)}
     latest, target = log_more(data, logged, folder, changes), keyspaces()
-    readings, sizes, read_log, reduce_share = [], [], log_reader.Log.read, overlays.Share.__reduce__
+    readings, sizes, read_log, reduce_share = [], [], log_reader.Log.read, overlays.SpanChanges.__reduce__
     monkeypatch.setattr(log_reader.Log, "read", read)
-    monkeypatch.setattr(overlays.Share, "__reduce__", reduce)
+    monkeypatch.setattr(overlays.SpanChanges, "__reduce__", reduce)
     monkeypatch.setattr(engine, "SLICE_S", 0)
     data.put(target, {b"in the way": b"1"})
     restore(folder, target, replace=True, executor=Pickling())

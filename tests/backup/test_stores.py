@@ -11,19 +11,19 @@ import pytikv
 from pytikv import Timestamp
 from pytikv.backup import BackupError, Follow, RangeChanged, TakenOver, Unfinished, unfinished
 from pytikv.backup.follow import following
-from pytikv.backup.follow.following import FollowerNote, Standing
+from pytikv.backup.follow.following import FollowerNote, NoteStatus
 from pytikv.backup.follow.mirror import Mirror, OtherWriters
 from pytikv.backup.follow.steps import FollowStep
 from pytikv.backup.format import parts
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job
 from pytikv.backup.markers import MARKER_PREFIX, Event
-from pytikv.backup.plan.entry import Entry
 from pytikv.backup.plan.requests import Scope
+from pytikv.backup.plan.start_plan import StartPlan
 from pytikv.backup.spans import Span
-from pytikv.backup.store import blocks, comparing, occupancy, reader, stores, writer
+from pytikv.backup.store import blocks, comparing, reader, stores, target_range, writer
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.stores import open_store, patiently
+from pytikv.backup.store.stores import open_store, with_retries
 from pytikv.client.unfinished import DELETION_NOTE_PREFIX
 from pytikv.errors import CommitUndetermined, InvalidArgument, TikvError, UnsupportedByServer
 from pytikv.types import EVERYTHING
@@ -61,7 +61,7 @@ def test_only_an_error_that_may_pass_gets_two_more_attempts(error, attempts):
         raise error
 
     with pytest.raises(type(error)):
-        patiently(fail)
+        with_retries(fail)
     assert len(made) == attempts
 
 
@@ -179,20 +179,20 @@ def test_expiry_times_may_shift_by_30_seconds_and_expired_keys_be_gone(clock, sa
     [(2, 1031, [1, 2]), (2, 1030, [0, 1, 2]), (2, 970, [0, 1, 2]), (2, 969, [0]), (1, 1, [1]), (1, 0, [1, 2])],
 )
 def test_of_two_written_raw_keys_only_the_expired_ones_may_be_gone(store, clock, expiring, last_expiry, allowed):
-    clock.install(occupancy, at=1000)
+    clock.install(target_range, at=1000)
     marker, accepted = replace(MARKER, raw_pairs=2, expiring=expiring, last_expiry=last_expiry), []
     for present in range(4):
         with contextlib.suppress(RangeChanged):
-            occupancy.refuse_changes(store, marker, [RAW], job())
+            target_range.refuse_changes(store, marker, [RAW], job())
             accepted.append(present)
         store.raw.put(b"%d" % present, b"v")
     assert accepted == allowed
 
 
 def test_raw_pairs_are_written_with_the_time_that_they_have_left(store, clock):
-    clock.install(writer, blocks, occupancy, at=1000)
+    clock.install(writer, blocks, target_range, at=1000)
     work = job(8)
-    run = writer.Writer(store, Entry(replace(MARKER, spans=[RAW]), continues=False), work)
+    run = writer.Writer(store, StartPlan(replace(MARKER, spans=[RAW]), continues=False), work)
     with run.finishing():
         run.begin(None, [])
         write(
@@ -208,7 +208,7 @@ def test_raw_pairs_are_written_with_the_time_that_they_have_left(store, clock):
 @pytest.mark.parametrize("store", ["?api_version=1"], indirect=True)
 def test_a_store_without_ttl_refuses_only_keys_that_have_time_left(store, clock):
     clock.install(writer, at=1000)
-    run = writer.Writer(store, Entry(replace(MARKER, spans=[RAW]), continues=False), job())
+    run = writer.Writer(store, StartPlan(replace(MARKER, spans=[RAW]), continues=False), job())
     with pytest.raises(BackupError, match="such as b'c' expire"):
         run.refuse_expiry([Block(b"b", [b"a"], [b"v"], []), Block(b"", [b"b", b"c"], [b"v"] * 2, [1000, 1001])])
 
@@ -218,7 +218,7 @@ def test_a_store_without_ttl_refuses_only_keys_that_have_time_left(store, clock)
 
 def test_progress_is_saved_once_a_second_and_when_the_run_stops(store, clock):
     clock.install(writer, at=1000)
-    run, saved = writer.Writer(store, Entry(MARKER, continues=False), job()), []
+    run, saved = writer.Writer(store, StartPlan(MARKER, continues=False), job()), []
     with contextlib.suppress(KeyboardInterrupt), run.finishing():
         run.begin(None, [])
         for key in (b"a", b"b", b"c", b"d"):
@@ -233,7 +233,7 @@ def test_progress_is_saved_once_a_second_and_when_the_run_stops(store, clock):
 def test_a_large_value_gets_a_transaction_of_its_own(store, monkeypatch):
     monkeypatch.setattr(blocks, "PAGE_BYTES", 6)
     monkeypatch.setattr(parts, "BLOCK_BYTES", 6)
-    run = writer.Writer(store, Entry(MARKER, continues=False), job())
+    run = writer.Writer(store, StartPlan(MARKER, continues=False), job())
     run.begin(None, [])
     both = [Block(b"d", [b"a", b"b", b"c"], [b"v"] * 3, []), Block(b"", [b"d", b"e", b"f"], [b"v", b"v", b"vv"], [])]
     write(run, TXN, both)
@@ -244,7 +244,7 @@ def test_a_large_value_gets_a_transaction_of_its_own(store, monkeypatch):
 @pytest.mark.parametrize("other", ["a program", "an unfinished run", "a finished run"])
 def test_a_run_withdraws_if_another_writer_came_after_its_plan(store, other):
     markers, rival = Markers(store, [TXN]), replace(MARKER, spans=[Span("txn", b"a", b"b")])
-    run = writer.Writer(store, Entry(MARKER, continues=False), job())
+    run = writer.Writer(store, StartPlan(MARKER, continues=False), job())
     if other == "a program":
         store.transact(lambda txn: txn.put(b"key", b"v"))
     else:
@@ -273,11 +273,11 @@ def test_of_two_runs_that_both_saw_no_raw_marker_only_one_gets_it(store, monkeyp
 def test_an_interrupted_run_is_compared_with_its_source_only_as_far_as_it_came(store):
     blocks = [Block(key + b"z", [key], [b"v"], []) for key in (b"a", b"b", b"c")]
     store.transact(lambda txn: txn.batch_put({b"a": b"v", b"b": b"v"}))
-    occupancy.refuse_strays(store, TXN, rest := iter(blocks))
+    target_range.refuse_foreign_pairs(store, TXN, rest := iter(blocks))
     assert list(rest) == blocks[2:]
     store.transact(lambda txn: txn.put(b"b", b"other"))
     with pytest.raises(RangeChanged, match="key b'b' differs"):
-        occupancy.refuse_strays(store, TXN, blocks)
+        target_range.refuse_foreign_pairs(store, TXN, blocks)
 
 
 # --- followers --------------------------------------------------------------------------------------------------------
@@ -288,14 +288,14 @@ def test_a_note_is_taken_over_only_with_its_moment_and_all_its_commits(store):
     assert not first.register("id", 10, is_new=False)
     assert first.register("id", 10, is_new=True)
     assert first.register("id", 10, is_new=False)
-    assert first.confirm(20) is Standing.SOUND
-    assert second.take_over("id", 11, 20) is Standing.GONE
-    assert second.take_over("id", 10, 21) is Standing.PUT_BACK
-    assert second.take_over("id", 10, 20) is Standing.SOUND
-    assert first.confirm(30) is first.confirm(0) is Standing.TAKEN_OVER
-    assert second.confirm(20) is Standing.SOUND
+    assert first.confirm(20) is NoteStatus.INTACT
+    assert second.take_over("id", 11, 20) is NoteStatus.GONE
+    assert second.take_over("id", 10, 21) is NoteStatus.REWOUND
+    assert second.take_over("id", 10, 20) is NoteStatus.INTACT
+    assert first.confirm(30) is first.confirm(0) is NoteStatus.TAKEN_OVER
+    assert second.confirm(20) is NoteStatus.INTACT
     FollowerNote(store, EVERYTHING, 60).release("id")
-    assert second.confirm(0) is Standing.GONE
+    assert second.confirm(0) is NoteStatus.GONE
 
 
 def test_only_later_followers_of_the_same_series_are_successors(store):

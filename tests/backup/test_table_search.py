@@ -9,9 +9,9 @@ import pytest
 import pytikv
 from pytikv.backup import BackupDamaged, BackupError
 from pytikv.backup.plan import table_search, tables
-from pytikv.backup.plan.entry import TargetFacts
-from pytikv.backup.plan.table_search import all_tables, essentials, lost_sequences, point, refuse_cut_tables
-from pytikv.backup.spans import Span, meet
+from pytikv.backup.plan.start_plan import TargetFacts
+from pytikv.backup.plan.table_search import all_tables, data_spans, lost_sequences, point, refuse_cut_tables
+from pytikv.backup.spans import Span, any_overlap
 from pytikv.model import Sequence, Table
 from pytikv.model.upkeep.footprint import ROWS, TableLocation, footprint, sequence_key
 
@@ -32,7 +32,7 @@ def stored(*places, catalog=PLAIN):
 
 def scan_of(pairs, *damaged):
     def scan(span):
-        if meet([span], list(map(point, damaged))):
+        if any_overlap([span], list(map(point, damaged))):
             raise BackupDamaged("a part is lost")
         yield from sorted(pair for pair in pairs.items() if span.contains(pair[0]))
 
@@ -133,8 +133,8 @@ def test_replacing_a_table_deletes_its_newer_indexes_and_nothing_of_its_neighbou
     for replace in (False, True):
         clears = tables.table_clears([tables.Move(saved, saved)], target, replace=replace)
         keys = [TEXT.description_key, row(TEXT), TEXT.index_head("age") + b"1"]
-        assert [meet([point(key)], clears) for key in keys] == [True, replace, replace]
-        assert not meet(essentials(other), clears)
+        assert [any_overlap([point(key)], clears) for key in keys] == [True, replace, replace]
+        assert not any_overlap(data_spans(other), clears)
 
 
 # --- sequences --------------------------------------------------------------------------------------------------------

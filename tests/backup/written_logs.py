@@ -42,7 +42,7 @@ class Diary:
         """Begin a run, and let it merge the segments of the earlier ones."""
         self.begin_run()
         for _ in range(100):
-            self.writer.tidy()
+            self.writer.maintain()
 
     def restored_days(self, path=None, to="latest", **options):
         return days_in(restored(path or self.path, to, identity=self.identity, **options))

@@ -195,7 +195,7 @@ def test_a_rate_does_not_send_the_files_of_a_restore_through_the_caller(served, 
     monkeypatch.setattr("pytikv.backup.format.parts.STEP_PAIRS", 10)
     monkeypatch.setattr("pytikv.jobs.engine.SLICE_S", 60)
     # At this rate, a turn of the usual length would end within the file.
-    monkeypatch.setattr("pytikv.backup.store.passes._TURNS_FOR_A_FILE", 0.001)
+    monkeypatch.setattr("pytikv.backup.store.passes._FILE_SLICE_FACTOR", 0.001)
     carried = []
     backup(served, tmp_path / "saved")
     with new_place("served v2").connect() as target:

@@ -15,7 +15,7 @@ import pytikv
 from pytikv.backup import backup, restore, unfinished
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.format import parts
-from pytikv.backup.store import occupancy, writer
+from pytikv.backup.store import target_range, writer
 from pytikv.backup.store.marking import Markers
 from pytikv.errors import IncompleteWrite
 from pytikv.files import csv_rows
@@ -377,8 +377,8 @@ def write_restore(db):
 @sample("restore")
 def test_a_killed_restore_repeats_no_step(db, monkeypatch):
     assert [marker.done for marker in unfinished(db)] == [[]]
-    written, own_keys = [], occupancy.own_keys
-    monkeypatch.setattr(occupancy, "own_keys", lambda *given: written.extend(given[2].keys) or own_keys(*given))
+    written, own_keys = [], target_range.own_keys
+    monkeypatch.setattr(target_range, "own_keys", lambda *given: written.extend(given[2].keys) or own_keys(*given))
     report = restore("saved", db)
     assert (report.continued, report.pairs, written) == (True, 12, list(PAIRS)[9:])
     assert (dict(db.snapshot().scan()), unfinished(db), job_keys(db)) == (PAIRS, [], [])

@@ -63,7 +63,7 @@ class Span(msgspec.Struct, frozen=True, order=True, gc=False):
         return [*found, Span(self.kind, start, self.end)]
 
 
-def meet(some: Iterable[Span], others: Sequence[Span]) -> bool:
+def any_overlap(some: Iterable[Span], others: Sequence[Span]) -> bool:
     """Return True if any span in `some` overlaps any span in `others`."""
     return any(one.overlaps(other) for one in some for other in others)
 

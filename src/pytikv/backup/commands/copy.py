@@ -17,17 +17,17 @@ from pytikv.backup.follow_options import Follow, follow_options
 from pytikv.backup.job import Job, OnProgress, Piece, Report, warn
 from pytikv.backup.markers import State, Unfinished, state_of
 from pytikv.backup.moments import show
-from pytikv.backup.plan.entry import Entry, judge_age, plan_copy
 from pytikv.backup.plan.requests import JOBS, Scope
+from pytikv.backup.plan.start_plan import StartPlan, check_copy_age, plan_copy
 from pytikv.backup.plan.table_search import all_tables, lost_sequences, refuse_cut_tables
 from pytikv.backup.spans import Kind, Span, of_kind
 from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.occupancy import observe_target
 from pytikv.backup.store.passes import Steps, try_workers
 from pytikv.backup.store.reader import Reader, copying
 from pytikv.backup.store.references import References
 from pytikv.backup.store.stores import Store, open_store, wait_for_clock
+from pytikv.backup.store.target_range import observe_target
 from pytikv.backup.store.writer import Writer
 from pytikv.client.base import ConnectTarget
 from pytikv.client.watch.options import check_flag
@@ -79,7 +79,7 @@ def copy(
         facts = observe_target(store, spans)
         entry = plan_copy(origin.origin, spans, facts, replace=replace, start_over=start_over, follows=bool(follower))
         if entry.continues and follower is None:
-            warn(judge_age(entry.marker, time.time(), allow_old=allow_old))
+            warn(check_copy_age(entry.marker, time.time(), allow_old=allow_old))
         marker, references = entry.marker, References(store, spans)
         if state_of(marker) is State.FOLLOWING:
             job.report.continued = True
@@ -104,7 +104,7 @@ def _warn_of_sequences(origin: Store, spans: list[Span]) -> None:
     warn(*lost_sequences(origin.scan, (table.place.catalog_key for table in tables), spans))
 
 
-def _copy_snapshot(origin: Store, store: Store, entry: Entry, follower: Follower | None, job: Job) -> Unfinished:
+def _copy_snapshot(origin: Store, store: Store, entry: StartPlan, follower: Follower | None, job: Job) -> Unfinished:
     """Copy a snapshot of the source into the target, and return the target's updated marker."""
     try_workers(job, [store, origin])
     writer, spans = Writer(store, entry, job), entry.marker.spans

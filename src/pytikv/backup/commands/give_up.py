@@ -8,8 +8,8 @@ from pytikv.backup.errors import BackupError
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.job import Job
 from pytikv.backup.markers import State, Unfinished, state_of
-from pytikv.backup.plan.entry import Entry
 from pytikv.backup.plan.requests import Scope
+from pytikv.backup.plan.start_plan import StartPlan
 from pytikv.backup.store.marking import unfinished
 from pytikv.backup.store.stores import open_store
 from pytikv.backup.store.writer import Writer
@@ -30,7 +30,7 @@ def give_up(url: str, scope: Scope, tables: Sequence[str] = (), source: str | No
             if state_of(marker) is State.FOLLOWING:
                 raise BackupError(f"{store} is a standby, which has all data: finish its copy, or do a failover")
         for marker in markers:
-            Writer(store, Entry(marker, continues=True), Job(scope.jobs, None, None)).give_up()
+            Writer(store, StartPlan(marker, continues=True), Job(scope.jobs, None, None)).give_up()
     return markers
 
 

@@ -23,18 +23,18 @@ from pytikv.backup.plan.restore_plan import (
     RestorePlan,
     Selection,
     choose_moment,
-    looks_for_begun,
+    may_reuse_moment,
 )
 from pytikv.backup.plan.table_search import label, lost_sequences, refuse_cut_tables, table_at, tables_in
 from pytikv.backup.plan.tables import Route, Task, find_table, lost_indexes, places_in, with_jobs
 from pytikv.backup.spans import Kind, joined
 from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.marking import unfinished
-from pytikv.backup.store.occupancy import observe_target
 from pytikv.backup.store.passes import Steps, run_pass, try_workers
 from pytikv.backup.store.references import References
 from pytikv.backup.store.stores import LARGE_AT_ONCE, Store, identity_of, open_store
 from pytikv.backup.store.tables import raise_sequences, write_catalogs
+from pytikv.backup.store.target_range import observe_target
 from pytikv.backup.store.writer import FOR_DAMAGE, Writer
 from pytikv.backup.waves import reiterable, waves
 from pytikv.client.base import ConnectTarget
@@ -169,7 +169,7 @@ def _advising_on_damage(request: RestoreRequest, advice: str = FOR_DAMAGE) -> It
 def _select(request: RestoreRequest, source: Source) -> tuple[BackupFacts, Selection]:
     """Return the facts about the backup at the requested moment, and the ranges or tables to restore from it."""
     log, moment = None, Choice()
-    markers = unfinished(request.store, kind="txn") if source.has_log and looks_for_begun(request) else []
+    markers = unfinished(request.store, kind="txn") if source.has_log and may_reuse_moment(request) else []
     if not restore_plan.leaves_out_log(request, source.plan.id, markers):
         with _advising_on_damage(request, _FOR_HEAD):
             log = source.log_facts()
@@ -189,7 +189,7 @@ def _select(request: RestoreRequest, source: Source) -> tuple[BackupFacts, Selec
 def _find_table(source: Source, name: str, prefix: bytes | None) -> Footprint:
     # Without a prefix, search all tables, to be sure that no other table has the same name.
     catalogs = source.all_catalogs() if prefix is None else source.catalogs
-    return with_jobs(source.scan_sound, find_table(source.scan_sound, catalogs, name, prefix))
+    return with_jobs(source.scan_intact, find_table(source.scan_intact, catalogs, name, prefix))
 
 
 def _go_to_moment(request: RestoreRequest, source: Source, log: LogFacts | None, markers: list[Unfinished]) -> Choice:
@@ -203,7 +203,7 @@ def _go_to_moment(request: RestoreRequest, source: Source, log: LogFacts | None,
         warn(moment.warning)
         source.move_to(moment.ts)
     if log is not None and moment.unknown:
-        source.problems.append(log.doubt)
+        source.problems.append(log.head_problem)
         source.unknown.append(moment.unknown)
     return moment
 
@@ -272,7 +272,7 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, references: Refere
     job.describe(source.ts, source.parts)
     writer.begin(plan.ts, plan.borders)
     warn(*lost_indexes(plan.moves))
-    raise_sequences(writer, plan.moves, source.scan_sound)
+    raise_sequences(writer, plan.moves, source.scan_intact)
     # With a log, the sizes of the parts would give a wrong total for the progress.
     if not has_log:
         job.expect((task.part, task.source) for task in plan.tasks)
@@ -283,7 +283,7 @@ def _write(plan: RestorePlan, source: Source, writer: Writer, references: Refere
     steps = partial(_write_steps, source)
     writer.write(steps, pieces, source.skipped.update, opened=[source, source.folder], size=size)
     for task in _skipped_writes(plan, source):
-        writer.write_remains(task.span, source.read_log(task))
+        writer.write_salvaged(task.span, source.read_log(task))
     references.lose(_lost_tables(plan, source), is_any=bool(source.unknown))
     for key, value in write_catalogs(writer, plan.moves, references):
         job.report.add("txn", 1, len(key) + len(value))

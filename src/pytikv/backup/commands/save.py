@@ -21,7 +21,14 @@ from msgspec.structs import replace
 
 from pytikv._version import __version__
 from pytikv.backup.errors import BackupError
-from pytikv.backup.folder.chains import Chains, Found, Link, Rest, found_by_region, parts_ahead
+from pytikv.backup.folder.chains import (
+    Chains,
+    ExistingParts,
+    FinishedPart,
+    RegionRemainder,
+    found_by_region,
+    parts_ahead,
+)
 from pytikv.backup.folder.claims import Claim
 from pytikv.backup.folder.documents import ManifestWriter, read_outline
 from pytikv.backup.folder.encryption import Recipients
@@ -269,15 +276,17 @@ class _Run:
         self._write_chains(plan, ledger, volume, found_by_region([*self._claim.parts, *entries]))
         parts = [part for chain in ledger.chains.values() for part in chain]
         if self.job.executor is not None or entries:
-            self._claim.remove_drafts(volume, parts)
+            self._claim.remove_temporary_files(volume, parts)
         self.catalogs += [key for part in parts for key in part.catalogs]
         return parts
 
-    def _write_chains(self, plan: BackupPlan, ledger: FolderLedger, volume: Volume, found: Mapping[int, Found]) -> None:
+    def _write_chains(
+        self, plan: BackupPlan, ledger: FolderLedger, volume: Volume, found: Mapping[int, ExistingParts]
+    ) -> None:
         def count(part: BackupPart) -> None:
             job.report.add(part.span.kind, part.pairs, part.payload)
 
-        def add(link: Link) -> None:
+        def add(link: FinishedPart) -> None:
             ledger.add(link)
             if not link.is_new:
                 count(link.part)
@@ -288,7 +297,7 @@ class _Run:
             for part in chain:
                 count(part)
             if (rest := ledger.rest(region)) is not None:
-                pieces.append((rest, Rest(region, len(chain), found.get(region, {}))))
+                pieces.append((rest, RegionRemainder(region, len(chain), found.get(region, {}))))
         encrypt = self.recipients.encrypt if self.recipients else None
         ahead = parts_ahead(job.jobs, len(pieces)) if job.executor is None else 0
         steps = partial(_save_steps, Chains(self.folder, plan.id, encrypt, ahead, volume.prefix), plan.ts, job)

@@ -16,7 +16,7 @@ from pytikv.backup.folder.documents import Paged, find_manifest, read_page, read
 from pytikv.backup.folder.encryption import Identity
 from pytikv.backup.folder.folders import Folder
 from pytikv.backup.folder.log_reader import Log
-from pytikv.backup.folder.overlays import LastChange, Overlay, Share, changed_blocks
+from pytikv.backup.folder.overlays import LastChange, Overlay, SpanChanges, changed_blocks
 from pytikv.backup.folder.volumes import FileSizes, files_in_volumes
 from pytikv.backup.format import logs, manifests, parts
 from pytikv.backup.format.logs import Extent
@@ -121,7 +121,14 @@ class Archive:
             return None
         head = log.head
         return LogFacts(
-            self.plan.id, log.start, log.end, head.position, log.problem, head.ended, log.doubt, head.before_restore
+            self.plan.id,
+            log.start,
+            log.end,
+            head.position,
+            log.problem,
+            head.ended,
+            log.head_problem,
+            head.before_restore,
         )
 
     def count_changes(self, segment: Extent, data: bytes) -> int:
@@ -276,9 +283,9 @@ class Source(Archive):
             for span in spans:
                 yield task._replace(span=task.route.forward(span))
 
-    def share_of(self, task: Task) -> Share | None:
+    def share_of(self, task: Task) -> SpanChanges | None:
         """Return the changes of the log that a worker needs for a task, or None if no log is restored."""
-        return None if self.overlay is None else Share(self.overlay, task.source)
+        return None if self.overlay is None else SpanChanges(self.overlay, task.source)
 
     def read_task(
         self, task: Task, fetched: Fetched | None = None, share: Iterable[LastChange] | None = None
@@ -316,7 +323,7 @@ class Source(Archive):
                 found = block.within(inside)
                 yield from zip(found.keys, found.values, strict=True)
 
-    def scan_sound(self, span: Span) -> Iterator[Pair]:
+    def scan_intact(self, span: Span) -> Iterator[Pair]:
         """Like `scan`, but with `skip_damaged`, yield only the log's pairs for the range of a damaged part."""
         for _, inside in self._index.parts_in(span):
             try:
@@ -431,8 +438,10 @@ def _complete_plan(
     end = max(ends) if ends and all(ends) else b""
     if known is None:
         spans = [Span(kind, start, end) for kind in KINDS if any(part.span.kind == kind for part in own)]
-        doubt = f"{folder.path(PLAN)} is lost too, so the backup's moment is unknown, and whether it had further ranges"
-        return BackupPlan(backup_id, "", "", Origin("", 0, None, 0), None, spans, spans), [doubt]
+        uncertainty = (
+            f"{folder.path(PLAN)} is lost too, so the backup's moment is unknown, and whether it had further ranges"
+        )
+        return BackupPlan(backup_id, "", "", Origin("", 0, None, 0), None, spans, spans), [uncertainty]
     if not known.bounds:
         start = end = b""
     spans = [Span(kind, start, end) for kind in known.kinds]

@@ -30,21 +30,21 @@ from pytikv.backup.spans import Kind, Span
 
 ReadSpan = Callable[[Span], Iterator[Block]]
 """A function that reads a span from the database, block by block."""
-Found = Mapping[str, Sequence[str]]
+ExistingParts = Mapping[str, Sequence[str]]
 """The part files that earlier calls have left for one region, grouped by their names without the hash."""
 
 _MAX_AHEAD: Final = 3
 
 
-class Rest(NamedTuple):
+class RegionRemainder(NamedTuple):
     """What is left of a region: its number, the number of its next part, and the files that may be reused."""
 
     region: int
     first: int
-    found: Found
+    found: ExistingParts
 
 
-class Link(NamedTuple):
+class FinishedPart(NamedTuple):
     """A finished part, as a step reports it. `is_new` is False if it was reused from an earlier call."""
 
     region: int
@@ -52,7 +52,7 @@ class Link(NamedTuple):
     is_new: bool
 
 
-def found_by_region(names: Iterable[str]) -> dict[int, Found]:
+def found_by_region(names: Iterable[str]) -> dict[int, ExistingParts]:
     """Group the file names of parts by the number of their region in the plan."""
     found: dict[int, dict[str, list[str]]] = {}
     for name in sorted(names):
@@ -81,17 +81,17 @@ class Chains(NamedTuple):
         return _in_worker, tuple(self)
 
     def steps(self, piece: Piece, read: ReadSpan) -> Generator[BlockOutcome, None, None]:
-        """Save the remainder of a region, and yield the progress. `piece.detail` must be its `Rest`."""
+        """Save the remainder of a region, and yield the progress. `piece.detail` must be its `RegionRemainder`."""
         rest: Span | None = piece.span
         region, first, found = piece.detail
         number = first + piece.steps
         while rest is not None and (part := self._adopt(found, _stem(rest.kind, region, number), rest)) is not None:
             rest, number = rest.after(part.span.end), number + 1
-            yield BlockOutcome(piece.span.kind, 0, 0, rest, Link(region, part, is_new=False))
+            yield BlockOutcome(piece.span.kind, 0, 0, rest, FinishedPart(region, part, is_new=False))
         if rest is not None:
             yield from self._extend(region, number, rest, read)
 
-    def _adopt(self, found: Found, stem: str, rest: Span) -> BackupPart | None:
+    def _adopt(self, found: ExistingParts, stem: str, rest: Span) -> BackupPart | None:
         """Return an intact part from an earlier call that begins where `rest` does, or None."""
         sound = filter(None, map(self._examine, found.get(stem, ())))
         return next((part for part in sound if part.span.start == rest.start), None)
@@ -104,7 +104,7 @@ class Chains(NamedTuple):
 
     def _extend(self, region: int, number: int, rest: Span, read: ReadSpan) -> Iterator[BlockOutcome]:
         def stored(part: BackupPart) -> BlockOutcome:
-            return BlockOutcome(rest.kind, 0, 0, rest.after(part.span.end), Link(region, part, is_new=True))
+            return BlockOutcome(rest.kind, 0, 0, rest.after(part.span.end), FinishedPart(region, part, is_new=True))
 
         pending: deque[Future[BackupPart]] = deque()
         builder = PartBuilder(self.backup_id, rest)

@@ -19,10 +19,10 @@ from pytikv.backup.folder.volumes import FileSizes, Volume
 from pytikv.backup.format import manifests
 from pytikv.backup.format.logs import is_log_file
 from pytikv.backup.format.manifests import (
+    CONTROL_FILE,
     LEDGER,
     MANIFEST,
     MAX_MANIFEST_BYTES,
-    ORDERS,
     PAGE_NAME,
     PLAN,
     VOLUME_LEDGER,
@@ -40,7 +40,7 @@ def is_backup_file(name: str) -> bool:
     name = final_name(name)
     if any(pattern.fullmatch(name) for pattern in (PART_NAME, PAGE_NAME, VOLUME_LEDGER)):
         return True
-    return name in (PLAN, MANIFEST, LEDGER, ORDERS) or is_log_file(name)
+    return name in (PLAN, MANIFEST, LEDGER, CONTROL_FILE) or is_log_file(name)
 
 
 def remove_volumes(folder: Folder, names: Iterable[str]) -> None:
@@ -103,7 +103,7 @@ class Claim:
         remove_volumes(self._folder, self._volumes)
         self.parts = set()
 
-    def remove_drafts(self, volume: Volume, parts: Sequence[BackupPart]) -> None:
+    def remove_temporary_files(self, volume: Volume, parts: Sequence[BackupPart]) -> None:
         """Delete the temporary files that killed workers or runs left behind while writing `parts`."""
         stems, folder = {stem_of(part.file) for part in parts}, volume.within(self._folder)
         for name in filter(TEMPORARY.fullmatch, folder.files()):

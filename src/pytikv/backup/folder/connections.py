@@ -141,7 +141,7 @@ class _Connection:
     def close(self) -> None:
         self._requests.put(None)
         # This also ends a request that hangs.
-        _hang_up(self.fs)
+        _close_ssh(self.fs)
         self._thread.join(_CLOSING_S)
 
     def _open(self) -> None:
@@ -162,7 +162,7 @@ class _Connection:
             except BaseException as error:
                 answer.set_exception(error)
         # The file system may have connected only after `close`.
-        _hang_up(self.fs)
+        _close_ssh(self.fs)
         self.fs = None
 
 
@@ -209,7 +209,7 @@ def _write(fs: Any, path: str, data: bytes, **options: str) -> None:
         file.write(data)
 
 
-def _hang_up(fs: Any) -> None:
+def _close_ssh(fs: Any) -> None:
     """Close the SSH client of an SFTP file system. fsspec has no method for that, and other file systems need none."""
     if _is_sftp(fs):
         with contextlib.suppress(OSError, EOFError, AttributeError):

@@ -26,11 +26,11 @@ from typing import Any, Final
 import msgspec
 
 from pytikv.backup.errors import BackupError
-from pytikv.backup.folder.chains import Link
+from pytikv.backup.folder.chains import FinishedPart
 from pytikv.backup.folder.folders import Entry, Folder
 from pytikv.backup.folder.volumes import Volume
 from pytikv.backup.format import manifests
-from pytikv.backup.format.manifests import LEDGER, MANIFEST, MAX_MANIFEST_BYTES, ORDERS, BackupPlan
+from pytikv.backup.format.manifests import CONTROL_FILE, LEDGER, MANIFEST, MAX_MANIFEST_BYTES, BackupPlan
 from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.spans import Span
 from pytikv.jobs.arguments import check_rate
@@ -71,9 +71,9 @@ def _read(folder: Folder, name: str) -> State | None:
     return None
 
 
-def _with_orders(folder: Folder, record: Record) -> Record:
+def _with_control_file(folder: Folder, record: Record) -> Record:
     """Return the record in the control file if that applies to this call of `backup`, and otherwise `record`."""
-    orders = _read(folder, ORDERS)
+    orders = _read(folder, CONTROL_FILE)
     if orders is None or (orders.record.identity, orders.record.resumed_ts) != (record.identity, record.resumed_ts):
         return record
     return orders.record
@@ -139,7 +139,7 @@ class FolderLedger(MemoryLedger):
         span, chain = self._regions[region], self.chains[region]
         return span.after(chain[-1].span.end) if chain else span
 
-    def add(self, link: Link) -> None:
+    def add(self, link: FinishedPart) -> None:
         """Record a finished part, and save the ledger if enough parts are not yet listed in it."""
         self.chains[link.region].append(link.part)
         self._files += 1
@@ -156,7 +156,7 @@ class FolderLedger(MemoryLedger):
         return state
 
     async def poll(self, record: Record) -> Record:
-        self._record = _with_orders(self._folder, self._record)
+        self._record = _with_control_file(self._folder, self._record)
         if self._record.is_cancelled:
             raise JobCancelled(f"the backup into {self._folder} was cancelled: run it again to continue")
         if monotonic() >= self._saved_at + _SAVE_EVERY_S + self._files / _SAVED_FILES_PER_S:
@@ -184,7 +184,7 @@ class FolderLedger(MemoryLedger):
     def remove(self) -> None:
         """Delete the ledger and control files. Errors are ignored, because a complete backup tolerates these files."""
         with contextlib.suppress(BackupError):
-            for name in (LEDGER, ORDERS, *self._copies):
+            for name in (LEDGER, CONTROL_FILE, *self._copies):
                 self._folder.remove(name)
 
 
@@ -238,11 +238,11 @@ class FolderJobs:
         state = _read(self._folder, LEDGER) if LEDGER in names and MANIFEST not in names else None
         if state is None:
             return None
-        record = _with_orders(self._folder, state.record)
+        record = _with_control_file(self._folder, state.record)
         return None if record.is_cancelled else State(record, _of_all_volumes(state))
 
     def _order(self, name: str, **changes: Any) -> None:
         state = self._unfinished()
         if state is None or state.record.label.name != name:
             raise BackupError(f"there is no unfinished job {name!r} in {self._folder}")
-        _write(self._folder, ORDERS, State(state.record._replace(**changes), []))
+        _write(self._folder, CONTROL_FILE, State(state.record._replace(**changes), []))

@@ -23,7 +23,7 @@ OnSegment = Callable[[Extent, bytes], int]
 """A callback that gets each intact segment and returns its number of changes. It raises ValueError for damage."""
 
 
-class Loss(NamedTuple):
+class LostCommits(NamedTuple):
     """Commits in `(after, until]` may be lost, because of `problem`."""
 
     after: int
@@ -35,7 +35,7 @@ class Reading(NamedTuple):
     """The result of reading a log. `problems` includes damaged files that caused no loss, thanks to another copy."""
 
     changes: int
-    losses: list[Loss]
+    losses: list[LostCommits]
     problems: list[str]
 
 
@@ -43,7 +43,8 @@ class Log:
     """A reader for the log of the backup `backup_id`. `sizes` is the folder's listing.
 
     A damaged head raises BackupDamaged. With `may_guess`, the head is instead reconstructed from the file names, and
-    `doubt` says what was wrong. `head` includes segments that were written after the stored head, unless `as_stated`.
+    `head_problem` says what was wrong. `head` includes segments that were written after the stored head, unless
+    `as_stated` is true.
     """
 
     def __init__(
@@ -58,10 +59,10 @@ class Log:
     ) -> None:
         self.folder = folder
         self.start = start
-        self.doubt = ""
+        self.head_problem = ""
         self._id = backup_id
         self._arrange(sizes)
-        self.reach = self._find_reach(may_guess=may_guess)
+        self.reach = self._find_log_end(may_guess=may_guess)
         self.head = self.reach.stated if as_stated else self.reach.shown
         self.layout = log_layout.layout(self.head, start, self.extents)
         # The head may be newer than the listing, and a listing may miss both a new bundle and its deleted segments.
@@ -72,8 +73,8 @@ class Log:
     def _arrange(self, sizes: Mapping[str, int]) -> None:
         found = [extent for name, size in sizes.items() if (extent := logs.extent_of(name, size))]
         self._sizes = sizes
-        self._misfits = {one: f"is damaged: {problem}" for one in found if (problem := logs.size_problem(one))}
-        self.extents = [extent for extent in found if extent not in self._misfits]
+        self._wrong_sizes = {one: f"is damaged: {problem}" for one in found if (problem := logs.size_problem(one))}
+        self.extents = [extent for extent in found if extent not in self._wrong_sizes]
 
     def _look_again(self) -> bool:
         """List the folder again, rebuild the layout, and return True if the listing has changed."""
@@ -82,21 +83,21 @@ class Log:
         self.layout = log_layout.layout(self.head, self.start, self.extents)
         return self._sizes != before
 
-    def _find_reach(self, *, may_guess: bool) -> Reach:
-        files = [*self.extents, *self._misfits]
+    def _find_log_end(self, *, may_guess: bool) -> LogEnd:
+        files = [*self.extents, *self._wrong_sizes]
         try:
-            reach = find_reach(self.folder, self._sizes, self._id, files)
+            reach = find_log_end(self.folder, self._sizes, self._id, files)
         except (BackupDamaged, NewerFormat) as error:
             # A wrong byte in the number of the format looks like a newer format.
             if not may_guess:
                 raise
-            self.doubt = str(error)
+            self.head_problem = str(error)
         else:
             if not (reach.lost_head and may_guess):
                 return reach
-            self.doubt = reach.lost_head
+            self.head_problem = reach.lost_head
         guess = log_layout.guess_head(self._id, self.start, files)
-        return Reach(guess, guess)
+        return LogEnd(guess, guess)
 
     @property
     def end(self) -> int:
@@ -110,16 +111,18 @@ class Log:
             return self._loss(self.layout.gaps[0], {}).problem
         return None
 
-    def _loss(self, gap: Gap, damaged: Mapping[Extent, str], inner: Sequence[Extent] = ()) -> Loss:
+    def _loss(self, gap: Gap, damaged: Mapping[Extent, str], inner: Sequence[Extent] = ()) -> LostCommits:
         """Describe the commits that are lost in `gap`. `inner` has salvaged segments, which may narrow it down."""
         later = [one.position for one in (*self.extents, *inner) if one.run == gap.run and one.first > gap.last]
         until = min([gap.until, *later])
-        known = {file: f"{self.folder.path(file.file)} {how}" for file, how in self._misfits.items()} | dict(damaged)
+        known = {file: f"{self.folder.path(file.file)} {how}" for file, how in self._wrong_sizes.items()} | dict(
+            damaged
+        )
         for file, problem in known.items():
             if file.run == gap.run and file.first <= gap.first <= file.last:
-                return Loss(gap.after, until, problem)
+                return LostCommits(gap.after, until, problem)
         name = self.folder.path(f"log-{gap.run}-{gap.first:09}")
-        return Loss(gap.after, until, f"{name}-*, a segment of the log, is missing")
+        return LostCommits(gap.after, until, f"{name}-*, a segment of the log, is missing")
 
     def read(self, ts: int | None, on_segment: OnSegment, job: Job) -> Reading:
         """Call `on_segment` for each intact segment up to `ts` (None: all), in any order and from any thread.
@@ -154,12 +157,12 @@ class Log:
         files, gaps = log_layout.layout(self.head, self.start, [*progress.sound, *untried])
         gaps = [gap for gap in gaps if ts is None or gap.after < ts]
         # The order of guessed runs is not certain, so none of their files is left out.
-        if ts is not None and not self.doubt:
+        if ts is not None and not self.head_problem:
             files = list(log_layout.needed_for(ts, self.start, files))
         if wanted := [file for file in files if file.file]:
             return wanted, gaps
         # As a last resort, salvage segments from bundles that have the wrong size.
-        remains = [file for file in self._misfits if file.is_bundle and file not in progress.tried]
+        remains = [file for file in self._wrong_sizes if file.is_bundle and file not in progress.tried]
         return [file for file in remains if any(_overlaps(file, gap) for gap in gaps)], gaps
 
 
@@ -194,7 +197,7 @@ class _Progress:
             segments = logs.segments_in(file, data)
         # Each segment has its own hash, so the others in a damaged bundle are still good.
         if file.is_bundle and file in self.failed:
-            segments = list(logs.sound_segments(data))
+            segments = list(logs.intact_segments(data))
         self._new.extend(log_layout.coalesced(self._read_segments(file, segments)))
 
     def _read_segments(self, file: Extent, segments: list[logs.Packed]) -> list[Extent]:
@@ -235,7 +238,7 @@ def _holds(outer: Extent, inner: Extent) -> bool:
 # Reads the heads of a log, and checks them against the other files. `plan/log_layout.py` says why.
 
 
-class Reach(NamedTuple):
+class LogEnd(NamedTuple):
     """Where a log ends, according to its heads and according to its files.
 
     Attributes:
@@ -251,7 +254,7 @@ class Reach(NamedTuple):
     lost_head: str = ""
 
 
-def find_reach(folder: Folder, names: Collection[str], backup_id: str, extents: Iterable[Extent]) -> Reach:
+def find_log_end(folder: Folder, names: Collection[str], backup_id: str, extents: Iterable[Extent]) -> LogEnd:
     """Find the end of the log from the heads among `names` and the segment files `extents`. Raises BackupDamaged."""
     heads = _current_heads(folder, names, backup_id)
     stated = log_layout.furthest(heads.values())
@@ -266,7 +269,7 @@ def find_reach(folder: Folder, names: Collection[str], backup_id: str, extents: 
             f"the head of the log in {folder} is older than its segments, which reach up to {show(shown.position)} "
             "and are used; if this folder is a copy, its last segments may be missing, so copy log-*.json again"
         )
-    return Reach(stated, shown, tuple(remarks), _lost_head(folder, _after(shown, whole)))
+    return LogEnd(stated, shown, tuple(remarks), _lost_head(folder, _after(shown, whole)))
 
 
 def _after(head: Head, files: Iterable[Extent]) -> list[Extent]:

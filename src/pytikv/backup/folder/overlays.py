@@ -1,7 +1,7 @@
 """Applies the changes in a log to the pairs of a full backup, for point-in-time restores.
 
 The *overlay* keeps the last change of each key in a temporary SQLite database, which sorts any number of them in little
-memory. Only the calling process reads the log. A worker receives just the changes for its task, as a `Share`.
+memory. Only the calling process reads the log. A worker receives just the changes for its task, as a `SpanChanges`.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class Overlay:
         return changed_blocks(span, saved, self.changes(span))
 
 
-class Share:
+class SpanChanges:
     """The overlay's changes in one span. They are loaded only when pickled, so queued tasks use no memory for them."""
 
     def __init__(self, overlay: Overlay, span: Span) -> None:

@@ -22,7 +22,7 @@ from pytikv.backup.moments import show
 from pytikv.backup.plan.requests import Scope
 from pytikv.backup.spans import Span, of_kind
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.stores import Store, oldest_moment, patiently
+from pytikv.backup.store.stores import Store, oldest_moment, with_retries
 from pytikv.calls.current import current_deadline
 from pytikv.client.handover import watch_log
 from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, Note, decode_note
@@ -34,10 +34,10 @@ from pytikv.observe.followers import RUNNING
 from pytikv.rt.clock import monotonic
 from pytikv.types import KeyRange, Timestamp
 
-PATIENCE_S: Final = 600.0
+GIVE_UP_AFTER_S: Final = 600.0
 """A follower gives up after this long without progress, if its requests fail or it has been asked to stop."""
 RETRY_AFTER_S: Final = 2.0
-CHORES_EVERY_S: Final = 5.0
+FLUSH_EVERY_S: Final = 5.0
 """The interval at which the target is flushed and the GC barrier is advanced."""
 _COLLECTED: Final = "garbage collection has removed the later changes"
 _RANGE_DELETED: Final = "a range delete has removed keys of the source, which no watch sees, or the source was put back"
@@ -69,7 +69,7 @@ class Target(Protocol):
     def flush(self) -> None:
         """Store all buffered changes."""
 
-    def tidy(self) -> None:
+    def maintain(self) -> None:
         """Do a bounded amount of background work, such as merging log segments."""
 
     def save(self, ended: str = "") -> None:
@@ -93,11 +93,11 @@ class Follower:
         self.stopped_at: float = math.inf
         """The source's timestamp when the follower noticed `Follow.stop`."""
         self._position = 0
-        self._chores_at = -math.inf
+        self._flush_at = -math.inf
         self._give_up_at = math.inf
         job.check = self._check_paused
         self._refuse_raw_data()
-        with patiently(lambda: self._watch(None)) as probe:
+        with with_retries(lambda: self._watch(None)) as probe:
             self._clock = probe.start_ts.physical_ms / 1000 - monotonic()
             """The source's time minus `monotonic()`."""
 
@@ -133,13 +133,13 @@ class Follower:
             any_version=options.any_version,
         )
 
-    def _require(self, found: Standing, target: Target) -> None:
+    def _require(self, found: NoteStatus, target: Target) -> None:
         """Raise TakenOver or ChangesLost unless the follower's note in the source is intact."""
-        if found is Standing.TAKEN_OVER:
+        if found is NoteStatus.TAKEN_OVER:
             raise TakenOver(f"another follower has taken over {target}, so this one has stopped")
-        if found is Standing.PUT_BACK:
+        if found is NoteStatus.REWOUND:
             raise self._lose(target, "the source was put back to an earlier state, and lacks some of these commits")
-        if found is Standing.GONE:
+        if found is NoteStatus.GONE:
             is_collected = oldest_moment(self._source) > target.position
             raise self._lose(target, _COLLECTED if is_collected else _RANGE_DELETED)
 
@@ -169,7 +169,7 @@ class Follower:
         """Follow from the target's position. Return True after a clean stop, and False after a temporary error."""
         try:
             # A follower that was replaced must not begin a new run, which would delete the head of its successor.
-            if (found := self.note.confirm(0)) is Standing.TAKEN_OVER:
+            if (found := self.note.confirm(0)) is NoteStatus.TAKEN_OVER:
                 self._require(found, target)
             target.resume()
             with self._watch(target.position) as watch:
@@ -179,7 +179,7 @@ class Follower:
                     self._job.report.changes += len(step.changes)
             self._refuse_raw_data()
             target.save()
-            self._chores_at = -math.inf
+            self._flush_at = -math.inf
             self._observe(target)
         except TikvError as error:
             # Garbage collection in the target may also have passed one of our transactions.
@@ -189,16 +189,16 @@ class Follower:
                 # The source may never come back, so store every change that has arrived.
                 with contextlib.suppress(TikvError):
                     target.flush()
-            if not _may_pass(error) or self._has_waited_enough():
+            if not _is_temporary(error) or self._should_give_up():
                 raise
             logger.warning("following from %s again after an error: %s", show(target.position), error)
             return False
         return True
 
-    def _has_waited_enough(self) -> bool:
+    def _should_give_up(self) -> bool:
         """Return True if the retry time or the deadline is over. The first call after progress starts the clock."""
         now = monotonic()
-        self._give_up_at = min(self._give_up_at, now + PATIENCE_S)
+        self._give_up_at = min(self._give_up_at, now + GIVE_UP_AFTER_S)
         return now >= min(self._give_up_at, current_deadline() or math.inf)
 
     def _steps(self, watch: Watch[Change], target: Target) -> Iterator[FollowStep]:
@@ -216,13 +216,13 @@ class Follower:
             self._observe(target)
             if step is not None and step.is_whole and step.position >= self.stopped_at:
                 return
-            if self.stopped_at < math.inf and self._has_waited_enough():
+            if self.stopped_at < math.inf and self._should_give_up():
                 lag = watch.lag
                 raise DeadlineExceeded(f"the follower cannot catch up: {lag.detail or lag.reason}")
 
     def _observe(self, target: Target) -> None:
-        if is_due := monotonic() >= self._chores_at:
-            self._chores_at = monotonic() + CHORES_EVERY_S
+        if is_due := monotonic() >= self._flush_at:
+            self._flush_at = monotonic() + FLUSH_EVERY_S
             # This comes before the requests to the source, which may hang.
             target.flush()
         if target.position > self._position:
@@ -230,13 +230,13 @@ class Follower:
         if is_due:
             if target.position > self.note.held:
                 self.note.hold(target.position)
-            target.tidy()
+            target.maintain()
             self._refuse_raw_data()
             self._clock = self._source.txn.current_timestamp().physical_ms / 1000 - monotonic()
         self._job.follow(Timestamp(self._position), self.lag)
 
 
-def _may_pass(error: TikvError) -> bool:
+def _is_temporary(error: TikvError) -> bool:
     """Return True if `error` may be temporary, such as an unreachable database or folder."""
     return error.retryable or error.outcome is Outcome.UNDETERMINED or type(error) in (BackupError, SnapshotTooOld)
 
@@ -250,24 +250,24 @@ def _may_pass(error: TikvError) -> bool:
 # passes them on.
 
 
-class Standing(enum.Enum):
+class NoteStatus(enum.Enum):
     """The result of comparing a follower's note in the source with what the follower last wrote."""
 
-    SOUND = enum.auto()
+    INTACT = enum.auto()
     GONE = enum.auto()
     TAKEN_OVER = enum.auto()
-    PUT_BACK = enum.auto()
+    REWOUND = enum.auto()
 
 
-def standing(stored: Note | None, own: Note) -> Standing:
+def note_status(stored: Note | None, own: Note) -> NoteStatus:
     """Compare the `stored` note with the follower's `own`, to detect a takeover, a range delete or a rewound source."""
     if stored is None:
-        return Standing.GONE
+        return NoteStatus.GONE
     # A successor keeps `reached`, unless it is of an earlier release or has started over.
     is_successor = stored.run != own.run and (not stored.reached or stored.since != own.since)
     if stored.reached < own.reached and not is_successor:
-        return Standing.PUT_BACK
-    return Standing.SOUND if stored.run == own.run else Standing.TAKEN_OVER
+        return NoteStatus.REWOUND
+    return NoteStatus.INTACT if stored.run == own.run else NoteStatus.TAKEN_OVER
 
 
 class FollowerNote:
@@ -284,42 +284,42 @@ class FollowerNote:
     def register(self, follower_id: str, since: int, *, is_new: bool) -> bool:
         """Write the note before the snapshot at `since` is read. Return False if a resumed run's note is gone."""
         if not is_new:
-            return self.take_over(follower_id, since, 0) is Standing.SOUND
+            return self.take_over(follower_id, since, 0) is NoteStatus.INTACT
         self._id, self._note = follower_id, self._note._replace(since=int(since))
         self._source.transact(lambda txn: txn.put(_key(self._id), self._note.encode()))
         return True
 
-    def take_over(self, follower_id: str, since: int, last_commit: int, series: str = "", name: str = "") -> Standing:
+    def take_over(self, follower_id: str, since: int, last_commit: int, series: str = "", name: str = "") -> NoteStatus:
         """Make this run the owner of the note, unless it is gone or older than the target's `last_commit`."""
         self._id, self._note = follower_id, self._note._replace(since=int(since), series=series, name=name)
 
-        def write(txn: Transaction) -> Standing:
+        def write(txn: Transaction) -> NoteStatus:
             stored = self._read(txn)
             if stored is None or stored.since != since:
-                return Standing.GONE
+                return NoteStatus.GONE
             if stored.reached < last_commit:
-                return Standing.PUT_BACK
+                return NoteStatus.REWOUND
             self._note = self._note._replace(reached=stored.reached)
             txn.put(_key(self._id), self._note.encode())
-            return Standing.SOUND
+            return NoteStatus.INTACT
 
         return self._source.transact(write)
 
-    def confirm(self, commit_ts: int) -> Standing:
+    def confirm(self, commit_ts: int) -> NoteStatus:
         """Check the note, and record in it that the commits up to `commit_ts` are about to be forwarded."""
         if commit_ts <= self._note.reached:
-            return standing(self._read(self._source.txn.snapshot()), self._note)
+            return note_status(self._read(self._source.txn.snapshot()), self._note)
         note = self._note._replace(reached=commit_ts)
 
-        def write(txn: Transaction) -> Standing:
-            found = standing(self._read(txn), self._note)
-            if found is Standing.SOUND:
+        def write(txn: Transaction) -> NoteStatus:
+            found = note_status(self._read(txn), self._note)
+            if found is NoteStatus.INTACT:
                 txn.put(_key(self._id), note.encode())
             return found
 
         # With one-phase commit, a killed follower leaves no lock that would block the source's readers.
         found = self._source.txn.run(write, one_pc=True, txn_source=HIDDEN_SOURCE)
-        if found is Standing.SOUND:
+        if found is NoteStatus.INTACT:
             self._note = note
         return found
 
@@ -335,7 +335,7 @@ class FollowerNote:
         """
         # PD refuses a barrier below the safe point. The watch notices if it lacks changes because of that.
         with contextlib.suppress(InvalidArgument):
-            patiently(lambda: self._source.txn.set_gc_barrier(_barrier(self._id), ts, self._ttl))
+            with_retries(lambda: self._source.txn.set_gc_barrier(_barrier(self._id), ts, self._ttl))
         self.held = ts
 
     def release(self, follower_id: str | None = None) -> None:
@@ -347,7 +347,7 @@ class FollowerNote:
 
     def successors(self) -> list[str]:
         """Return the folder names of newer logs with this range and parent folder, including stopped ones."""
-        pairs = patiently(lambda: list(self._source.txn.snapshot().scan_prefix(NOTE_PREFIX)))
+        pairs = with_retries(lambda: list(self._source.txn.snapshot().scan_prefix(NOTE_PREFIX)))
         notes = [decode_note(*pair) for pair in pairs]
         return [note.name for note in notes if note.series == self._note.series and note.since > self._note.since]
 

@@ -102,7 +102,7 @@ class LogWriter:
         self._looked_at = self._tidied_at = monotonic()
         self._new_segments = 0
         if log is not None:
-            # The merger does nothing before `tidy`, and `resume` has written a head by then.
+            # The merger does nothing before `maintain`, and `resume` has written a head by then.
             self._merger.begin(log, self._run)
 
     def resume(self) -> None:
@@ -134,7 +134,7 @@ class LogWriter:
             self._write_segment()
             self._write_head(is_stopped=False)
 
-    def tidy(self) -> None:
+    def maintain(self) -> None:
         """Merge segments for a short time. Periodically list the folder, to notice lost files and to plan merges."""
         now = monotonic()
         is_due = self._new_segments >= log_layout.FANOUT or now >= self._looked_at + CHECK_EVERY_S

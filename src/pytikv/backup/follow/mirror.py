@@ -23,8 +23,8 @@ from pytikv.backup.spans import Span
 from pytikv.backup.store import comparing
 from pytikv.backup.store.marking import Markers, passed_on_record, write_options
 from pytikv.backup.store.reader import range_delete_in
-from pytikv.backup.store.stores import Store, patiently, write_all
-from pytikv.backup.store.tables import outwait_catalogs
+from pytikv.backup.store.stores import Store, with_retries, write_all
+from pytikv.backup.store.tables import wait_for_catalog_leases
 from pytikv.client.handover import flush_portion, next_changes, watch_log
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.watch.blocking import Watch
@@ -116,7 +116,7 @@ class Mirror:
     def flush(self) -> None:
         """Do nothing, because `write` has already committed every complete step."""
 
-    def tidy(self) -> None:
+    def maintain(self) -> None:
         """Do nothing, because a standby needs no background work."""
 
     def save(self, ended: str = "") -> None:
@@ -150,7 +150,7 @@ class Mirror:
                 "it with another declaration. They are the source's again: run `pytikv doctor --tables MODULE` there",
                 self._store,
             )
-            outwait_catalogs()
+            wait_for_catalog_leases()
         self._markers.remove(self.marker, Event.FINISH)
 
 
@@ -238,7 +238,7 @@ class OtherWriters:
     def _look_for_range_delete(self) -> None:
         if self._watch is None:
             return
-        now = int(patiently(self._store.txn.current_timestamp))
+        now = int(with_retries(self._store.txn.current_timestamp))
         with self._watching():
             if range_delete_in(self._store, self._spans, self._undeleted_until):
                 return self._give_up("a range delete has removed keys there")
@@ -254,7 +254,7 @@ class OtherWriters:
 
     def keys(self) -> list[bytes] | None:
         """Return the keys that others have written up to now, or None if they are unknown."""
-        now, limit = patiently(self._store.txn.current_timestamp), monotonic() + CATCH_UP_S
+        now, limit = with_retries(self._store.txn.current_timestamp), monotonic() + CATCH_UP_S
         while self._watch is not None and self._watch.resume_ts < now:
             if monotonic() > limit:
                 self._give_up("its watch does not catch up")

@@ -181,7 +181,7 @@ def segments_in(file: Extent, data: bytes) -> list[Packed]:
     return _BUNDLE.decode(data) if file.is_bundle else [(file.file, data)]
 
 
-def sound_segments(data: bytes) -> Iterator[Packed]:
+def intact_segments(data: bytes) -> Iterator[Packed]:
     """Salvage a damaged bundle: yield each segment in `data` whose hash is still correct."""
     at = 0
     while match := _IN_BUNDLE.search(data, at):

@@ -28,7 +28,7 @@ PAGE_NAME: Final = re.compile(r"manifest-[0-9]{6,12}-[0-9a-f]{16}\.json\Z")
 PLAN: Final = "backup-plan.json"
 MANIFEST: Final = "manifest.json"
 LEDGER: Final = "backup-job.json"
-ORDERS: Final = "backup-orders.json"
+CONTROL_FILE: Final = "backup-orders.json"
 VOLUME_LEDGER: Final = re.compile(r"backup-job-[0-9]{6}\.json")
 """The files that track the progress of an unfinished backup; see `folder/ledger.py`."""
 MAX_MANIFEST_BYTES: Final = 256 << 20

@@ -16,8 +16,8 @@ from pytikv.backup.format.manifests import BackupPlan, Manifest
 from pytikv.backup.format.parts import BLOCK_BYTES, BackupPart
 from pytikv.backup.markers import RESERVED, Unfinished
 from pytikv.backup.moments import LogMoment, show, to_timestamp
-from pytikv.backup.plan.entry import Entry, TargetFacts, plan_entry
 from pytikv.backup.plan.requests import RestoreRequest, Scope
+from pytikv.backup.plan.start_plan import StartPlan, TargetFacts, plan_start
 from pytikv.backup.plan.tables import Move, PartIndex, Route, Task, extras_of, plan_moves, table_clears
 from pytikv.backup.spans import Span
 from pytikv.backup.waves import reiterable
@@ -73,7 +73,7 @@ class RestorePlan(NamedTuple):
         has_large_values: Whether values are so large that only a few parts may be written at once.
     """
 
-    entry: Entry
+    entry: StartPlan
     ts: int | None
     moves: Sequence[Move]
     checks: Iterable[Task]
@@ -122,7 +122,7 @@ def plan_restore(
     manifest, moment = backup.manifest, backup.moment
     _refuse_own_deletes(request, backup, target)
     clears = _clears(request, selection, target)
-    entry = plan_entry(_marker(request, backup, selection), clears, target, start_over=request.start_over)
+    entry = plan_start(_marker(request, backup, selection), clears, target, start_over=request.start_over)
     if moment.begun is not None and not entry.continues:
         advice = "finish it first, or give --to a time"
         raise BackupError(f"{target.name} holds {moment.begun}: {advice}")
@@ -139,13 +139,13 @@ def plan_restore(
     )
 
 
-def _tasks_left(index: PartIndex, selection: Selection, entry: Entry) -> Iterator[Task]:
+def _tasks_left(index: PartIndex, selection: Selection, entry: StartPlan) -> Iterator[Task]:
     for task in index.tasks(selection.routes):
         for span in entry.left(task.span):
             yield Task(task.part, task.route, span)
 
 
-def _checks(index: PartIndex, selection: Selection, entry: Entry, tasks: Iterable[Task]) -> Iterator[Task]:
+def _checks(index: PartIndex, selection: Selection, entry: StartPlan, tasks: Iterable[Task]) -> Iterator[Task]:
     yield from index.tasks(extras_of(selection.moves))
     # Validate the whole backup before deleting data for it, and reject reserved keys before writing anything.
     yield from (task for task in tasks if entry.deletes_data or any(map(task.span.overlaps, RESERVED)))
@@ -222,7 +222,7 @@ class LogFacts(NamedTuple):
     position: int
     problem: str | None = None
     ended: str = ""
-    doubt: str = ""
+    head_problem: str = ""
     before_restore: int = 0
 
 
@@ -238,14 +238,14 @@ class Choice(NamedTuple):
     unknown: str = ""
 
 
-def looks_for_begun(request: RestoreRequest) -> bool:
+def may_reuse_moment(request: RestoreRequest) -> bool:
     """Return True if the request reuses the timestamp of an interrupted restore, because the log's end keeps moving."""
     return request.to in (None, "latest") and not request.start_over
 
 
 def leaves_out_log(request: RestoreRequest, backup_id: str, markers: Sequence[Unfinished]) -> bool:
     """Return True if the log is not replayed: because `to` is "backup", or the resumed restore began without it."""
-    if request.to is not None or not looks_for_begun(request):
+    if request.to is not None or not may_reuse_moment(request):
         return request.to == "backup"
     return any(marker.identity.partition(" ")[0] == backup_id and _has_keys_of(marker, request) for marker in markers)
 
@@ -275,7 +275,7 @@ def choose_moment(request: RestoreRequest, folder: str, log: LogFacts | None, ma
     if request.to == "backup" or (request.to is None and log is None):
         return Choice()
     begun = None
-    if log is not None and looks_for_begun(request):
+    if log is not None and may_reuse_moment(request):
         begun = next((marker for marker in markers if _is_begun(marker, request, log)), None)
     to = (request.to or "latest") if begun is None else begun.ts or 0
     return moment_in(to, folder, log, skip_damaged=request.skip_damaged)._replace(begun=begun)
@@ -308,7 +308,7 @@ def moment_in(to: LogMoment, folder: str, log: LogFacts | None, *, skip_damaged:
     ts = _timestamp(to, log)
     if not log.start and ts < log.position:
         raise BackupError(f"the moment of the backup in {folder} is lost with its plan, so go only --to latest")
-    if log.doubt and ts >= log.start:
+    if log.head_problem and ts >= log.start:
         return _guessed(ts, to, log)
     if not log.start <= ts <= log.position:
         covered = f"{show(log.start)} to {show(log.end)}"

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from pytikv.backup.errors import BackupDamaged, BackupError
-from pytikv.backup.spans import Span, meet
+from pytikv.backup.spans import Span, any_overlap
 from pytikv.client.pages import Pair
 from pytikv.errors import format_key
 from pytikv.model.upkeep.discovery import MAX_OTHER_KEYS
@@ -40,7 +40,7 @@ def point(key: bytes) -> Span:
     return Span("txn", key, key + b"\0")
 
 
-def essentials(table: Footprint) -> list[Span]:
+def data_spans(table: Footprint) -> list[Span]:
     """Return the spans of a table's rows, index entries and catalog row."""
     return [*spans_of(table.data), point(table.place.catalog_key)]
 
@@ -93,7 +93,7 @@ def all_tables(
             if table := next(filter(None, (table_at(scan, place) for place in walk.visit(key))), None):
                 walk.found(table.place)
                 yield table
-                known = [Span("txn", b"", key + b"\0"), *essentials(table), *spans_of(table.notes)]
+                known = [Span("txn", b"", key + b"\0"), *data_spans(table), *spans_of(table.notes)]
                 rest = [part for each in [*rest, span] for part in reversed(each.without(known))]
                 break
             if on_limit is not None and walk.other_keys > MAX_OTHER_KEYS:
@@ -135,7 +135,7 @@ def refuse_cut_tables(scan: Scan, spans: Sequence[Span], advice: str) -> None:
         # Without a catalog row, a table with text keys assumes that its indexes are complete. Others assume none exist.
         telling = spans_of(table.data) if table.place.is_text else [point(table.place.catalog_key)]
         has_indexes = len(table.data) > 1 or not table.place.is_text
-        is_touched = meet(telling, spans)
+        is_touched = any_overlap(telling, spans)
         left_out = (rest for each in spans_of(table.data) for rest in each.without(spans))
         if table.catalog and has_indexes and is_touched and any(_may_have_pairs(scan, rest) for rest in left_out):
             raise BackupError(
@@ -157,7 +157,7 @@ def tables_in(scan: Scan, spans: Sequence[Span], catalogs: Iterable[bytes]) -> l
     They are found through the catalog keys in `catalogs`, and through the keys around `spans`.
     """
     tables = _tables_around(scan, spans, catalogs)
-    return sorted({one.place for one in tables if meet(essentials(one), spans)})
+    return sorted({one.place for one in tables if any_overlap(data_spans(one), spans)})
 
 
 # --- sequences --------------------------------------------------------------------------------------------------------

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 
 from pytikv.backup.errors import BackupDamaged, BackupError
 from pytikv.backup.format.parts import BackupPart, Block
-from pytikv.backup.plan.entry import TargetFacts
-from pytikv.backup.plan.table_search import Scan, all_tables, essentials, label, point, spans_of, table_at
-from pytikv.backup.spans import Span, joined, meet
+from pytikv.backup.plan.start_plan import TargetFacts
+from pytikv.backup.plan.table_search import Scan, all_tables, data_spans, label, point, spans_of, table_at
+from pytikv.backup.spans import Span, any_overlap, joined
 from pytikv.errors import InvalidArgument
 from pytikv.model.upkeep.footprint import Footprint, TableLocation, footprint, place_of_catalog, renamed
 
@@ -92,11 +92,11 @@ def plan_moves(tables: Iterable[Footprint], names: Mapping[str, str], saved: Seq
     moves = []
     for table in sorted(tables, key=lambda table: table.place.name):
         name = table.place.name
-        if any(span.without(saved) for span in essentials(table)):
+        if any(span.without(saved) for span in data_spans(table)):
             raise BackupError(f"the backup has only a part of table {name!r}: use a backup of the whole keyspace")
         moves.append(Move(table, table if names[name] == name else renamed(table, names[name])))
     for one, other in combinations([move.restored for move in moves], 2):
-        if meet(essentials(one), essentials(other)):
+        if any_overlap(data_spans(one), data_spans(other)):
             raise InvalidArgument(f"the tables {one.place.name!r} and {other.place.name!r} would have the same keys")
     return moves
 
@@ -124,7 +124,7 @@ def extras_of(moves: Sequence[Move]) -> list[Route]:
 
 def places_in(moves: Iterable[Move], spans: Sequence[Span]) -> list[TableLocation]:
     """Return the target locations of those tables whose keys in the backup overlap `spans`."""
-    return [restored.place for saved, restored in moves if meet(essentials(saved), spans)]
+    return [restored.place for saved, restored in moves if any_overlap(data_spans(saved), spans)]
 
 
 def table_clears(moves: Sequence[Move], target: TargetFacts, *, replace: bool) -> list[Span]:
@@ -148,7 +148,7 @@ def _refuse_shared_indexes(place: TableLocation, data: Sequence[Span], target: T
     """Raise BackupError if another table's index shares keys with `data`. Text index keys omit the table name."""
     for other in target.text_tables:
         is_neighbour = other.place != place and other.place.prefix == place.prefix
-        if is_neighbour and meet(data, spans_of(other.data)):
+        if is_neighbour and any_overlap(data, spans_of(other.data)):
             raise BackupError(
                 f"an index of table {place.name!r} has the same text keys as one of table {other.place.name!r} in "
                 f"{target.name}: restore it under a new name with --as"

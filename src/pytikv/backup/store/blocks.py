@@ -11,7 +11,7 @@ from typing import NamedTuple
 from pytikv.backup.format.parts import Block, joined_blocks
 from pytikv.backup.job import BlockOutcome, Piece
 from pytikv.backup.spans import Span
-from pytikv.backup.store import occupancy
+from pytikv.backup.store import target_range
 from pytikv.backup.store.marking import Fence
 from pytikv.backup.store.passes import Steps
 from pytikv.backup.store.reader import PAGE_BYTES
@@ -41,7 +41,7 @@ class BlockWriter(NamedTuple):
             blocks = joined_blocks(blocks)
         # The previous step, if its commit timestamp still has to be added to its receipt.
         owed: list[Written] = []
-        for own, block in occupancy.with_spans(span, blocks):
+        for own, block in target_range.with_spans(span, blocks):
             with store.large_writes if block.size > PAGE_BYTES else contextlib.nullcontext():
                 if span.kind == "raw":
                     live = self._write_raw(store, own, block)
@@ -65,7 +65,7 @@ class BlockWriter(NamedTuple):
 
         def put(wanted: slice, receipts: Sequence[Written], txn: Transaction) -> Transaction | None:
             pairs = dict(zip(block.keys[wanted], block.values[wanted], strict=True))
-            present = occupancy.own_keys(txn, step.span, block)
+            present = target_range.own_keys(txn, step.span, block)
             for key in present:
                 pairs.pop(key, None)
             pairs |= self._receipts_of(receipts)
@@ -88,7 +88,7 @@ class BlockWriter(NamedTuple):
         """Write the pairs that have not expired, and return them."""
 
         def put() -> None:
-            present = occupancy.own_keys(store.raw, span, block)
+            present = target_range.own_keys(store.raw, span, block)
             # An earlier attempt may have written a key that has expired by our clock, but not yet by TiKV's.
             store.raw_writer.batch_delete(present.difference(live.keys))
             store.raw_writer.batch_put(zip(live.keys, live.values, ttls, strict=True))

@@ -15,9 +15,9 @@ from pytikv.backup.markers import State, state_of
 from pytikv.backup.plan.table_search import describes_a_table
 from pytikv.backup.spans import Kind, Span, of_kind
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.occupancy import EXPIRY_SLACK_S, with_spans
 from pytikv.backup.store.reader import Reader, reading
-from pytikv.backup.store.stores import Store, patiently
+from pytikv.backup.store.stores import Store, with_retries
+from pytikv.backup.store.target_range import EXPIRY_SLACK_S, with_spans
 from pytikv.errors import format_key
 from pytikv.types import KeyRange, Timestamp
 
@@ -104,7 +104,7 @@ def repairs(source: Store, ts: Timestamp, copy: Store, spans: Sequence[Span], jo
                     f"another program has written into {copy}: the key {format_key(key)} {how}. Stop that program. "
                     "Then undo its writes and run the copy again, or run the copy with --start-over"
                 )
-            found[key] = patiently(partial(saved.get, key))
+            found[key] = with_retries(partial(saved.get, key))
 
     step.run(repair, spans)
     return found

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from pytikv.backup.errors import BackupError, TakenOver
 from pytikv.backup.job import Job
 from pytikv.backup.markers import MARKER_PREFIX, Event, Unfinished, hash_of, in_state, next_state
-from pytikv.backup.spans import KINDS, Kind, Span, check_kind, meet
-from pytikv.backup.store.stores import Store, is_missing, open_store, patiently
+from pytikv.backup.spans import KINDS, Kind, Span, any_overlap, check_kind
+from pytikv.backup.store.stores import Store, is_missing, open_store, with_retries
 from pytikv.calls.current import deadline
 from pytikv.client.base import ConnectTarget
 from pytikv.client.handover import last_restore
@@ -38,7 +38,7 @@ T = TypeVar("T")
 RAW_LEASE_S: Final = 10.0
 """Raw writes cannot be conditional on the marker, so a run sends them for at most this long after checking it."""
 
-_LANES: Final = 256
+_FENCE_KEYS: Final = 256
 _MAX_ENTRY_BYTES: Final = 1 << 25
 _MAX_TXN_BYTES: Final = 1 << 40
 """Effectively no limit: blocks and follower steps are already bounded."""
@@ -65,15 +65,15 @@ class Markers:
         self._spans = spans
         self._kind: Kind = "txn" if store.holds_both else spans[0].kind
         self.are_transactional = self._kind == "txn"
-        self._lanes: queue.SimpleQueue[int] = queue.SimpleQueue()
-        for lane in range(_LANES):
-            self._lanes.put(lane)
+        self._free_slots: queue.SimpleQueue[int] = queue.SimpleQueue()
+        for fence_slot in range(_FENCE_KEYS):
+            self._free_slots.put(fence_slot)
 
     def find(self, ts: int | None = None) -> list[Unfinished]:
         """Return the markers whose spans overlap ours, as of `ts` (None: now)."""
         # Stop before the records and the job keys. They are not markers, and the job keys of a load can be large.
         found = [self._decode(key, value, Unfinished) for key, value in self._scan(MARKER_PREFIX, RECORD_PREFIX, ts)]
-        return [each for each in found if meet(each.spans, self._spans)]
+        return [each for each in found if any_overlap(each.spans, self._spans)]
 
     def restored(self, ts: int) -> set[tuple[Span, int]]:
         """Return the ranges in our spans that have a restore record as of `ts`, with each record's timestamp."""
@@ -87,12 +87,12 @@ class Markers:
         if self._kind != "txn":
             return False
         key = _record_key(self._spans)
-        value = patiently(lambda: self._store.view("txn").get(key))
+        value = with_retries(lambda: self._store.view("txn").get(key))
         return self._decode(key, value or b"{}", _Record).operation == _STANDBY
 
     def _scan(self, start: bytes, end: bytes, ts: int | None) -> list[Pair]:
         view = self._store.view(self._kind, ts)
-        return patiently(lambda: list(view.scan(start, end)))
+        return with_retries(lambda: list(view.scan(start, end)))
 
     def _decode(self, key: bytes, value: bytes, kind: type[T]) -> T:
         try:
@@ -115,15 +115,15 @@ class Markers:
 
     def check(self, marker: Unfinished) -> None:
         """Raise TakenOver if the stored marker was deleted or belongs to another run."""
-        self._require_position(patiently(lambda: self._store.view(self._kind).get(marker.key)), marker)
+        self._require_position(with_retries(lambda: self._store.view(self._kind).get(marker.key)), marker)
 
     def last_restore(self) -> int:
         """Return the timestamp of the newest restore record that overlaps our spans, or 0."""
         ranges = [(span.start, span.end) for span in self._spans if span.kind == "txn"]
         if not ranges:
             return 0
-        snapshot = patiently(self._store.txn.snapshot)
-        return patiently(lambda: last_restore(snapshot, ranges))
+        snapshot = with_retries(self._store.txn.snapshot)
+        return with_retries(lambda: last_restore(snapshot, ranges))
 
     def change(self, old: Unfinished | None, event: Event, marker: Unfinished) -> Unfinished:
         """Write `marker` in place of `old`, in the state that `event` leads to. Return what was written."""
@@ -151,11 +151,11 @@ class Markers:
 
         value = msgspec.json.encode(new)
         if self._kind == "raw":
-            return patiently(swap_raw)
+            return with_retries(swap_raw)
         self._store.transact(swap)
         if old is not None and old.run != new.run:
-            lanes = [_lane_key(old, lane) for lane in range(_LANES)]
-            self._store.transact(lambda txn: txn.lock_keys(lanes))
+            fence_keys = [_fence_key(old, fence_slot) for fence_slot in range(_FENCE_KEYS)]
+            self._store.transact(lambda txn: txn.lock_keys(fence_keys))
 
     def take(self, old: Unfinished, run: str) -> Unfinished:
         """Make `run` the owner of a follower's marker. Return the new marker, which has the latest stored position."""
@@ -187,7 +187,7 @@ class Markers:
             # On this error the follower restarts from the stored position, which is the right recovery.
             raise BackupError(f"{self._store} was put back to an earlier state of the copy")
 
-    def transact(self, marker: Unfinished, work: Callable[[Transaction], T], lane: int | None = None) -> T:
+    def transact(self, marker: Unfinished, work: Callable[[Transaction], T], fence_slot: int | None = None) -> T:
         """Call `work` in a transaction that commits only while this run owns `marker`. `work` may be retried.
 
         `fence_slot` selects the fence key. By default, one is taken that no other thread of this object is using.
@@ -196,15 +196,15 @@ class Markers:
         def fenced(txn: Transaction) -> T:
             self._require(txn.get(marker.key), marker)
             result = work(txn)
-            txn.lock_keys([_lane_key(marker, taken)])
+            txn.lock_keys([_fence_key(marker, taken)])
             return result
 
-        taken = self._lanes.get() if lane is None else lane
+        taken = self._free_slots.get() if fence_slot is None else fence_slot
         try:
-            return patiently(lambda: self._store.txn.run(fenced, **write_options()))
+            return with_retries(lambda: self._store.txn.run(fenced, **write_options()))
         finally:
-            if lane is None:
-                self._lanes.put(taken)
+            if fence_slot is None:
+                self._free_slots.put(taken)
 
     def guard(self, marker: Unfinished, write: Callable[[], T]) -> T:
         """Call `write`, which changes raw keys, within `RAW_LEASE_S` after a check of the marker. May repeat it."""
@@ -214,7 +214,7 @@ class Markers:
                 self.check(marker)
                 return write()
 
-        return patiently(attempt)
+        return with_retries(attempt)
 
     def record(self, marker: Unfinished) -> None:
         """Store a restore record for the marker's transactional spans, to show that they are being written."""
@@ -245,7 +245,7 @@ class Markers:
                     allowed.append(None)
                 raise
 
-        patiently(attempt)
+        with_retries(attempt)
 
 
 class Fence(NamedTuple):
@@ -267,7 +267,7 @@ class Fence(NamedTuple):
         """Call `work` through `Markers.transact`, on behalf of the piece `number`."""
         if self.markers is not None:
             return self.markers.transact(self.marker, work)
-        return Markers(store, self.marker.spans).transact(self.marker, work, number % _LANES)
+        return Markers(store, self.marker.spans).transact(self.marker, work, number % _FENCE_KEYS)
 
     def guard(self, store: Store, write: Callable[[], T]) -> T:
         """Call the raw `write` through `Markers.guard`, shortly after checking the marker."""
@@ -284,8 +284,8 @@ def write_options() -> TransactionOptions:
     }
 
 
-def _lane_key(marker: Unfinished, lane: int) -> bytes:
-    return marker.key + b"/%02d" % lane
+def _fence_key(marker: Unfinished, fence_slot: int) -> bytes:
+    return marker.key + b"/%02d" % fence_slot
 
 
 def _put_record(txn: Transaction, marker: Unfinished) -> None:

@@ -30,9 +30,9 @@ Pass = Callable[[Sequence[Store], Piece], Steps]
 
 _THREAD_SLICE_S: Final = 0.25
 """Under a rate limit, shorter time slices would start one after the other, and only one thread would work."""
-_TURNS_FOR_A_FILE: Final = 5
+_FILE_SLICE_FACTOR: Final = 5
 """A worker that restores from files gets a time slice this many times as long, so that it rarely hands a file over."""
-_MOST_TURNS_FOR_A_FILE: Final = 60
+_MAX_FILE_SLICE_FACTOR: Final = 60
 """The upper bound of that factor at a low rate. Progress reports and rate changes wait for the end of a slice."""
 
 
@@ -155,10 +155,10 @@ def _slice_s(job: Job, *, writes_files: bool) -> float:
         return _THREAD_SLICE_S
     if not writes_files:
         return engine.SLICE_S
-    usual_s = engine.SLICE_S * _TURNS_FOR_A_FILE
+    usual_s = engine.SLICE_S * _FILE_SLICE_FACTOR
     if not job.rate or shares_memory(job.executor):
         return usual_s
-    return max(usual_s, min(2 * PART_BYTES / job.rate, engine.SLICE_S * _MOST_TURNS_FOR_A_FILE))
+    return max(usual_s, min(2 * PART_BYTES / job.rate, engine.SLICE_S * _MAX_FILE_SLICE_FACTOR))
 
 
 def _run_wave(

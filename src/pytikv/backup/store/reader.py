@@ -15,7 +15,7 @@ from pytikv.backup.job import Job
 from pytikv.backup.markers import MARKER_PREFIX
 from pytikv.backup.spans import Span, of_kind
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.stores import Store, patiently
+from pytikv.backup.store.stores import Store, with_retries
 from pytikv.client.connections.rpc_errors import AnswerTooLarge
 from pytikv.client.handover import scan_pages
 from pytikv.client.pages import Paging
@@ -72,11 +72,11 @@ class Reader:
             page = None
             if not is_large:
                 with contextlib.suppress(AnswerTooLarge):
-                    page = patiently(pages)
+                    page = with_retries(pages)
             if page is None:
                 is_large = True
                 with self._large:
-                    page = patiently(scan_pages(view, start, span.end, 1, 1))
+                    page = with_retries(scan_pages(view, start, span.end, 1, 1))
             if not page:
                 break
             start = page[-1][0] + b"\0"
@@ -91,11 +91,11 @@ class Reader:
         """Add the expiry times to a block of raw pairs, and drop the pairs that have disappeared meanwhile."""
 
         def get_ttls(keys: Sequence[bytes]) -> dict[bytes, int | None]:
-            return patiently(partial(client.batch_get_ttl, keys))
+            return with_retries(partial(client.batch_get_ttl, keys))
 
         def get_values(keys: Sequence[bytes]) -> dict[bytes, bytes]:
             with self._large if block.size > PAGE_BYTES else contextlib.nullcontext():
-                return patiently(partial(client.batch_get, keys))
+                return with_retries(partial(client.batch_get, keys))
 
         pairs = with_expiry_times(zip(block.keys, block.values, strict=True), get_ttls, get_values, time.time)
         times = [pair.expires for pair in pairs]
@@ -128,7 +128,7 @@ def range_delete_in(store: Store, spans: Sequence[Span], ts: int) -> str:
         return runtime_of(store.txn).run(range_delete_since(backend_of(core_of(store.txn)), ts, ranges))
 
     ranges = [(span.start, span.end) for span in of_kind("txn", spans)]
-    return patiently(look) if ranges else ""
+    return with_retries(look) if ranges else ""
 
 
 def _refuse_range_delete(store: Store, reader: Reader, purpose: str) -> None:

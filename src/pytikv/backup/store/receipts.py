@@ -20,7 +20,7 @@ from pytikv.backup.format.parts import Block
 from pytikv.backup.markers import MARKER_PREFIX, RESERVED, State, Unfinished, hash_of, state_of
 from pytikv.backup.spans import Span, joined, of_kind
 from pytikv.backup.store.marking import Markers
-from pytikv.backup.store.stores import Store, edge_key, patiently
+from pytikv.backup.store.stores import Store, edge_key, with_retries
 from pytikv.client.arguments import prefix_end
 from pytikv.client.handover import are_unchanged
 from pytikv.client.txn.for_tables.range_deletes import delete_first
@@ -120,7 +120,7 @@ class Receipts(NamedTuple):
         start = self._key(span.start)
         end = self._key(span.end) + b"\0" if span.end else prefix_end(self.head)
         while True:
-            page = patiently(read_page)
+            page = with_retries(read_page)
             for key, value in page:
                 yield _written(checkpoints.decode(key, value, JobPart.from_json))
             if len(page) < _PAGE:
@@ -152,7 +152,7 @@ def confirmed(store: Store, steps: Iterable[Written]) -> set[Written]:
     """Ask TiKV which of the written `steps` are unchanged since their commit, and return those."""
     asked = [written for written in steps if written.commit_ts]
     seen = [Seen(_ranges(written.span), written.commit_ts, written.pairs) for written in asked]
-    answers = patiently(lambda: are_unchanged(store.txn, seen)) if seen else []
+    answers = with_retries(lambda: are_unchanged(store.txn, seen)) if seen else []
     return {written for written, is_unchanged in zip(asked, answers, strict=True) if is_unchanged}
 
 

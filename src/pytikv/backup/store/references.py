@@ -12,11 +12,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final
 
 from pytikv.backup.job import warn
-from pytikv.backup.plan.table_search import all_tables, essentials, label, point, table_at
+from pytikv.backup.plan.table_search import all_tables, data_spans, label, point, table_at
 from pytikv.backup.plan.tables import Move
-from pytikv.backup.spans import Span, meet, of_kind
+from pytikv.backup.spans import Span, any_overlap, of_kind
 from pytikv.backup.store.marking import Markers, write_options
-from pytikv.backup.store.stores import Store, patiently, write_all
+from pytikv.backup.store.stores import Store, with_retries, write_all
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.model.schema.catalog.restored_links import (
     Pair,
@@ -100,18 +100,18 @@ class References:
             return False
         if self._moves:
             return any(saved.place == restored.place == place for saved, restored in self._moves)
-        return not any(span.without(self._spans) for span in essentials(footprint(place, None)))
+        return not any(span.without(self._spans) for span in data_spans(footprint(place, None)))
 
     def _free_keys(self, taken: Sequence[Span]) -> list[bytes]:
         """Return the catalog keys of the torn pairs, except those inside `taken` or an unfinished run's spans."""
         keys = sorted({place.catalog_key for pair in self._pairs for place in pair})
         markers = Markers(self._store, list(map(point, keys))).find() if keys else []
         taken = [*taken, *(span for marker in markers for span in marker.spans)]
-        return [key for key in keys if not meet([point(key)], taken)]
+        return [key for key in keys if not any_overlap([point(key)], taken)]
 
     def _change(self, edit: _Edit, taken: Sequence[Span]) -> None:
         if keys := self._free_keys(taken):
-            patiently(lambda: self._store.txn.run(self._edit, edit, keys, **write_options()))
+            with_retries(lambda: self._store.txn.run(self._edit, edit, keys, **write_options()))
 
     def _edit(self, txn: Transaction, edit: _Edit, keys: Sequence[bytes]) -> None:
         if keys:

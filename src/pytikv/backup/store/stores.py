@@ -52,7 +52,7 @@ _MARKER_OPTIONS: Final = {"atomic": True, "retry_lost_writes": False}
 """A raw marker needs atomic writes. A lost write is not resent, because another run may own the marker by then."""
 
 
-def patiently(call: Callable[[], T]) -> T:
+def with_retries(call: Callable[[], T]) -> T:
     """Run `call`, and retry it after a temporary error or an undetermined commit. `call` must be idempotent.
 
     A failed forwarded raw write is not retried, because it may still arrive, even after the run has ended.
@@ -68,7 +68,7 @@ def patiently(call: Callable[[], T]) -> T:
 
 def edge_key(view: RawClient | Snapshot, span: Span, *, last: bool = False) -> bytes | None:
     """Return the first or the last key in `span`, or None if there is none."""
-    found = patiently(lambda: list(view.scan(span.start, span.end, limit=1, keys_only=True, reverse=last)))
+    found = with_retries(lambda: list(view.scan(span.start, span.end, limit=1, keys_only=True, reverse=last)))
     return found[0][0] if found else None
 
 
@@ -86,7 +86,7 @@ def _is_version(stored: bytes) -> bool:
         return False
 
 
-def _without_haste(target: ConnectTarget) -> dict[str, Any]:
+def _relaxed_timeouts(target: ConnectTarget) -> dict[str, Any]:
     """Return options that relax an open client's timeouts and retry policy, which were chosen for small requests."""
     config, usual = getattr(target, "config", None), ClientConfig()
     if config is None:
@@ -117,10 +117,10 @@ class Store:
             # No other client can open this store, so it has no data of the other kind.
             self.first = target
         else:
-            options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_MARKER_OPTIONS, **_without_haste(target)}
+            options = {"max_message_bytes": _MAX_RESPONSE_BYTES, **_MARKER_OPTIONS, **_relaxed_timeouts(target)}
             self.first = stack.enter_context(connect_for_admin(RawClient, target, **options))
         self._clients["raw" if isinstance(self.first, RawClient) else "txn"] = self.first
-        patiently(lambda: confirm_version(self.first))
+        with_retries(lambda: confirm_version(self.first))
         config = self.first.config
         cf = "" if config.cf == "default" else config.cf
         self.origin = Origin(self.first.url, self.first.cluster_id, config.keyspace, config.api_version or 1, cf)
@@ -163,7 +163,7 @@ class Store:
 
     def transact(self, work: Callable[[Transaction], T]) -> T:
         """Call `work` in a transaction, and retry it after a temporary error."""
-        return patiently(lambda: self.txn.run(work))
+        return with_retries(lambda: self.txn.run(work))
 
     def view(self, kind: Kind, ts: int | None = None) -> RawClient | Snapshot:
         """Return a low-priority reader for one kind of data: the raw client, or a snapshot at `ts` (None: now)."""
@@ -173,7 +173,7 @@ class Store:
             # those.
             cf = client.config.cf or ("default" if self.origin.api_version == 1 else None)
             return client.with_options(priority="low", cf=cf)
-        return patiently(lambda: client.snapshot(ts, priority="low", not_fill_cache=True, cache=False))
+        return with_retries(lambda: client.snapshot(ts, priority="low", not_fill_cache=True, cache=False))
 
     def spans_to_read(self, named: Kind | None, keys: KeyRange = EVERYTHING) -> list[Span]:
         """Return the spans that a backup or a copy reads. Raises InvalidArgument if the caller must name a kind."""
@@ -292,7 +292,7 @@ class Store:
     def has_ttl(self) -> bool:
         """Return whether raw keys can expire."""
         try:
-            patiently(lambda: self.raw.get_ttl(b"\0"))
+            with_retries(lambda: self.raw.get_ttl(b"\0"))
         except UnsupportedByServer:
             return False
         return True
@@ -341,7 +341,7 @@ def wait_for_clock(store: Store, ts: Timestamp) -> None:
     Raises BackupError if the clock is more than `CLOCK_SKEW_S` behind.
     """
     limit = monotonic() + 2 * CLOCK_SKEW_S
-    while (now := patiently(store.txn.current_timestamp)) <= ts:
+    while (now := with_retries(store.txn.current_timestamp)) <= ts:
         behind = (ts.physical_ms - now.physical_ms) / 1000
         if behind > CLOCK_SKEW_S or monotonic() > limit:
             raise BackupError(
@@ -353,14 +353,14 @@ def wait_for_clock(store: Store, ts: Timestamp) -> None:
 
 def oldest_moment(store: Store) -> int:
     """Return the timestamp up to which garbage collection may have removed old versions."""
-    state = patiently(store.txn.gc_state)
+    state = with_retries(store.txn.gc_state)
     return max(state.txn_safe_point, state.gc_safe_point)
 
 
 def require_past(store: Store, ts: Timestamp) -> None:
     """Raise InvalidArgument if `ts` is in the database's future, so that earlier commits could still arrive."""
     deadline = monotonic() + 2 * _CLOCK_LAG_S
-    while (now := patiently(store.txn.current_timestamp)) < ts:
+    while (now := with_retries(store.txn.current_timestamp)) < ts:
         ahead = (ts.physical_ms - now.physical_ms) / 1000
         if ahead > _CLOCK_LAG_S or monotonic() > deadline:
             raise InvalidArgument(f"{show(ts)} is in the future: the time of {store} is {show(now)}")

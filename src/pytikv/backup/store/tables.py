@@ -51,10 +51,10 @@ def write_catalogs(writer: Writer, moves: Sequence[Move], references: References
         return []
     if writer.transact(write):
         # Applications may still write according to the old catalog row, and the final check must see those writes.
-        outwait_catalogs()
+        wait_for_catalog_leases()
     return [(key, value) for key, value in wanted.items() if value is not None]
 
 
-def outwait_catalogs() -> None:
+def wait_for_catalog_leases() -> None:
     """Sleep until every application's cached catalog row has expired."""
     time.sleep(leases.LEASE_S)

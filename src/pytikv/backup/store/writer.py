@@ -15,15 +15,15 @@ from pytikv.backup.errors import BackupDamaged, BackupError, RangeChanged, Taken
 from pytikv.backup.format.parts import Block
 from pytikv.backup.job import Job, Piece
 from pytikv.backup.markers import Event, State, Unfinished, job_name, state_of
-from pytikv.backup.plan.entry import Entry, data_in_the_way
+from pytikv.backup.plan.start_plan import StartPlan, data_in_the_way
 from pytikv.backup.spans import KINDS, Kind, Span, of_kind
-from pytikv.backup.store import marking, occupancy
+from pytikv.backup.store import marking, target_range
 from pytikv.backup.store.blocks import BlockWriter
 from pytikv.backup.store.marking import Fence, Markers
-from pytikv.backup.store.occupancy import clear
 from pytikv.backup.store.passes import Opened, Steps, run_pass
 from pytikv.backup.store.receipts import Receipts, Written, counting, delete_receipts
-from pytikv.backup.store.stores import Store, patiently, wait_for_clock
+from pytikv.backup.store.stores import Store, wait_for_clock, with_retries
+from pytikv.backup.store.target_range import clear
 from pytikv.calls.current import deadline
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.codec.api import MAX_KEY_SIZE
@@ -70,7 +70,7 @@ class Writer:
     removed, or receives its first position if a follower takes over. Methods raise BackupError.
     """
 
-    def __init__(self, store: Store, entry: Entry, job: Job) -> None:
+    def __init__(self, store: Store, entry: StartPlan, job: Job) -> None:
         self._store = store
         self._entry = entry
         self._job = job
@@ -83,7 +83,7 @@ class Writer:
         self._saved_at = self._alone_at = 0.0
         self._has_begun = self._is_writing = False
         self._summary: SummaryLedger | None = None
-        self._with_remains: Unfinished | None = None
+        self._with_salvaged: Unfinished | None = None
         self._last_restore = entry.last_restore
         self.marker = entry.marker
         if not entry.continues:
@@ -123,9 +123,9 @@ class Writer:
             return
         try:
             with self._naming_changes():
-                occupancy.refuse_changes(self._store, self.marker, self.marker.done, self._job, is_spot_check=True)
+                target_range.refuse_changes(self._store, self.marker, self.marker.done, self._job, is_spot_check=True)
                 for span, blocks in left:
-                    occupancy.refuse_strays(self._store, span, blocks)
+                    target_range.refuse_foreign_pairs(self._store, span, blocks)
         except RangeChanged as error:
             raise RangeChanged(f"{error}. To discard that run, {_STOP_AND_START_OVER}") from None
 
@@ -241,7 +241,7 @@ class Writer:
             raise data_in_the_way(str(self._store), marker, *found)
 
     def _split(self, kind: Kind, keys: list[bytes]) -> None:
-        made = patiently(lambda: self._store.client(kind).split(keys))
+        made = with_retries(lambda: self._store.client(kind).split(keys))
         if made and (kind == "txn" or self._store.holds_both):
             # Scattering only makes the writes faster.
             with contextlib.suppress(ServerError, DeadlineExceeded):
@@ -291,7 +291,7 @@ class Writer:
         label = Label(job_name(marker), marker.operation, f"from {marker.source}", "bytes")
         return SummaryLedger(self._store.txn, label, size and marker.payload + size, lambda: self.marker.payload)
 
-    def write_remains(self, span: Span, blocks: Iterable[Block]) -> None:
+    def write_salvaged(self, span: Span, blocks: Iterable[Block]) -> None:
         """After the last `write`, write the `blocks` that could be salvaged for a damaged transactional span.
 
         The stored marker does not count them, so a resumed run tries the span again.
@@ -299,7 +299,7 @@ class Writer:
         with self._naming_changes():
             writer = BlockWriter(Fence(self.marker, self._markers), joins=False)
             for step in writer.steps(self._store, Piece(0, span), blocks):
-                self._with_remains = counting(self._with_remains or self.marker, step.result)
+                self._with_salvaged = counting(self._with_salvaged or self.marker, step.result)
                 self._job.advance(span.kind, step.pairs, step.size)
 
     def _record(self, written: Written) -> None:
@@ -317,9 +317,9 @@ class Writer:
         time.sleep(max(self._alone_at - monotonic(), 0))
         checked_at = 0
         if self.marker.follows:
-            checked_at = int(patiently(self._store.txn.current_timestamp))
+            checked_at = int(with_retries(self._store.txn.current_timestamp))
         with self._naming_changes(), self._heartbeat(self.marker):
-            occupancy.refuse_changes(self._store, self._with_remains or self.marker, self.marker.spans, self._job)
+            target_range.refuse_changes(self._store, self._with_salvaged or self.marker, self.marker.spans, self._job)
         delete_receipts(self._store, self._markers, self.marker)
         if self.marker.follows:
             checked = replace(self.marker, untouched_until=checked_at)

@@ -13,14 +13,14 @@ from pytikv.backup.format import parts
 from pytikv.backup.format.parts import BLOCK_PAIRS, Block
 from pytikv.backup.job import BlockOutcome, Job, Piece
 from pytikv.backup.markers import RESERVED, Unfinished
-from pytikv.backup.plan.entry import TargetFacts
+from pytikv.backup.plan.start_plan import TargetFacts
 from pytikv.backup.plan.table_search import spans_of, text_tables
 from pytikv.backup.spans import KIND_NAMES, KINDS, Kind, Span, pieces
 from pytikv.backup.store.marking import Fence, Markers
 from pytikv.backup.store.passes import Steps, run_pass
 from pytikv.backup.store.reader import Reader
 from pytikv.backup.store.receipts import DIGEST_RANGE, Receipts, Written, caught_up, confirmed, digest
-from pytikv.backup.store.stores import Store, edge_key, patiently
+from pytikv.backup.store.stores import Store, edge_key, with_retries
 from pytikv.client.raw.blocking import RawClient
 from pytikv.client.txn.blocking.client import Snapshot, Transaction
 from pytikv.client.txn.for_tables.range_deletes import delete_first
@@ -59,7 +59,7 @@ def observe_target(store: Store, spans: Sequence[Span], tables: Sequence[Footpri
 
 
 def _as_stored(store: Store, place: TableLocation) -> Footprint:
-    catalog = patiently(partial(store.view("txn").get, place.catalog_key))
+    catalog = with_retries(partial(store.view("txn").get, place.catalog_key))
     return footprint(place, catalog if is_catalog(catalog) else None)
 
 
@@ -78,7 +78,7 @@ def _delete_steps(fence: Fence, stores: Sequence[Store], piece: Piece) -> Steps:
     def delete_some(start: bytes) -> list[bytes]:
         if kind == "txn":
             return fence.transact(store, piece.number, lambda txn: delete_first(txn, start, end))
-        keys = patiently(lambda: [key for key, _ in store.raw.scan(start, end, limit=BLOCK_PAIRS, keys_only=True)])
+        keys = with_retries(lambda: [key for key, _ in store.raw.scan(start, end, limit=BLOCK_PAIRS, keys_only=True)])
         fence.guard(store, lambda: store.raw_writer.batch_delete(keys))
         return keys
 
@@ -110,7 +110,7 @@ def with_spans(span: Span, blocks: Iterable[Block]) -> Iterator[tuple[Span, Bloc
         start = block.end
 
 
-def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
+def refuse_foreign_pairs(store: Store, span: Span, blocks: Iterable[Block]) -> None:
     """Raise RangeChanged if the target has a pair in `span` that is not in `blocks`.
 
     Raw writes and earlier releases leave no receipts, so an interrupted run may have written more than its marker says.
@@ -121,7 +121,7 @@ def refuse_strays(store: Store, span: Span, blocks: Iterable[Block]) -> None:
     if not last:
         return
     for own, block in with_spans(span, blocks):
-        patiently(partial(own_keys, view, own, block))
+        with_retries(partial(own_keys, view, own, block))
         if own.contains(last):
             return
 

@@ -51,7 +51,7 @@ class TargetFacts(NamedTuple):
         return None
 
 
-class Entry(NamedTuple):
+class StartPlan(NamedTuple):
     """How a restore or copy starts. `Writer` carries this plan out.
 
     Attributes:
@@ -75,7 +75,7 @@ class Entry(NamedTuple):
         return [rest for each in inside for rest in each.without(self.marker.done)]
 
 
-def plan_entry(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts, *, start_over: bool) -> Entry:
+def plan_start(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts, *, start_over: bool) -> StartPlan:
     """Decide whether the run `wanted` resumes an interrupted run or starts anew, after deleting `clears`.
 
     Raises BackupError if existing data or another unfinished run is in the way.
@@ -87,14 +87,14 @@ def plan_entry(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts, 
     earlier = None if start_over else _own_marker(wanted, clears, target)
     discarded = [marker for marker in target.markers if marker is not earlier]
     if earlier is not None:
-        return Entry(earlier, continues=True, discarded=discarded)
+        return StartPlan(earlier, continues=True, discarded=discarded)
     if target.other_kind:
         raise BackupError(target.other_kind)
     doomed = [*clears, *(span for marker in discarded for span in marker.spans)]
     if (found := target.first_data(wanted.spans, doomed)) is not None:
         raise data_in_the_way(target.name, wanted, *found)
     deletes_data = target.first_data(doomed) is not None
-    return Entry(wanted, False, discarded, clears, deletes_data, target.last_restore)
+    return StartPlan(wanted, False, discarded, clears, deletes_data, target.last_restore)
 
 
 def _own_marker(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts) -> Unfinished | None:
@@ -127,7 +127,7 @@ def data_in_the_way(store: str, wanted: Unfinished, span: Span, key: bytes) -> B
 
 def plan_copy(
     origin: Origin, spans: list[Span], target: TargetFacts, *, replace: bool, start_over: bool, follows: bool
-) -> Entry:
+) -> StartPlan:
     """Plan a copy of `spans` from `origin`. Raises BackupError."""
     if (replace or follows) and target.identity == origin.identity:
         raise InvalidArgument(f"{target.name} is the source itself, whose data must not be replaced")
@@ -139,10 +139,10 @@ def plan_copy(
     # A separate identity keeps a plain copy from resuming a copy that follows.
     identity = f"{origin.identity} follow" if follows else origin.identity
     wanted = Unfinished("copy", origin.url, spans, identity, follows=follows)
-    return plan_entry(wanted, spans if replace else [], target, start_over=start_over)
+    return plan_start(wanted, spans if replace else [], target, start_over=start_over)
 
 
-def judge_age(marker: Unfinished, now: float, *, allow_old: bool) -> str:
+def check_copy_age(marker: Unfinished, now: float, *, allow_old: bool) -> str:
     """Return a warning with the age of a resumed copy. Raises BackupError if it is too old, unless `allow_old`."""
     began = marker.began if marker.ts is None else Timestamp(marker.ts).physical_ms / 1000
     if began is None:
