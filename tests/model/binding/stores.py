@@ -71,7 +71,7 @@ def stored(db, table, key):
     rows = inner_table(table)
     values = [db.snapshot().get(place) for place in rows.stored.places(rows.layout.encoded(key))]
     library = getattr(msgspec, rows.codec.name)
-    parts = [library.decode(rows.codec.opened(value)) for value in values if value is not None]
+    parts = [library.decode(rows.codec.unframed(value)) for value in values if value is not None]
     return {name: member for part in parts for name, member in part.items()}
 
 

@@ -52,7 +52,7 @@ def test_both_paths_agree(shape, steps, name):
     body = codec.translated
     decode, own = body.library.decode, body._own.encode(record, None, False)
     assert decode(body.written(own)) == decode(body._written_slowly(own))
-    assert codec._read_back(record) == RowCodec._read_back(codec, record)
+    assert codec._round_trip(record) == RowCodec._round_trip(codec, record)
 
     for chosen in itertools.product([False, True], repeat=len(MEMBERS)):
         line = dict(itertools.compress(MEMBERS.items(), chosen))
@@ -71,7 +71,7 @@ def test_ordinary_rows_take_the_fast_path(shape, name):
     translation.shown = translation.written = lambda *_: pytest.fail("it took the plain path")
     value = codec.encode(record)
     assert codec.decode_one(value) == record
-    assert not codec.translated.may_have_omitted(codec.opened(value))
+    assert not codec.translated.may_have_omitted(codec.unframed(value))
 
 
 # --- texts that look like keys ----------------------------------------------------------------------------------------
@@ -108,7 +108,7 @@ def test_a_rename_changes_no_text_and_no_other_key(kind, outer, outer_type, defa
     def check(text, line, colon):
         others = {"id": 1, outer: text if outer_type is str else {"a": text, "b": text}}
         value = codec.encode(User(lines=[Line(b=text)], **others))
-        assert json.loads(codec.opened(value)) == others | {"lines": [{"a": text}]}
+        assert json.loads(codec.unframed(value)) == others | {"lines": [{"a": text}]}
         stored = json.dumps(others | {"lines": [line, {"a": text}]}, separators=(",", colon)).encode()
         assert codec.decode_one(codec.head + stored) == User(lines=[Line(b=line.get("a")), Line(b=text)], **others)
 

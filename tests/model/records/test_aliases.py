@@ -59,8 +59,8 @@ def codec_for(cls):
 def read(cls, stored):
     """Return the record of a stored body, after checking that it survives a write."""
     codec = codec_for(cls)
-    record = codec.decode([codec.closed(json.dumps(stored).encode(), 0)])
-    assert codec.settled(record)[0] == record
+    record = codec.decode([codec.framed(json.dumps(stored).encode(), 0)])
+    assert codec.check_for_write(record)[0] == record
     return record
 
 

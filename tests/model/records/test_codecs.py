@@ -62,36 +62,36 @@ def test_a_record_is_read_back_only_if_its_classes_prove_nothing():
     ]:
         record = struct(hint)(1, value)
         codec = codec_of(type(record))
-        assert (codec.settled(record)[0] is not record) == is_read_back, (hint, value)
-        assert codec.settled(record, True)[0] is not record
+        assert (codec.check_for_write(record)[0] is not record) == is_read_back, (hint, value)
+        assert codec.check_for_write(record, True)[0] is not record
 
 
 def test_the_check_hands_on_its_bytes_only_if_they_are_the_whole_value():
     for cls in (struct(list[int]), model(list[int])):
         record = cls(id=1, value=[2])
-        assert codec_of(cls).settled(record) == (record, HEAD + b'{"id":1,"value":[2]}')
+        assert codec_of(cls).check_for_write(record) == (record, HEAD + b'{"id":1,"value":[2]}')
         for options in ({"plain": True}, {"compress": True}, {"renamed": {"old": "value"}}):
-            assert codec_of(cls, **options).settled(record) == (record, None)
+            assert codec_of(cls, **options).check_for_write(record) == (record, None)
 
 
 def test_a_record_of_a_subclass_is_stored_and_returned_as_its_base():
     base = struct(int, tag=True)
     codec, record = codec_of(base), type("Special", (base,), {})(1, 2)
-    assert codec.settled(record)[0] == codec.decode_one(codec.encode(record)) == base(1, 2)
+    assert codec.check_for_write(record)[0] == codec.decode_one(codec.encode(record)) == base(1, 2)
     wider = msgspec.defstruct("Wider", ["first", "second"], bases=(base,))
     with pytest.raises(RowError, match=r"field 'first'.*would be lost"):
-        codec.settled(wider(1, 2, 3, 4))
+        codec.check_for_write(wider(1, 2, 3, 4))
 
 
 def test_only_json_refuses_numbers_that_are_not_finite():
     for hint, value in [(float, math.inf), (list[float], [-math.inf]), (Any, {"a": math.inf})]:
         record = struct(hint)(1, value)
-        assert codec_of(type(record), "msgpack").settled(record)[0] == record
+        assert codec_of(type(record), "msgpack").check_for_write(record)[0] == record
         with pytest.raises(RowError, match="use the codec msgpack"):
-            codec_of(type(record)).settled(record)
+            codec_of(type(record)).check_for_write(record)
     record = struct(list[int])(1, [math.inf])
     with pytest.raises(RowError, match="does not match the declared type"):
-        codec_of(type(record), "msgpack").settled(record)
+        codec_of(type(record), "msgpack").check_for_write(record)
 
 
 def test_nan_is_found_in_any_container():
@@ -109,7 +109,7 @@ def test_the_advice_fits_the_change():
     for name, value in [("value", datetime.time(9)), ("value", datetime.time(9, tzinfo=datetime.UTC)), ("_x", (1,))]:
         cls = msgspec.defstruct("Row", [name])
         with pytest.raises(RowError, match=r"would not come back equal.*before you assign it$"):
-            codec_of(cls).settled(cls(value))
+            codec_of(cls).check_for_write(cls(value))
 
 
 def test_an_error_names_the_field_and_not_its_stored_name():
@@ -132,7 +132,7 @@ def test_extra_fields_belong_to_the_main_value_alone():
     assert codec.encode_covered(old, ["value"]) == stored[1]
     assert codec.updated(stored, old, new, [["id"], ["value"]], 0) == [HEAD + b'{"id":1,"x":4}', stored[1]]
     assert codec_of(cls, plain=True).encode(old) == b'{"id":1,"value":2,"x":3}'
-    assert codec_of(cls, plain=True).settled(old)[0] == old
+    assert codec_of(cls, plain=True).check_for_write(old)[0] == old
     with pytest.raises(RowError, match="field 'y'"):
         codec.encode(cls(id=1, value=2, x=3, y=object()))
 

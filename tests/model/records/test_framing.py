@@ -67,9 +67,9 @@ def test_versions_have_up_to_32_bits():
 def test_only_a_long_body_that_shrinks_is_compressed(monkeypatch):
     codec = codec_of(Table("note", Note, key="id", compress=True))
     for data in (bytes(127), bytes(range(256))):
-        assert codec.closed(data, 0) == b"\1\0" + data
-    assert codec.closed(bytes(128), 0).startswith(COMPRESSED)
+        assert codec.framed(data, 0) == b"\1\0" + data
+    assert codec.framed(bytes(128), 0).startswith(COMPRESSED)
     monkeypatch.setattr(framing, "MAX_VALUE_BYTES", 128)
-    assert codec.opened(codec.closed(bytes(128), 0)) == bytes(128)
+    assert codec.unframed(codec.framed(bytes(128), 0)) == bytes(128)
     with pytest.raises(RowError, match="129 bytes when decompressed"):
-        codec.opened(codec.closed(bytes(129), 0))
+        codec.unframed(codec.framed(bytes(129), 0))

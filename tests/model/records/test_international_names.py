@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from pytikv.model.records.loose import loosely
+from pytikv.model.records.partial_records import convert_partially
 from tests.support import international_names
 
 
@@ -25,6 +25,6 @@ def test_a_fresh_process_reads_what_another_has_written(tmp_path):
 
 def test_a_stored_value_is_converted_before_its_class_has_a_decoder():
     # Equal strings that are built separately do not share their cached UTF-8 form.
-    declared, stored = (f"gr\N{LATIN SMALL LETTER O WITH DIAERESIS}sse_{id(loosely)}" for _ in range(2))
+    declared, stored = (f"gr\N{LATIN SMALL LETTER O WITH DIAERESIS}sse_{id(convert_partially)}" for _ in range(2))
     cls = dataclasses.make_dataclass("Inner", [(declared, int, 0)])
-    assert loosely([{stored: 37}], list[cls] | None) == [cls(37)]
+    assert convert_partially([{stored: 37}], list[cls] | None) == [cls(37)]

@@ -31,7 +31,7 @@ def model(hint, default=..., **config):
 
 def stored(record):
     codec = codec_of(type(record))
-    body = codec.encode(codec.settled(record)[0])
+    body = codec.encode(codec.check_for_write(record)[0])
     assert codec.decode_one(body) == record
     return msgspec.json.decode(body)
 
@@ -154,7 +154,7 @@ def test_a_value_that_cannot_be_encoded_names_its_field_and_is_not_used_up():
 def test_a_value_that_is_refused_at_its_second_read_is_reported_as_changed():
     cls = model(Annotated[int, pydantic.Field(lt=2), pydantic.AfterValidator(lambda value: value + 1)])
     with pytest.raises(RowError, match="1 would be read as 2"):
-        codec_of(cls).settled(cls(value=0))
+        codec_of(cls).check_for_write(cls(value=0))
 
 
 def test_a_computed_field_is_recognized_in_a_record_that_cannot_be_copied():
@@ -179,10 +179,10 @@ def test_parts_of_keys_that_do_not_fit():
         def unknown(self) -> "Missing": ...  # noqa: F821
 
     records = records_of(Row, "row")
-    assert (records.asked_part("unknown", None), records.classes_of("unknown"), records.part(5)) == (None,) * 3
+    assert (records.lookup_value("unknown", None), records.classes_of("unknown"), records.part(5)) == (None,) * 3
     for value, words in [(None, "is float or int, so"), ("a", "is float or int, so"), (10**400, "too large")]:
         with pytest.raises(RowError, match=words):
-            records.asked_part("ratio", value)
+            records.lookup_value("ratio", value)
 
 
 def test_none_clears_a_field_of_a_message():

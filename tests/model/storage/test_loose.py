@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from pytikv.model.records.loose import loosely
+from pytikv.model.records.partial_records import convert_partially
 
 
 @dataclasses.dataclass
@@ -19,10 +19,10 @@ UNFIT = {"city": "Oslo", "zip": "none"}
 
 def test_a_record_keeps_its_other_fields_and_defaults_in_any_container():
     for home in [
-        loosely(UNFIT, Home | None),
-        loosely([UNFIT], list[Home])[0],
-        loosely([UNFIT], tuple[Home, ...])[0],
-        loosely({"own": UNFIT}, dict[str, Home])["own"],
+        convert_partially(UNFIT, Home | None),
+        convert_partially([UNFIT], list[Home])[0],
+        convert_partially([UNFIT], tuple[Home, ...])[0],
+        convert_partially({"own": UNFIT}, dict[str, Home])["own"],
     ]:
         assert (home.city, home.floor) == ("Oslo", 3)
         assert not hasattr(home, "zip")
@@ -38,4 +38,4 @@ def test_a_value_of_another_shape_has_no_stand_in():
         ({}, int),
     ]:
         with pytest.raises(ValueError, match="does not fit"):
-            loosely(stored, hint)
+            convert_partially(stored, hint)

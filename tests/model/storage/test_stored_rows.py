@@ -23,7 +23,7 @@ def rows_of(**options):
 
 
 def row_with(rows, *bodies, version=0):
-    values = [rows.codec.closed(body, version) for body in bodies]
+    values = [rows.codec.framed(body, version) for body in bodies]
     return rows.stored.at(rows.layout.row_key(rows.layout.encoded(1)), values[0])._replace(values=values)
 
 

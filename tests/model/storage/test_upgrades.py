@@ -48,7 +48,7 @@ def test_rows_up_to_a_lost_function_are_refused():
     def refusing(lost):
         return Upgrades({1: dict}, rows.schema, rows.records, codec, lost=lost)
 
-    values = [codec.closed(b'{"id":1}', version) for version in range(4)]
+    values = [codec.framed(b'{"id":1}', version) for version in range(4)]
     assert list(map(refusing(2).is_due, values)) == [True, True, True, False]
     assert list(map(refusing(-1).is_due, [*values, b""])) == [True, True, False, False, False]
     assert refusing(0).applied([values[1]]) == values[2]

@@ -153,7 +153,7 @@ def test_rows_of_a_file_are_checked_in_runs_as_they_are_one_by_one(tmp_path, max
 def test_records_are_encoded_together_only_as_they_are_alone(records) -> None:
     codec = codec_of(TABLES[0])
     if (values := codec.encode_all(records)) is not None:
-        assert values == [codec.encode(codec.settled(record)[0]) for record in records]
+        assert values == [codec.encode(codec.check_for_write(record)[0]) for record in records]
 
 
 @pytest.mark.long

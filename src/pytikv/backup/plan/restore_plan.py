@@ -212,7 +212,7 @@ class LogFacts(NamedTuple):
         position: The last timestamp according to the head. It equals `end` unless there is a gap.
         problem: A message that names the file at the first gap.
         ended: The reason why the log was closed permanently, if it was.
-        doubt: What is wrong with the head, if it had to be reconstructed from the file names.
+        head_problem: What is wrong with the head, if it had to be reconstructed from the file names.
         before_restore: If the log ends during a restore or copy into its source: a timestamp before that. Otherwise 0.
     """
 

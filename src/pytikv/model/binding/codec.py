@@ -238,13 +238,13 @@ class BoundCodec(RowCodec[R]):
         )
         self.is_translated = body.translates_reads
 
-    def _read_back(self, record: R) -> tuple[R, bytes]:
+    def _round_trip(self, record: R) -> tuple[R, bytes]:
         if self.translated.reads_back_directly and type(record) is self._records.cls:
             try:
                 return self.translated.read_back(record)
             except Exception:  # the call below raises an error that names the field
                 pass_interrupt()
-        return super()._read_back(record)
+        return super()._round_trip(record)
 
     def version_of(self, value: bytes) -> int:
         """Return the schema's version for every value. The version tags in adopted rows no longer matter."""

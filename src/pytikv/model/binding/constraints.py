@@ -119,9 +119,9 @@ class _MemberTypes:
     def check(self, values: Sequence[bytes]) -> None:
         """Raise RowError for a value that the schema does not allow, or one of `REFUSALS` for a damaged row."""
         if len(values) == 1 and not self._has_older_names:
-            body = self._codec.opened(values[0])
+            body = self._codec.unframed(values[0])
         else:
-            body = self._body.join(self._body.members(map(self._codec.opened, values)))
+            body = self._body.join(self._body.members(map(self._codec.unframed, values)))
         try:
             self._check_quickly(body)
             doubted: Sequence[Field] = self._slow

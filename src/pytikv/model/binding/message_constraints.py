@@ -31,7 +31,7 @@ class MessageTypes:
 
     def check(self, values: Sequence[bytes]) -> None:
         """Raise RowError for a value that the schema does not allow, or DecodeError."""
-        body = b"".join(map(self._codec.opened, values))
+        body = b"".join(map(self._codec.unframed, values))
         for path, field, value in self._faults(self._parse(body)):
             text = f"the field {'.'.join(path)!r} has the type {type_text(field.type)}, so it cannot be {shown(value)}"
             if field.announced is not None:

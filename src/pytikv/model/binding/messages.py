@@ -108,7 +108,7 @@ class UnknownFields(Participant):
                 row.new = self._merged(new, places, old, body)
 
     def _body(self, values: Iterable[bytes | None]) -> bytes:
-        return b"".join([self._codec.opened(value) for value in values if value is not None])
+        return b"".join([self._codec.unframed(value) for value in values if value is not None])
 
     def _readable_body(self, values: Iterable[bytes | None]) -> bytes | None:
         try:
@@ -141,7 +141,7 @@ class UnknownFields(Participant):
         new = new.copy()
         for place, group in zip(places, self._groups, strict=True):
             part = {number: one for number, one in fields.items() if self._group_of.get(number) == group}
-            new.puts[place] = self._codec.closed(wire.join(part), self._codec.version)
+            new.puts[place] = self._codec.framed(wire.join(part), self._codec.version)
         return new
 
 
@@ -167,15 +167,15 @@ class OmittedMessageStamps(Participant):
             if self._updated:
                 time = getattr(stamps, self._updated.name)
                 time.FromDatetime(time_of_write(write, time))
-            fields = wire.split(codec.opened(new.puts[new.row_key]))
+            fields = wire.split(codec.unframed(new.puts[new.row_key]))
             fields = {number: one for number, one in fields.items() if number not in self._numbers}
             fields |= wire.split(stamps.SerializeToString())
             row.new = new.copy()
-            row.new.puts[new.row_key] = codec.closed(wire.join(fields), codec.version)
+            row.new.puts[new.row_key] = codec.framed(wire.join(fields), codec.version)
 
     def _stored_stamps(self, value: bytes | None) -> Any:
         try:
-            stamps = self._cls.FromString(b"" if value is None else self._codec.opened(value))
+            stamps = self._cls.FromString(b"" if value is None else self._codec.unframed(value))
         except (RowError, *REFUSALS):
             return self._cls()  # a put can replace a damaged row
         stamps.DiscardUnknownFields()

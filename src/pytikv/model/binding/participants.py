@@ -34,7 +34,7 @@ def _with_values(new: NewRow[Any], values: Iterable[tuple[bytes, bytes]]) -> New
 def _stored_members(codec: BoundCodec[Any], values: Iterable[bytes | None]) -> Members | None:
     """Return the members of an old row, or None if it is damaged. A put can replace such a row."""
     try:
-        return codec.translated.members(map(codec.opened, filter(None, values)))
+        return codec.translated.members(map(codec.unframed, filter(None, values)))
     except (RowError, *REFUSALS):
         return None
 
@@ -71,7 +71,7 @@ class OmittedFields(Participant):
         try:
             if codec.translated.has_groups:
                 return True
-            if not codec.translated.may_have_omitted(codec.opened(value)):
+            if not codec.translated.may_have_omitted(codec.unframed(value)):
                 return False
             # If the class would have stored the same bytes, the row has nothing else.
             return codec.encode(codec.decode_one(value) if old.record is None else old.record) != value
@@ -81,9 +81,9 @@ class OmittedFields(Participant):
     def _completed(self, write: Write[Any], new: NewRow[Any], exists: bool) -> NewRow[Any]:
         codec, body, places = self._codec, self._codec.translated, write.encoder.stored.places(new.encoded_key)
         old = _stored_members(codec, map(write.seen.get, places)) if exists else None
-        members = body.members([codec.opened(new.puts[place]) for place in places])
+        members = body.members([codec.unframed(new.puts[place]) for place in places])
         bodies = body.filled(members) if old is None else body.kept(old, members)
-        return _with_values(new, zip(places, [codec.closed(one, codec.version) for one in bodies], strict=True))
+        return _with_values(new, zip(places, [codec.framed(one, codec.version) for one in bodies], strict=True))
 
 
 class OmittedIds(Participant):
@@ -141,7 +141,7 @@ class OmittedStamps(Participant):
         codec, body = self._codec, self._codec.translated
         for row, new in write.written() if write.source != UPKEEP else ():
             old = _stored_members(codec, () if row.old is None else row.old.values) or {}
-            members = body.split(codec.opened(new.puts[new.row_key]))
+            members = body.split(codec.unframed(new.puts[new.row_key]))
             if field := self._revision:
                 revision = self._value(old, field, int)
                 if revision is None and old and field.missing:
@@ -149,7 +149,7 @@ class OmittedStamps(Participant):
                 members |= _under_all_names(field, (revision or 0) + 1)
             if field := self._updated:
                 members |= _under_all_names(field, time_of_write(write, self._value(old, field, datetime.datetime)))
-            row.new = _with_values(new, [(new.row_key, codec.closed(body.join(members), codec.version))])
+            row.new = _with_values(new, [(new.row_key, codec.framed(body.join(members), codec.version))])
 
     def _value(self, members: Members, field: Field, cls: type) -> Any:
         try:

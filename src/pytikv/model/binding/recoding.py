@@ -63,7 +63,7 @@ class _Renaming(Recoder):
         codec = self._codec
         assert self._written is not None
         if codec.compresses:
-            return codec.closed(self._written(codec.opened(value)), codec.version)
+            return codec.framed(self._written(codec.unframed(value)), codec.version)
         return codec.head + self._written(value.removeprefix(codec.head))
 
     def values(self, values: Sequence[bytes]) -> Sequence[bytes]:

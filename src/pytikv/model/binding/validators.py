@@ -170,10 +170,10 @@ class ValidatorCheck(RecordChecks):
         The class cannot encode covered values itself, because it may omit nested fields or have other names for them.
         """
         codec, body = self._codec, self._codec.translated
-        old = body.members([codec.opened(row.values[0])])
-        new = body.members([codec.opened(codec.encode(record, self._layout.schema.main_fields))])
+        old = body.members([codec.unframed(row.values[0])])
+        new = body.members([codec.unframed(codec.encode(record, self._layout.schema.main_fields))])
         main_body = body.kept(old, new)[0]
-        return self._plain_codec.decode_one(codec.closed(main_body, codec.version))
+        return self._plain_codec.decode_one(codec.framed(main_body, codec.version))
 
 
 def _inputs_of(key_fields: Sequence[str], indexes: Iterable[IndexSchema]) -> tuple[str, ...]:

@@ -47,7 +47,7 @@ from pytikv.model.storage.dispatch import (
 
 _CLIENTS: Final = (TransactionClient, AsyncTransactionClient)
 _MAX_SHARDS: Final = 1024
-_draws: Final[weakref.WeakKeyDictionary[object, int]] = weakref.WeakKeyDictionary()
+_shard_seeds: Final[weakref.WeakKeyDictionary[object, int]] = weakref.WeakKeyDictionary()
 """The number that selects the shard for each running call, so that its retries use the same shard."""
 
 
@@ -109,22 +109,22 @@ class Counter:
 
     async def _add(self, txn: AsyncTransaction, amount: int) -> None:
         # Hash the timestamp, because the lowest bits of most timestamps are the same.
-        draw = _draws.setdefault(call_of(txn), zlib.crc32(b"%d" % txn.start_ts))
-        key = self._keys[draw % len(self._keys)]
+        seed = _shard_seeds.setdefault(call_of(txn), zlib.crc32(b"%d" % txn.start_ts))
+        key = self._keys[seed % len(self._keys)]
         stored = await txn.get_for_update(key) if txn.is_pessimistic else await txn.get(key)
         before = 0 if stored is None else decode(stored)[0]
         await txn.put(key, encode((before + amount,)))
 
     async def _value(self, txn: Reader) -> int:
-        parts = await self._parts(txn)
+        parts = await self._shards(txn)
         # A serializable transaction commits only if the shards that it has read are still the newest.
         if isinstance(txn, AsyncTransaction) and txn.is_pessimistic and not is_serializable(txn):
             own = {key: value for key, value in parts.items() if has_written(txn, key)}
             if own:  # it was made from the newest value of its part, so it fits only the newest values of the others
-                parts = await self._parts(snapshot_at(backend_of(txn), None)) | own
+                parts = await self._shards(snapshot_at(backend_of(txn), None)) | own
         return sum(decode(value)[0] for value in parts.values())
 
-    async def _parts(self, txn: Reader) -> dict[bytes, bytes]:
+    async def _shards(self, txn: Reader) -> dict[bytes, bytes]:
         if isinstance(txn, AsyncTransaction) and txn.is_pipelined:  # it cannot scan once it has sent writes
             return await txn.batch_get(map(self._key_of, range(_MAX_SHARDS)))
         parts = txn.scan(self._key_of(0), self._key_of(_MAX_SHARDS), batch_size=_MAX_SHARDS)

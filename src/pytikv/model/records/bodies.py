@@ -132,7 +132,7 @@ class _MapBody(Body[R]):
             self.encode_whole = storing_defaults(records.cls, plain.encode_quickly)
 
     def _decoders(self) -> _Decoders:
-        from pytikv.model.records.pydantic_dataclasses import maker_of
+        from pytikv.model.records.pydantic_dataclasses import builder_of
 
         decoder, cls = self._plain.stored_decoder, self._records.cls
         of_fields = {name: decoder(field.hint) for name, field in self._records.fields.items()}
@@ -148,7 +148,7 @@ class _MapBody(Body[R]):
                 except ValueError:
                     # A validator may convert an older form of the value. Otherwise pydantic reports it.
                     values[name] = untyped(raw)
-            return maker_of(cls).restore(values)
+            return builder_of(cls).restore(values)
 
         return validated, of_fields
 

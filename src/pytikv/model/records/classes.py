@@ -6,7 +6,7 @@ subclass for each kind of class, and `codecs` turns records into bytes.
 Before a record is written, it must be of the table's class and every field must have a value of its declared type. For
 plain classes and unions of them, the class of a value shows that it will be read back as it is. Other types are *deep*
 (containers, Any, literals, nested records, constraints), and so are classes that may run code when they are read (see
-`known`), and all of pydantic. For these, the codec encodes the record, reads it back and compares it before it is
+`allowlists`), and all of pydantic. For these, the codec encodes the record, reads it back and compares it before it is
 written. Protobuf messages check themselves.
 """
 
@@ -28,9 +28,9 @@ from pytikv._support.properties import cached_property
 from pytikv.calls.iterators import take_all
 from pytikv.errors import ConfigError
 from pytikv.model.errors import RowError, shown
+from pytikv.model.records.allowlists import fields_with_computed_defaults, has_plain_defaults, runs_code
 from pytikv.model.records.fields import ClassView, Field, is_flat, property_of
 from pytikv.model.records.hints import aliases_of, arms, class_of, member_hints, per_class, wire_names_of
-from pytikv.model.records.known import fields_with_computed_defaults, has_plain_defaults, runs_code
 from pytikv.model.records.nested_defaults import class_defaults
 from pytikv.model.records.paths import Path, field_of_term, hint_of
 from pytikv.model.records.sql_expressions import sql_advice
@@ -73,7 +73,7 @@ class Records(ABC, Generic[R]):
         self._only_floats = {one.name for one in fields if float in arms(one.hint) and int not in arms(one.hint)}
         checked = () if self.checks_itself else fields
         self._exact = [(one.name, self._exact_classes(one)) for one in checked]
-        self._moments = [one.name for one in checked if {datetime.datetime, datetime.time} & set(one.classes or ())]
+        self._time_fields = [one.name for one in checked if {datetime.datetime, datetime.time} & set(one.classes or ())]
 
     def _exact_classes(self, field: Field) -> frozenset[type]:
         """Return the classes whose instances are read back from `field` without any conversion."""
@@ -84,12 +84,12 @@ class Records(ABC, Generic[R]):
 
     @cached_property
     def runs_code(self) -> bool:
-        """Whether reading a row may run application code that changes the stored values; see `known`."""
+        """Whether reading a row may run application code that changes the stored values; see `allowlists`."""
         return runs_code(self.view)
 
     @property
     def has_exact_fields(self) -> bool:
-        """Whether decoding a single field always gives the same value as decoding the whole record; see `known`."""
+        """Whether a field that is decoded alone always has the same value as in the whole record; see `allowlists`."""
         return not self.runs_code and has_plain_defaults(self.view)
 
     @cached_property
@@ -153,14 +153,14 @@ class Records(ABC, Generic[R]):
             if type(value) not in exact:
                 self._check_value(name, value)
                 is_ordinary = False
-        for name in self._moments:
+        for name in self._time_fields:
             value = getattr(record, name)
             # Codecs store an offset or nothing in place of another zone.
             if getattr(value, "tzinfo", None) not in (None, datetime.UTC):
                 is_ordinary = False
         return is_ordinary
 
-    def are_ordinary(self, records: Sequence[R]) -> bool:
+    def need_no_conversion(self, records: Sequence[R]) -> bool:
         """Return True if `check` would return True for every record. This is faster, as it works column by column."""
         if set(map(type, records)) != {self.cls}:
             return False
@@ -170,7 +170,7 @@ class Records(ABC, Generic[R]):
                     return False
         except AttributeError:
             return False
-        for name in self._moments:
+        for name in self._time_fields:
             zones = [getattr(value, "tzinfo", None) for value in map(operator.attrgetter(name), records)]
             if zones.count(None) + zones.count(datetime.UTC) < len(zones):
                 return False
@@ -215,7 +215,7 @@ class Records(ABC, Generic[R]):
 
     def field_of(self, error: Exception) -> str:
         """Return the name of the field that a msgspec or pydantic error refers to, or an empty string."""
-        name = _place_of(error)
+        name = _member_in_error(error)
         if name not in self.fields or name in self.wire_names:
             name = aliases_of(self.cls).get(name, name)
         if name not in self.fields:
@@ -296,7 +296,7 @@ class Records(ABC, Generic[R]):
 
         return convert
 
-    def asked_part(self, name: str, value: Any) -> Any:
+    def lookup_value(self, name: str, value: Any) -> Any:
         """Convert a caller's lookup `value` for the key field `name` to the type that keys use. Raises RowError."""
         kind = self.type_of(name)
         if value is not None or kind.allows_none:
@@ -389,7 +389,7 @@ class Records(ABC, Generic[R]):
         if self.runs_code:
             return
         for name, value in changes.items():
-            if name in self.fields and (text := self.type_of(name).objection_to_change(value)):
+            if name in self.fields and (text := self.type_of(name).update_mismatch(value)):
                 raise self.error(text, name)
 
     def validation_advice(self) -> str:
@@ -453,15 +453,15 @@ def require_msgspec(what: str) -> None:
         raise ConfigError(f'{what} need msgspec: run pip install "pytikv[model]"') from None
 
 
-def _place_of(error: Exception) -> str:
+def _member_in_error(error: Exception) -> str:
     """Return the top-level member that a msgspec or pydantic error refers to, or an empty string."""
     listed = getattr(error, "errors", None)
     if listed is not None:
         place = listed(include_url=False, include_input=False)[0]["loc"]
         return str(next(iter(place), ""))
-    if found := _PLACE.search(str(error)):
+    if found := _MEMBER_IN_ERROR.search(str(error)):
         return found.group(1)
     return ""
 
 
-_PLACE: Final = re.compile(r"(?:missing required field `|unknown field `|at `\$\.)(\w+)")
+_MEMBER_IN_ERROR: Final = re.compile(r"(?:missing required field `|unknown field `|at `\$\.)(\w+)")

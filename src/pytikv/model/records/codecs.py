@@ -8,7 +8,7 @@ renamed field (`renamed`, old to new; protobuf uses field numbers) is written un
 first. If a field without a default is missing or a type does not fit, RowError names the field.
 
 A record is written only if it is read back equal. For simple classes, checking the types proves that (see `classes`).
-For the others, `settled` encodes the record, decodes it and compares the two (see `equality`).
+For the others, `check_for_write` encodes the record, decodes it and compares the two (see `equality`).
 JSON cannot store NaN and infinite numbers.
 
 msgspec (extra `model`) encodes JSON and MessagePack, also for dataclasses and pydantic models. Times are ISO 8601,
@@ -88,7 +88,7 @@ class RowCodec(Framing[R]):
                 text = f"cannot hold {what} with the codec {self.name}: a record that has one will be refused"
                 warnings.warn(str(self._records.error(text, field.name)), stacklevel=4)
 
-    def settled(self, record: R, reads_back: bool = False) -> tuple[R, bytes | None]:
+    def check_for_write(self, record: R, reads_back: bool = False) -> tuple[R, bytes | None]:
         """Check a record for writing, and return it as it will be read back. Raises RowError if data would be lost.
 
         The second result is the encoded value if the check happened to produce it, and otherwise None. `reads_back`
@@ -103,7 +103,7 @@ class RowCodec(Framing[R]):
                     raise self._changed(Change(name, value, None))
             return record, None
         try:
-            back, body = self._read_back(record)
+            back, body = self._round_trip(record)
             if self._comparer.is_equal(record, back):
                 if self._is_bare:
                     return back, self.frame_head + body
@@ -111,7 +111,7 @@ class RowCodec(Framing[R]):
             change = self._comparer.change(record, back)
             if change is None:
                 # A value was converted, so the result is what gets stored, and must come back equal too.
-                change = self._comparer.change(back, self._read_back(back)[0])
+                change = self._comparer.change(back, self._round_trip(back)[0])
         except RecursionError:
             raise self._records.error("cannot store a record that is nested so deeply, or contains itself") from None
         if change is None:
@@ -128,7 +128,7 @@ class RowCodec(Framing[R]):
         """Check and encode many records on a fast path. Return None if they must be handled one by one instead."""
         if self._encode_whole is None or self.is_deep or self._records.class_defaults:
             return None
-        if not self._records.are_ordinary(records):
+        if not self._records.need_no_conversion(records):
             return None
         for name in self._json_floats:
             values = map(operator.attrgetter(name), records)
@@ -146,11 +146,11 @@ class RowCodec(Framing[R]):
         if name not in self._records.fields:
             return False
         try:
-            return not is_kept(getattr(back, name), getattr(self._read_back(back)[0], name))
+            return not is_kept(getattr(back, name), getattr(self._round_trip(back)[0], name))
         except RowError:
             return False
 
-    def _read_back(self, record: R) -> tuple[R, bytes]:
+    def _round_trip(self, record: R) -> tuple[R, bytes]:
         """Encode and decode `record`, and return the decoded record and the body. Raises RowError."""
         if self._encode_whole is not None and self._whole is not None and type(record) is self._records.cls:
             try:
@@ -225,7 +225,7 @@ class RowCodec(Framing[R]):
             except Exception:  # msgspec.EncodeError, or an error of a property
                 # `_encoded` raises an error that names the field.
                 pass_interrupt()
-        return self.closed(self._with_old_names(self._encoded(record, names, is_group)), self.version)
+        return self.framed(self._with_old_names(self._encoded(record, names, is_group)), self.version)
 
     def _with_old_names(self, body: bytes) -> bytes:
         if self.renamed:
@@ -251,7 +251,7 @@ class RowCodec(Framing[R]):
             version: The version to write.
             named: The fields to store even if they seem unchanged.
         """
-        bodies = [None if value is None else self.opened(value) for value in stored]
+        bodies = [None if value is None else self.unframed(value) for value in stored]
         before, after = (
             [self._encoded(record, names, at > 0) for at, names in enumerate(parts)] for record in (old, new)
         )
@@ -260,11 +260,11 @@ class RowCodec(Framing[R]):
             # The class's code derives these fields from stored members, so the old bytes would now be read differently.
             merged = self.body.updated(bodies, before, after, self.renamed, [*named, *misread])
             self._refuse_lost_changes(old, new, merged)
-        return [self.closed(body, version) for body in merged]
+        return [self.framed(body, version) for body in merged]
 
     def _misread(self, record: R, bodies: list[bytes]) -> dict[str, Any]:
         """Decode `bodies`, and return the fields that differ from `record`, with their decoded values."""
-        back = self.decode([self.closed(body, 0) for body in bodies])
+        back = self.decode([self.framed(body, 0) for body in bodies])
         if self._comparer is None or self._comparer.change(record, back) is None:
             return {}
         found = {name: getattr(back, name) for name in self._records.fields}
@@ -287,12 +287,12 @@ class RowCodec(Framing[R]):
         try:
             return self.body.encode(record, names, is_group)
         except REFUSALS as error:
-            name, value = self._culprit(record, names)
+            name, value = self._unencodable_field(record, names)
             held = shown(value) if name else "a record"
             text = f"cannot store {held} with the codec {self.name}: {explained(error)}"
             raise self._records.error(text, name) from error
 
-    def _culprit(self, record: Any, names: Iterable[str] | None) -> tuple[str, Any]:
+    def _unencodable_field(self, record: Any, names: Iterable[str] | None) -> tuple[str, Any]:
         """Return the first field that cannot be encoded, and its value. The name is empty if there is none."""
         if names is None:
             names = self._records.fields
@@ -316,7 +316,7 @@ class RowCodec(Framing[R]):
             try:
                 if len(body) == len(value):
                     # The value has another version, or is compressed.
-                    body = self.opened(value)
+                    body = self.unframed(value)
                 return self._whole(body)
             except REFUSALS:
                 pass  # `decode` handles old fields, or raises a RowError that names the field
@@ -361,7 +361,7 @@ class RowCodec(Framing[R]):
 
     def decode(self, values: Iterable[bytes]) -> R:
         """Decode a record from its values, in any order. Raises RowError."""
-        bodies = [self.opened(value) for value in values]
+        bodies = [self.unframed(value) for value in values]
         try:
             return self.body.decode(bodies, self.renamed)
         except REFUSALS as error:
@@ -374,7 +374,7 @@ class RowCodec(Framing[R]):
 
     def stored_fields(self, values: Iterable[bytes], names: Collection[str]) -> dict[str, Any]:
         """Decode the fields `names` from a row's `values`, omitting those that are not stored. Raises RowError."""
-        bodies = [self.opened(value) for value in values]
+        bodies = [self.unframed(value) for value in values]
         try:
             return self.body.decode_fields(bodies, self.renamed, names)
         except RowError:
@@ -387,7 +387,7 @@ class RowCodec(Framing[R]):
 
         Equal results decode to equal fields. Raises RowError if the frame is damaged.
         """
-        body = self.opened(value)
+        body = self.unframed(value)
         try:
             return self.body.stored_part(body, self.renamed, names)
         except REFUSALS:

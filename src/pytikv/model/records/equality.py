@@ -71,7 +71,7 @@ class Comparer:
         self._recomputed = {one.name for one in fields if not one.compare and hasattr(cls, "__post_init__")}
         for name in unstored:
             del self.hints[name]
-        self._nested = {name: hint for name, hint in self.hints.items() if _may_fool_eq(hint)}
+        self._nested = {name: hint for name, hint in self.hints.items() if _eq_may_ignore_parts(hint)}
         simple = [name for name in self.hints if name not in self._nested]
         self._simple = _getter(simple)
         hidden = [PYDANTIC_EXTRAS, PYDANTIC_PRIVATE] if self._is_model else self._private
@@ -150,7 +150,7 @@ def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
     return operator.attrgetter(*names)
 
 
-def _may_fool_eq(hint: Any) -> bool:
+def _eq_may_ignore_parts(hint: Any) -> bool:
     """Return True if `==` may ignore a part of a value: a field of a nested record, or the zone of a time of day."""
     return any(is_record(cls) or cls is datetime.time for cls in map(class_of, reachable(hint)))
 
@@ -196,10 +196,10 @@ def is_kept(given: Any, back: Any, hint: Any = Any) -> bool:
 
 def is_exact(given: Any, back: Any, hint: Any = Any) -> bool:
     """Like `is_kept`, but Decimals must also keep their digits, and times their offsets."""
-    return is_kept(given, back, hint) and sorted(_spellings(given)) == sorted(_spellings(back))
+    return is_kept(given, back, hint) and sorted(_exact_strings(given)) == sorted(_exact_strings(back))
 
 
-def _spellings(value: Any) -> list[str]:
+def _exact_strings(value: Any) -> list[str]:
     """Return the string forms of all Decimals and times within `value`, which show digits and offsets."""
     if isinstance(value, decimal.Decimal):
         return [str(value)]
@@ -210,7 +210,7 @@ def _spellings(value: Any) -> list[str]:
     if isinstance(value, Mapping):
         value = list(value.items())
     if isinstance(value, _UNORDERED):
-        return [text for part in value for text in _spellings(part)]
+        return [text for part in value for text in _exact_strings(part)]
     return []
 
 

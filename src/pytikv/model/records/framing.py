@@ -65,7 +65,7 @@ class Framing(Generic[R]):
         self.version = version
         self.frame_head = bytes((CODECS[codec],)) + varint(version)
 
-    def closed(self, body: bytes, version: int) -> bytes:
+    def framed(self, body: bytes, version: int) -> bytes:
         """Return the stored value for `body`: its frame header for `version`, and the body, compressed if useful."""
         if self.is_plain:
             return body
@@ -93,7 +93,7 @@ class Framing(Generic[R]):
         except RowError:
             return None
 
-    def opened(self, value: bytes) -> bytes:
+    def unframed(self, value: bytes) -> bytes:
         """Remove the frame from a stored value, and return its decompressed body. Raises RowError."""
         if self.is_plain:
             return value

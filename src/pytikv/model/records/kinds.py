@@ -35,7 +35,7 @@ REJECTIONS: Final = (TypeError, ValueError, LookupError, AttributeError)
 """The errors that a class's own code may raise for a value that it rejects."""
 
 
-class RemadeRecords(Records[R]):
+class ReconstructedRecords(Records[R]):
     """Records that are updated by constructing a new instance, so that the class validates the change."""
 
     def replace(self, record: R, changes: Mapping[str, Any]) -> R:
@@ -44,7 +44,7 @@ class RemadeRecords(Records[R]):
         try:
             if not changes:
                 return self._read_again(record)
-            new = self._remade(record, changes, changes.keys())
+            new = self._reconstructed(record, changes, changes.keys())
             if others := _differing(record, new, self.fields.keys() - changes.keys()):
                 new = self._assigned(new, self._underived(record, others, changes.keys()))
         except REJECTIONS as error:
@@ -71,11 +71,11 @@ class RemadeRecords(Records[R]):
         # If the class rejects the former record, nothing shows that a field is derived.
         with contextlib.suppress(*REJECTIONS):
             record = self._read_again(record)
-            others = _differing(record, self._remade(record, {}, named), others)
+            others = _differing(record, self._reconstructed(record, {}, named), others)
         return {name: getattr(record, name) for name in others}
 
     @abstractmethod
-    def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
+    def _reconstructed(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
         """Construct a new record with `changes`. `named` has the fields of the update, even if `changes` is empty."""
 
     def _read_again(self, record: R) -> R:
@@ -108,7 +108,7 @@ class RemadeRecords(Records[R]):
         """Return True if the class overwrites the field `name` whatever it holds, rather than normalizing it."""
         for run in self._hooks():
             try:
-                if not _differing(record, run(_detached(record), {name: object()}), [name]):
+                if not _differing(record, run(_probe_copy(record), {name: object()}), [name]):
                     return True
             except Exception:  # the code of the class may raise anything for such a value
                 pass_interrupt()
@@ -119,7 +119,7 @@ class RemadeRecords(Records[R]):
         return [self._assigned]
 
 
-def _detached(record: R) -> R:
+def _probe_copy(record: R) -> R:
     """Return a deep copy of `record`, or the record itself if it cannot be copied, as when it holds a lock."""
     with contextlib.suppress(TypeError):
         return copy.deepcopy(record)
@@ -138,20 +138,20 @@ def _differing(one: Any, other: Any, names: Iterable[str]) -> list[str]:
 # --- kinds ------------------------------------------------------------------------------------------------------------
 
 
-class _Dataclass(RemadeRecords[R]):
+class _Dataclass(ReconstructedRecords[R]):
     @cached_property
-    def _late(self) -> frozenset[str]:
+    def _non_init(self) -> frozenset[str]:
         """The fields with `init=False`, which must be set after construction."""
         return frozenset(name for name, field in self.fields.items() if not field.is_argument)
 
     def create(self, values: dict[str, Any]) -> R:
-        if self._late.isdisjoint(values):
+        if self._non_init.isdisjoint(values):
             return self.cls(**values)
-        late = [name for name in values if name in self._late]
+        late = [name for name in values if name in self._non_init]
         record = self.cls(**{name: value for name, value in values.items() if name not in late})
         return self._assigned(record, {name: values[name] for name in late})
 
-    def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
+    def _reconstructed(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
         values = {name: getattr(record, name) for name in self.fields if name not in changes}
         values.update(changes)
         return self.create(values)
@@ -161,17 +161,17 @@ class _PydanticDataclass(_Dataclass[R]):
     checks_itself = True
 
     def create(self, values: dict[str, Any]) -> R:
-        from pytikv.model.records.pydantic_dataclasses import maker_of
+        from pytikv.model.records.pydantic_dataclasses import builder_of
 
-        return typing.cast("R", maker_of(self.cls).construct(values))
+        return typing.cast("R", builder_of(self.cls).construct(values))
 
     def _read_again(self, record: R) -> R:
-        from pytikv.model.records.pydantic_dataclasses import maker_of
+        from pytikv.model.records.pydantic_dataclasses import builder_of
 
-        return typing.cast("R", maker_of(self.cls).restore(self.values(record, self.fields)))
+        return typing.cast("R", builder_of(self.cls).restore(self.values(record, self.fields)))
 
 
-class _Struct(RemadeRecords[R]):
+class _Struct(ReconstructedRecords[R]):
     def with_field(self, record: R, name: str, value: object) -> R:
         import msgspec
 
@@ -179,13 +179,13 @@ class _Struct(RemadeRecords[R]):
         msgspec.structs.force_setattr(typing.cast("msgspec.Struct", changed), name, value)
         return changed
 
-    def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
+    def _reconstructed(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
         import msgspec
 
         return msgspec.structs.replace(record, **changes)  # type: ignore[type-var]  # this kind of record is a struct
 
 
-class _Pydantic(RemadeRecords[R]):
+class _Pydantic(ReconstructedRecords[R]):
     checks_itself = True
 
     def __init__(self, view: ClassView, table: str, codec: str) -> None:
@@ -239,9 +239,9 @@ class _Pydantic(RemadeRecords[R]):
         return changed
 
     def _read_again(self, record: R) -> R:
-        return self._remade(record, {}, ())
+        return self._reconstructed(record, {}, ())
 
-    def _remade(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
+    def _reconstructed(self, record: R, changes: Mapping[str, Any], named: Collection[str]) -> R:
         others = [name for name in self.fields if name not in changes]
         values = {**self.extras(record), **self.values(record, others)}
         if self.runs_code:
@@ -260,7 +260,7 @@ class _Pydantic(RemadeRecords[R]):
         return new
 
     def _hooks(self) -> list[Callable[[R, Mapping[str, Any]], R]]:
-        return [self._finished, lambda record, values: self._remade(record, values, values.keys())]
+        return [self._finished, lambda record, values: self._reconstructed(record, values, values.keys())]
 
     def _finished(self, record: R, values: Mapping[str, Any]) -> R:
         """Set `values` without field validation, and run `model_post_init` and the "after" model validators."""

@@ -156,7 +156,7 @@ class Plain:
                 keys = {class_of(key) for key in reachable(typing.get_args(arm)[0])}
                 if any(key in (bool, type(None), tuple, frozenset) or is_record(key) for key in keys):
                     return f"the keys of {arm}"
-        found = _foreign(self._cls, name, hint, set())
+        found = _unsupported_class(self._cls, name, hint, set())
         if found:
             return f"values of type {found}"
         return ""
@@ -208,7 +208,7 @@ def has_nan(value: Any) -> bool:
     return not all(map(math.isfinite, numbers))
 
 
-def _foreign(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:
+def _unsupported_class(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:
     """Return the name of an unsupported class within the field `name` of `owner`, or an empty string."""
     if is_model(owner):
         found = model_form(owner, False).foreign_class(name)
@@ -221,7 +221,9 @@ def _foreign(owner: Any, name: str, hint: Any, seen: set[Any]) -> str:
     for model in models:
         if not found and model not in seen:
             seen.add(model)
-            found = next(filter(None, (_foreign(model, *member, seen) for member in member_hints(model).items())), "")
+            found = next(
+                filter(None, (_unsupported_class(model, *member, seen) for member in member_hints(model).items())), ""
+            )
     return found
 
 

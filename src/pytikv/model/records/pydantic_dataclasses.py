@@ -24,7 +24,7 @@ from pytikv.model.records.pydantic_schemas import field_schemas, traits_of
 from pytikv.model.records.pydantic_values import BY_NAME
 
 
-class _Maker:
+class _DataclassBuilder:
     """Constructs and validates the instances of one pydantic dataclass."""
 
     def __init__(self, cls: Any) -> None:
@@ -34,7 +34,7 @@ class _Maker:
         pydantic.dataclasses.rebuild_dataclass(cls, raise_errors=False)
         self._cls = cls
         self._fields: dict[str, Any] = pydantic_fields(cls)
-        self._late = {field.name for field in dataclasses.fields(cls) if not field.init}
+        self._non_init = {field.name for field in dataclasses.fields(cls) if not field.init}
         self._encoded = {name for name, schema in field_schemas(cls).items() if traits_of(schema).is_encoded}
 
     def construct(self, values: Mapping[str, Any]) -> Any:
@@ -55,12 +55,12 @@ class _Maker:
 
     def _converted_again(self, record: Any, values: Mapping[str, Any]) -> list[str]:
         """Return the fields whose validators are not idempotent: they changed `values`, and would do so again."""
-        given = (values.keys() & self._fields.keys()) - self._late
+        given = (values.keys() & self._fields.keys()) - self._non_init
         names = [name for name in given if not is_kept(values[name], getattr(record, name))]
         if not names:
             return []
         try:
-            again = self._validated({name: getattr(record, name) for name in self._fields.keys() - self._late})
+            again = self._validated({name: getattr(record, name) for name in self._fields.keys() - self._non_init})
         except (AttributeError, TypeError, ValueError):
             # The validator has converted an older form of the value, and takes only that form.
             return []
@@ -68,7 +68,7 @@ class _Maker:
 
     def _completed(self, record: Any, values: Mapping[str, Any]) -> Any:
         """Set the fields with `init=False`. As in other dataclasses, `__post_init__` then sees their values."""
-        late = self._late & values.keys()
+        late = self._non_init & values.keys()
         for name in late:
             object.__setattr__(record, name, values[name])
         if late and hasattr(record, "__post_init__"):
@@ -82,14 +82,14 @@ class _Maker:
                 object.__setattr__(record, name, values[name])
             elif not info.is_required():
                 object.__setattr__(record, name, info.get_default(call_default_factory=True))
-            elif name not in self._late:
+            elif name not in self._non_init:
                 raise ValueError(f"missing required field `{name}`")
         if hasattr(record, "__post_init__"):
             record.__post_init__()
         return record
 
     def _validated(self, values: Mapping[str, Any]) -> Any:
-        arguments = {name: value for name, value in values.items() if name not in self._late}
+        arguments = {name: value for name, value in values.items() if name not in self._non_init}
         # Fields such as `Json` are only valid in the form of their serializer.
         if names := self._encoded & arguments.keys():
             with contextlib.suppress(ValueError, TypeError, AttributeError):
@@ -116,7 +116,7 @@ class _Maker:
         return serializer.to_python(draft, include=names, round_trip=True, by_alias=False, warnings=False)
 
 
-maker_of = per_class(_Maker)
+builder_of = per_class(_DataclassBuilder)
 _names_of = per_class(member_hints)
 
 
@@ -136,7 +136,7 @@ def with_validated(value: Any) -> Any:
     if is_pydantic_dataclass(kind):
         from pydantic.fields import FieldInfo
 
-        return maker_of(kind).restore({name: one for name, one in members.items() if not isinstance(one, FieldInfo)})
+        return builder_of(kind).restore({name: one for name, one in members.items() if not isinstance(one, FieldInfo)})
     for name, member in members.items():
         if isinstance(value, msgspec.Struct):
             msgspec.structs.force_setattr(value, name, member)

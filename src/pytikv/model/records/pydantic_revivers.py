@@ -56,13 +56,13 @@ def _is_bytes(arm: Any) -> bool:
     return cls is not None and (issubclass(cls, (bytes, bytearray)) or cls.__name__ == "SecretBytes")
 
 
-def _is_own_text(arm: Any) -> bool:
+def _is_str_subclass(arm: Any) -> bool:
     """Return True if `arm` is a subclass of str that pydantic cannot construct from a plain string."""
     is_known = arm is str or is_a(arm, enum.Enum) or hasattr(arm, "__get_pydantic_core_schema__")
     return is_a(arm, str) and not is_known
 
 
-def _as_own_text(cls: Any, found: Any) -> Any:
+def _as_str_subclass(cls: Any, found: Any) -> Any:
     if type(found) is str:
         # If the class takes other arguments, the field's validator must make it.
         with contextlib.suppress(TypeError):
@@ -70,7 +70,7 @@ def _as_own_text(cls: Any, found: Any) -> Any:
     return found
 
 
-def _disguised(arm: Any, is_json: bool) -> list[tuple[Any, Any]]:
+def _members_by_stored_value(arm: Any, is_json: bool) -> list[tuple[Any, Any]]:
     """Return `(decoded value, member)` for each enum member whose value is decoded as something else."""
     library: Any = msgspec.json if is_json else msgspec.msgpack
     pairs = []
@@ -91,7 +91,7 @@ def _is_misread(arm: Any, is_json: bool) -> bool:
         return any(choice != stored_value(choice) for choice in typing.get_args(arm))
     if is_json and is_a(arm, Mapping) and typing.get_args(arm):
         return bool(_numbered_keys(typing.get_args(arm)[0]))
-    return (is_json and _is_bytes(arm)) or _is_own_text(arm) or bool(_disguised(arm, is_json))
+    return (is_json and _is_bytes(arm)) or _is_str_subclass(arm) or bool(_members_by_stored_value(arm, is_json))
 
 
 def _numbered_keys(hint: Any) -> dict[str, Any]:
@@ -104,11 +104,11 @@ def _arm_reviver(arm: Any, is_json: bool, of_model: OfModel) -> Convert:
     if typing.get_origin(arm) is typing.Literal:
         return lambda found: next((one for one in args if stored_value(one) == found), found)
     if is_a(arm, enum.Enum):
-        return functools.partial(_as_member, _disguised(arm, is_json))
+        return functools.partial(_as_member, _members_by_stored_value(arm, is_json))
     if _is_bytes(arm) and is_json:
         return _from_base64
-    if _is_own_text(arm):
-        return functools.partial(_as_own_text, cls)
+    if _is_str_subclass(arm):
+        return functools.partial(_as_str_subclass, cls)
     if is_model(cls):
         return of_model(cls, is_json)
 
@@ -165,18 +165,18 @@ def best_arm(choices: list[Any], found: Any) -> int | None:
     """Return the index of the union arm in `choices` that best matches the decoded `found`, or None."""
     if len(choices) == 1:
         return 0
-    scores = [_likeness(arm, found) for arm in choices]
+    scores = [_match_score(arm, found) for arm in choices]
     if max(scores) > 0:
         return scores.index(max(scores))
     return None
 
 
-def _likeness(arm: Any, found: Any) -> float:
+def _match_score(arm: Any, found: Any) -> float:
     if choices_of(arm):
         # A listed value is the strongest sign.
         return 3 * (found in map(stored_value, choices_of(arm)))
     if isinstance(found, str):
-        if class_of(arm) in (str, None) or _is_own_text(arm):
+        if class_of(arm) in (str, None) or _is_str_subclass(arm):
             return 2
         # Base64 comes in groups of four characters.
         return _is_bytes(arm) and len(found) % 4 == 0
@@ -186,7 +186,7 @@ def _likeness(arm: Any, found: Any) -> float:
         return 0
     members = member_hints(arm)
     for name in members.keys() & found.keys():
-        if typing.get_origin(members[name]) is typing.Literal and not _likeness(members[name], found[name]):
+        if typing.get_origin(members[name]) is typing.Literal and not _match_score(members[name], found[name]):
             return 0
     if not members:
         return 0.9 * is_a(arm, Mapping)

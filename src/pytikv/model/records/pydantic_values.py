@@ -142,10 +142,10 @@ class ModelForm:
             values = {name: getattr(record, name) for name in names}
         if self.encoded:
             for name in self.encoded & values.keys():
-                values[name] = self._chosen(record, name)
+                values[name] = self._stored_form(record, name)
         return values
 
-    def _chosen(self, record: Any, name: str) -> Any:
+    def _stored_form(self, record: Any, name: str) -> Any:
         """Choose what to store for an encoded field: the first candidate that validates back to its value."""
         value = record.__dict__[name]
         model = record
@@ -277,7 +277,7 @@ class ModelForm:
             try:
                 value = self.revivers(is_json).get(name, lambda same: same)(found[name])
                 validate = functools.partial(pydantic_core.SchemaValidator(schema).validate_python, **BY_NAME)
-                _after(self._placer(name, True), validate)(value)
+                _after(self._alias_mover(name, True), validate)(value)
             except Exception:  # whatever a custom validator raises
                 pass_interrupt()
                 return name
@@ -296,11 +296,11 @@ class ModelForm:
                 found = [pydantic.TypeAdapter(self._hints[name], config={"use_enum_values": True})]
         if name in self.encoded or not found:
             found.insert(0, pydantic_core.SchemaValidator(self._schemas[name]))
-        place = self._placer(name, is_stored)
+        place = self._alias_mover(name, is_stored)
         return [_after(place, functools.partial(one.validate_python, **BY_NAME)) for one in found]
 
-    def _placer(self, name: str, is_stored: bool) -> Convert | None:
-        return placer(self._hints[name], is_stored=is_stored and not self._traits[name].has_serializer)
+    def _alias_mover(self, name: str, is_stored: bool) -> Convert | None:
+        return alias_mover(self._hints[name], is_stored=is_stored and not self._traits[name].has_serializer)
 
 
 cached_form: Final = per_class(ModelForm)
@@ -311,10 +311,10 @@ def _validator_of(cls: Any) -> Callable[..., Any]:
     validate: Callable[..., Any] = cls.model_validate
     parameters = inspect.signature(validate).parameters
     if "by_name" in parameters or any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
-        of_stored, of_input = placer(cls, is_stored=True), placer(cls, is_stored=False)
+        of_stored, of_input = alias_mover(cls, is_stored=True), alias_mover(cls, is_stored=False)
     else:
         validate = _without_options(cls, "strict" in parameters)
-        of_stored, of_input = model_placer(cls, is_stored=True), model_placer(cls, is_stored=False)
+        of_stored, of_input = model_alias_mover(cls, is_stored=True), model_alias_mover(cls, is_stored=False)
     if of_stored is None or of_input is None:
         return validate
 
@@ -350,7 +350,7 @@ def pydantic_reader(to_plain: Convert, hint: Any, is_stored: bool, *, is_json: b
     import pydantic
 
     read: Convert = functools.partial(pydantic.TypeAdapter(hint).validate_python, **BY_NAME)
-    read = _after(placer(hint, is_stored=is_stored), read)
+    read = _after(alias_mover(hint, is_stored=is_stored), read)
     return _after(reviver(hint, is_json, functools.partial(_of_model, to_plain)), read)
 
 
@@ -397,25 +397,25 @@ _Lookups = Mapping[Any, _Lookup]
 """The classes that are validated by their aliases."""
 
 
-def placer(hint: Any, *, is_stored: bool) -> Convert | None:
+def alias_mover(hint: Any, *, is_stored: bool) -> Convert | None:
     """Return a function that moves stored fields to their aliases where pydantic needs that, or None if never."""
-    return _placer(hint, {}, is_stored)
+    return _alias_mover(hint, {}, is_stored)
 
 
-def model_placer(cls: Any, *, is_stored: bool) -> Convert | None:
+def model_alias_mover(cls: Any, *, is_stored: bool) -> Convert | None:
     """Return the function that moves fields to their aliases, for a model whose validation lacks `by_name`."""
     lookups = _lookups_in(cls, is_constructed=False)
     if not any(one.aliased for one in lookups.values()):
         return None
-    return _record_placer(cls, lookups, is_stored)
+    return _record_alias_mover(cls, lookups, is_stored)
 
 
-def _placer(hint: Any, lookups: _Lookups, is_stored: bool) -> Convert | None:
+def _alias_mover(hint: Any, lookups: _Lookups, is_stored: bool) -> Convert | None:
     if not any(_has_aliases(arm, lookups) for arm in reachable(hint)):
         return None
     choices = arms_but_none(hint)
     # The functions are made at the first call, because a type may contain itself.
-    made = functools.cache(lambda at: _arm_placer(choices[at], lookups, is_stored))
+    made = functools.cache(lambda at: _arm_alias_mover(choices[at], lookups, is_stored))
 
     def place(found: Any) -> Any:
         at = best_arm(choices, found)
@@ -437,20 +437,20 @@ def _has_aliases(arm: Any, lookups: _Lookups) -> bool:
     return isinstance(cls, type) and cls in lookups and bool(lookups[cls].aliased)
 
 
-def _arm_placer(arm: Any, lookups: _Lookups, is_stored: bool) -> Convert:
+def _arm_alias_mover(arm: Any, lookups: _Lookups, is_stored: bool) -> Convert:
     if _has_own_init(arm):
         lookups = _lookups_in(arm, is_constructed=True)
     members = member_hints(arm)
     if members and not is_a(arm, tuple):
-        return _record_placer(arm, lookups, is_stored)
+        return _record_alias_mover(arm, lookups, is_stored)
     hints = list(members.values()) or [one for one in typing.get_args(arm) if one is not ...] or [Any]
-    parts = [_placer(hint, lookups, is_stored) or _unchanged for hint in hints]
+    parts = [_alias_mover(hint, lookups, is_stored) or _unchanged for hint in hints]
     if is_a(arm, Mapping):
         return functools.partial(with_items, _unchanged, parts[-1])
     return functools.partial(with_elements, parts)
 
 
-def _record_placer(arm: Any, lookups: _Lookups, is_stored: bool) -> Convert:
+def _record_alias_mover(arm: Any, lookups: _Lookups, is_stored: bool) -> Convert:
     cls: Any = typing.get_origin(arm) or arm
     schemas = field_schemas(cls) if is_model(cls) else {}
     serialized = {name for name, schema in schemas.items() if traits_of(schema).has_serializer}
@@ -458,14 +458,14 @@ def _record_placer(arm: Any, lookups: _Lookups, is_stored: bool) -> Convert:
         is_stored = False
     parts = {}
     for name, hint in member_hints(arm).items():
-        if part := _placer(hint, lookups, is_stored and name not in serialized):
+        if part := _alias_mover(hint, lookups, is_stored and name not in serialized):
             parts[name] = part
     if is_root_model(cls):
         return parts.get("root", _unchanged)
     if cls not in lookups or not lookups[cls].aliased:
         return functools.partial(with_members, parts)
     lookup, aliased = lookups[cls], lookups[cls].aliased
-    return lambda found: _placed(lookup, aliased, with_members(parts, found), is_stored)
+    return lambda found: _moved_to_aliases(lookup, aliased, with_members(parts, found), is_stored)
 
 
 def may_reshape(cls: Any) -> bool:
@@ -480,7 +480,7 @@ def _unchanged(found: Any) -> Any:
     return found
 
 
-def _placed(lookup: _Lookup, aliased: list[str], found: Any, is_stored: bool) -> Any:
+def _moved_to_aliases(lookup: _Lookup, aliased: list[str], found: Any, is_stored: bool) -> Any:
     """Return the dict `found` with its fields moved to their aliases. Raises ValueError if aliases collide."""
     if type(found) is not dict:
         return found

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from pytikv.model.records import letter_case
 from pytikv.model.records.fields import kind_of, view_of
 from pytikv.model.records.hints import per_class
-from pytikv.model.records.loose import Loose
+from pytikv.model.records.partial_records import PartialRecord
 
 
 class Function(NamedTuple):
@@ -114,7 +114,7 @@ class Term:
 def _member(value: Any, name: str) -> object:
     if isinstance(value, Mapping):
         return value.get(name)
-    if isinstance(value, Loose):
+    if isinstance(value, PartialRecord):
         return getattr(value, name)
     if kind_of(type(value)) is None or name not in _field_names(type(value)) or is_unset(value, name):
         return None

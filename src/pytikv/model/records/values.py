@@ -153,25 +153,25 @@ class ValueType:
     # --- the check ----------------------------------------------------------------------------------------------------
 
     @cached_property
-    def may_object(self) -> bool:
-        """Whether this type needs the check of `objection`. Plain scalar types do not."""
+    def needs_check(self) -> bool:
+        """Whether this type needs the check of `mismatch`. Plain scalar types do not."""
         return self._condition_check is not None
 
-    def objection(self, value: object) -> str:
+    def mismatch(self, value: object) -> str:
         """Return an error message if no value of this type can equal a condition's `value`, else an empty string."""
         if self._condition_check is None:
             return ""
-        return self._objection(self._condition_check, value)
+        return self._mismatch(self._condition_check, value)
 
-    def objection_to_change(self, value: object) -> str:
+    def update_mismatch(self, value: object) -> str:
         """Return an error message if an update's `value` violates a `Literal` in this type, else an empty string."""
         if self._change_check is None:
             return ""
-        return self._objection(self._change_check, value)
+        return self._mismatch(self._change_check, value)
 
-    def _objection(self, check: ValueCheck, value: object) -> str:
+    def _mismatch(self, check: ValueCheck, value: object) -> str:
         try:
-            found = check.objection(self.typed(value))
+            found = check.mismatch(self.typed(value))
         except (RowError, RecursionError):
             # The conversion and the codec report such values.
             return ""
@@ -383,11 +383,11 @@ class ValueCheck:
         self._choices = [stored_value(choice) for arm in literals for choice in choices_of(arm)]
         self._arms = [_Arm(arm, is_lenient=is_lenient) for arm in alternatives if not _is_literal(arm)]
 
-    def objection(self, value: object) -> str:
+    def mismatch(self, value: object) -> str:
         """Describe the part of `value` that this type cannot hold, and what it allows. Empty if `value` is possible."""
         if value is None or stored_value(value) in self._choices:
             return ""
-        found = [arm.objection(value) for arm in self._arms if arm.may_equal(value)]
+        found = [arm.mismatch(value) for arm in self._arms if arm.may_equal(value)]
         if "" in found:
             return ""
         if found:
@@ -420,14 +420,14 @@ class _Arm:
             return True
         return any(_may_equal_instance(value, cls) for cls in self._classes)
 
-    def objection(self, value: Any) -> str:
+    def mismatch(self, value: Any) -> str:
         """Describe the first element or field of `value` that this arm cannot hold, or return an empty string."""
         if self._has_fixed_keys and isinstance(value, Mapping):
             for key in value:
                 if key not in self._members:
                     return f"{shown(value)}; {self._cls.__name__} has no field {shown(key)}"
         for check, part in self._parts(value):
-            if found := check.objection(part):
+            if found := check.mismatch(part):
                 return found
         return ""
 
@@ -471,7 +471,7 @@ class _Arm:
         checks = {name: ValueCheck(hint, is_lenient=is_lenient) for name, hint in member_hints(self._hint).items()}
         # Nothing checks a default, so a record that was read may hold one that its type does not allow.
         for name, default in _defaults(self._hint):
-            if checks[name].objection(default):
+            if checks[name].mismatch(default):
                 checks[name] = ValueCheck(Any, is_lenient=True)
         return checks
 

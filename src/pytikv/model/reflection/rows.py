@@ -162,7 +162,7 @@ class _StoredDicts(StoredRows[Row]):
             if codec.is_plain or (version := codec.version_of(values[0])) in self._current:
                 row = codec.decode(values)
             else:
-                row = self._body.as_stored(list(map(codec.opened, values))) | {VERSION: version}
+                row = self._body.as_stored(list(map(codec.unframed, values))) | {VERSION: version}
             if not all(name in row for name in names):
                 row = dict(zip(names, self._layout.key_of_row(row_key), strict=False)) | row
         except RowError as error:

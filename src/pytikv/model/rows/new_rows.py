@@ -114,7 +114,7 @@ class Encoder(Generic[R]):
         `key` keeps a row under its former key; see `former_keys`.
         """
         layout, schema = self.layout, self.schema
-        record, value = self.codec.settled(record, layout.sees_records)
+        record, value = self.codec.check_for_write(record, layout.sees_records)
         key = key or layout.key_of(record)
         encoded = layout.encoded_key(key)
         row_key = layout.row_key(encoded)

@@ -105,7 +105,7 @@ class PlainUpdates(Generic[R]):
             # The table itself may have set an indexed field, such as the time of the last write.
             if not all(map(operator.is_, fixed_of(old), fixed_of(new))):
                 return None
-            new, value = codec.settled(new)
+            new, value = codec.check_for_write(new)
             # If this class would have stored the same bytes, the row has nothing else to keep.
             if stored == codec.encode(old):
                 return value or codec.encode(new)

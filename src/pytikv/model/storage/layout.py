@@ -37,7 +37,7 @@ from pytikv.model.expressions.evaluation import MixedZonesError, index_test
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.loose import Loose
+from pytikv.model.records.partial_records import PartialRecord
 from pytikv.model.storage.key_encoding import KeyEncoding, Range, without_desc
 from pytikv.model.storage.location import GROUPS, SWEEPS
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, verdict
@@ -174,7 +174,7 @@ class Layout:
             return bytes(key)
         parts = self.given_parts(key)
         if not all(map(operator.contains, self._exact_classes, map(type, parts))):
-            parts = tuple(map(self._records.asked_part, self._key_fields, parts))
+            parts = tuple(map(self._records.lookup_value, self._key_fields, parts))
         return self.encoding.encode(None, parts)
 
     @cached_property
@@ -339,7 +339,7 @@ class Layout:
             return self._meets_condition(index, record)
         if self.schema.groups:
             fields = {name: self._records.get(record, name) for name in self.schema.main_fields}
-            record = Loose(self._records.view, fields)
+            record = PartialRecord(self._records.view, fields)
         try:
             return verdict(index.where, record)
         except Exception as error:

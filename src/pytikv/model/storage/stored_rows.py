@@ -17,7 +17,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from pytikv.model.errors import RowError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
-from pytikv.model.records.loose import Loose, loosely
+from pytikv.model.records.partial_records import PartialRecord, convert_partially
 from pytikv.model.storage.layout import Entry, Layout, given_key
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.upgrades import Upgrades, plain_fields
@@ -242,7 +242,7 @@ class StoredRows(Generic[R]):
             return self.codec.decode_one(values[0]) if len(values) == 1 else self.codec.decode(values)
         return types.SimpleNamespace(**self.codec.decode_fields(values, self._schema.main_fields))
 
-    def _loose(self, values: Sequence[bytes], names: Iterable[str]) -> Loose:
+    def _loose(self, values: Sequence[bytes], names: Iterable[str]) -> PartialRecord:
         """Decode the fields `names` one by one, so that an invalid field does not affect the others."""
         fields: dict[str, Any] = {}
         unfit = []
@@ -255,12 +255,12 @@ class StoredRows(Generic[R]):
             with contextlib.suppress(RowError):
                 plain = plain_fields(self.codec, self.records, values, by_field=True)
                 fields |= {name: self._unfit(name, plain[name]) for name in unfit if name in plain}
-        return Loose(self.records.view, fields)
+        return PartialRecord(self.records.view, fields)
 
     def _unfit(self, name: str, stored: Any) -> Any:
         """Convert the invalid value `stored` so that an index can read it: nested dicts become objects."""
         # A covered value is encoded again, so it must keep its stored form.
         if not any(name in index.covering for index in self._schema.indexes.values()):
             with contextlib.suppress(ValueError):
-                return loosely(stored, self.records.fields[name].hint)
+                return convert_partially(stored, self.records.fields[name].hint)
         return stored

@@ -90,7 +90,7 @@ class Upgrades:
             body = row.SerializeToString() if is_message else library_of(codec).encode(row, enc_hook=to_plain)
         except REFUSALS as error:
             raise self._records.error(f"cannot store the result of an upgrade: {explained(error)}") from error
-        return codec.closed(body, self.version)
+        return codec.framed(body, self.version)
 
     def _called(self, version: int, function: UpgradeFunction, row: Any) -> Any:
         """Call one upgrade function, and raise RowError if it fails, returns another type or changes the key."""
@@ -143,7 +143,7 @@ def plain_fields(
     """
     fields: dict[str, Any] = {}
     for value in () if records.kind == "protobuf" else values:
-        body = codec.opened(value)
+        body = codec.unframed(value)
         try:
             fields.update(library_of(codec).decode(body, type=dict[str, Any]))
         except REFUSALS as error:

@@ -26,7 +26,7 @@ class Order:
 
 @pytest.fixture(autouse=True)
 def _endless_patience(monkeypatch):
-    monkeypatch.setattr(group_commit.pattern, "PATIENCE_S", 60)
+    monkeypatch.setattr(group_commit.pattern, "MAX_DELAY_S", 60)
 
 
 @pytest.fixture

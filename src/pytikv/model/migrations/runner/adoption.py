@@ -379,7 +379,7 @@ class EarlierRows:
         """Raise RowError for a row that fails."""
         self._check_converted(row)
         if self._schema.codec == "protobuf" and not self._schema.has_extras:
-            check_numbers(self._known, map(self._rows.codec.opened, row.values))
+            check_numbers(self._known, map(self._rows.codec.unframed, row.values))
         members = plain_fields(self._rows.codec, self._rows.records, row.values)
         for name in self._unknown(members):
             raise RowError(

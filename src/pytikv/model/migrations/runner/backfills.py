@@ -269,7 +269,7 @@ def _is_stored_alike(rows: Rows[Any], old: Any, changes: Changes) -> bool:
     # `==` would ignore time zones and trailing zeros, and does not know the conversions of the table.
     records, codec = rows.records, rows.codec
     try:
-        new, encoded = codec.settled(records.replace(old, records.typed_changes(changes)), reads_back=True)
+        new, encoded = codec.check_for_write(records.replace(old, records.typed_changes(changes)), reads_back=True)
         return (encoded or codec.encode(new)) == codec.encode(old)
     except RowError:
         return False
@@ -292,7 +292,7 @@ def _has_old_form(rows: Rows[Any], row: StoredRow, names: Collection[str]) -> bo
     encoded = codec.encode(rows.stored.record_of(row))
     if encoded == row.values[0]:
         return False
-    if any(len(codec.closed(codec.opened(value), codec.version)) != len(value) for value in row.values):
+    if any(len(codec.framed(codec.unframed(value), codec.version)) != len(value) for value in row.values):
         return True
     old, new = rows.stored.untyped(row.values), rows.stored.untyped([encoded])
     return any(old.get(name, ...) != new.get(name, ...) for name in names)

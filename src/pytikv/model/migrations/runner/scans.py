@@ -152,7 +152,7 @@ class Purge(TableJob):
             return _purged_message(codec, self._purger, value)
         library: Any = getattr(msgspec, codec.name)
         try:
-            members = library.decode(codec.opened(value), type=dict[str, msgspec.Raw])
+            members = library.decode(codec.unframed(value), type=dict[str, msgspec.Raw])
         except (RowError, *REFUSALS):
             return value  # a check of the table reports such a row
         kept = {name: raw for name, raw in members.items() if name not in self._dropped}
@@ -161,13 +161,13 @@ class Purge(TableJob):
             for one in [one for one in surplus_in(self._nested[name], nested, {}) if one.is_dropped]:
                 del one.members[one.name]
                 kept[name] = nested
-        return value if kept == members else codec.closed(library.encode(kept), codec.version_of(value))
+        return value if kept == members else codec.framed(library.encode(kept), codec.version_of(value))
 
 
 def _purged_message(codec: RowCodec[Any], purger: Purger, value: bytes) -> bytes:
     try:
-        body = codec.opened(value)
+        body = codec.unframed(value)
         purged = purger(body)
     except (RowError, *REFUSALS):
         return value  # a check of the table reports such a row
-    return value if purged == body else codec.closed(purged, codec.version_of(value))
+    return value if purged == body else codec.framed(purged, codec.version_of(value))

@@ -62,10 +62,10 @@ class RowUpgrade:
             return row
         codec = self._codec
         if self._schema.place.is_text:
-            framed = codec.closed(row.values[0], self._schema.version - 1)
-            return row._replace(values=[codec.opened(self._upgrades.applied([framed]))], record=None)
-        bodies = self._by_group(codec.opened(self._upgrades.applied(row.values)))
-        return row._replace(values=[codec.closed(body, self._upgrades.version) for body in bodies], record=None)
+            framed = codec.framed(row.values[0], self._schema.version - 1)
+            return row._replace(values=[codec.unframed(self._upgrades.applied([framed]))], record=None)
+        bodies = self._by_group(codec.unframed(self._upgrades.applied(row.values)))
+        return row._replace(values=[codec.framed(body, self._upgrades.version) for body in bodies], record=None)
 
     def _by_group(self, body: bytes) -> list[bytes]:
         """Split the body of a whole row into that of its main value and one for each group."""

@@ -358,7 +358,7 @@ logger: Final = logging.getLogger("pytikv")
 
 ATTEMPTS: Final = 8
 """The attempts of a group. If it still conflicts, one of its calls may be unable to commit, so all run alone."""
-PATIENCE_S: Final = 1.0
+MAX_DELAY_S: Final = 1.0
 """The longest time for which one function or one commit may delay the other calls."""
 _SLOW_COMMIT: Final = 4
 """On a slow link, a commit may instead take this many times as long as the previous one."""
@@ -372,7 +372,7 @@ class Committer:
         self._rt = backend_of(db).rt
         self._queue = queue
         self._longest_s = backend_of(db).config.timeout / 4
-        self._patience_s = min(PATIENCE_S, self._longest_s)
+        self._max_delay_s = min(MAX_DELAY_S, self._longest_s)
         self._is_embedded = own_store(backend_of(db)) is not None
         self._last_number = 0
         self._conflicted: list[Member] | None = None
@@ -410,19 +410,19 @@ class Committer:
         # The other calls need the rest of their time for a second attempt.
         halfway = [(began + member.deadline) / 2 for member in tuple(group.members)]
         with ignore_timeout():
-            await self._rt.wait(group.closed, min([began + seconds + self._patience_s, *halfway]))
+            await self._rt.wait(group.closed, min([began + seconds + self._max_delay_s, *halfway]))
         while group.running is not None and not (group.closed.done() or group.members or self._queue.waiting):
             with ignore_timeout():
                 await self._rt.wait(group.closed, self._rt.now() + seconds)
 
     async def _commit(self, group: Group) -> None:
         queue, began = self._queue, self._rt.now()
-        patience_s = max(self._patience_s, _SLOW_COMMIT * queue.commit_s)
+        max_delay_s = max(self._max_delay_s, _SLOW_COMMIT * queue.commit_s)
         # An embedded store cannot tell afterwards what became of a commit that was cut short.
         if self._is_embedded:
-            patience_s = max(patience_s, self._longest_s)
+            max_delay_s = max(max_delay_s, self._longest_s)
         try:
-            with deadline(patience_s), _common_context(list(group.members)):
+            with deadline(max_delay_s), _common_context(list(group.members)):
                 await group.txn.commit()
         except WriteConflict as error:
             self._conflicted = list(group.members)
@@ -433,14 +433,14 @@ class Committer:
             await self._separate_duplicates(group)
         except TikvError as error:
             # Halving would wait again at each step, for example for the lock on one call's row.
-            was_slow = self._rt.now() - began >= patience_s / 2
+            was_slow = self._rt.now() - began >= max_delay_s / 2
             await self._recover(group, error, largest_group=0 if was_slow else len(group.members) // 2)
-        queue.commit_s = min(self._rt.now() - began, patience_s)
+        queue.commit_s = min(self._rt.now() - began, max_delay_s)
 
     async def _separate_duplicates(self, group: Group) -> None:
         """After KeyExists, find all calls that inserted an existing key, and make them run alone."""
         members, taken = list(group.members), set[bytes]()
-        with contextlib.suppress(TikvError), deadline(self._patience_s):
+        with contextlib.suppress(TikvError), deadline(self._max_delay_s):
             taken.update(await self._db.snapshot().batch_get(group.txn.inserted_keys()))
         duplicates = [member for member in members if not taken.isdisjoint(member.keys)]
         self._queue.dissolve(group, len(members) if duplicates else len(members) // 2)

@@ -126,7 +126,7 @@ class Queue:
         with self._mutex:
             group = member.group
             if next(iter(self.waiting), None) is member or (group is not None and not group.is_over):
-                self._note_loss(member, now)
+                self._note_abandoned_call(member, now)
             if group is not None and group.running is member:
                 self._finish(member, now, stays=False)
             elif group is not None and not group.is_over:
@@ -258,7 +258,7 @@ class Queue:
                 break
         return iter(in_time or late)
 
-    def _note_loss(self, member: Member, now: float) -> None:
+    def _note_abandoned_call(self, member: Member, now: float) -> None:
         """After a call has given up, serve the newest calls first for a while, as the oldest will give up too."""
         self._overloaded_until = max(self._overloaded_until, now + min(now - member.began, _OVERLOAD_S))
 

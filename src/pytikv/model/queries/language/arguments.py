@@ -98,7 +98,7 @@ def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
     condition = _checked_equality(types, field, value)
     # For such a class and field, the result of each check is independent of the value.
     kind = types.of(field)
-    if type(value) in SIMPLE & kind.exact and kind.choices is None and not kind.may_object:
+    if type(value) in SIMPLE & kind.exact and kind.choices is None and not kind.needs_check:
         types.accepted[field, type(value)] = kind.subject
     return condition
 
@@ -152,7 +152,7 @@ def check_unique_values(types: FieldTypes[R], fields: Mapping[str, object]) -> N
     for field, given in fields.items():
         if records.part(field) is None:
             continue
-        if text := types.searched(field).objection(given):
+        if text := types.searched(field).mismatch(given):
             raise records.error(text, field)
 
 
@@ -270,7 +270,7 @@ def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectCon
 def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
     """Spare most queries the search: their fields have plain types."""
     for subject in condition.subjects():  # noqa: SIM110 (a generator would cost more than the check)
-        if types.of(subject.field).may_object:
+        if types.of(subject.field).needs_check:
             return True
     return False
 
@@ -292,7 +292,7 @@ def _about_values(types: FieldTypes[Any], use: _Use) -> str:
     # A prefix and the bounds of a range need not be possible values.
     if not isinstance(use.leaf, OneOf):
         return ""
-    return next(filter(None, map(_type_of(types, use).objection, use.leaf.values)), "")
+    return next(filter(None, map(_type_of(types, use).mismatch, use.leaf.values)), "")
 
 
 def _type_of(types: FieldTypes[Any], use: _Use) -> ValueType:

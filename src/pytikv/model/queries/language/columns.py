@@ -213,7 +213,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         found = []
         for value in values:
             found.append(converted(kind, value))
-            if is_judged_at_once and (text := kind.objection(value)):
+            if is_judged_at_once and (text := kind.mismatch(value)):
                 raise kind.subject.error(text)
         return found
 

@@ -41,7 +41,7 @@ from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.running.ranges import StoredPages, open_pages
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.writing.atomic import Judge
-from pytikv.model.records.contents import Contents
+from pytikv.model.records.change_tracking import FieldSnapshot
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.plain_updates import PlainUpdates
 from pytikv.model.schema.catalog.leases import has_ending_cascades
@@ -282,7 +282,7 @@ class StepwiseChange(Generic[R]):
     def _changes(self, judge: Judge[R], function: Callable[[R], object], record: R) -> Mapping[str, object]:
         if not judge.accepts(record):
             return {}
-        before = Contents(self._rows.records, record)
+        before = FieldSnapshot(self._rows.records, record)
         try:
             changes = function(record)
         except Exception as error:

@@ -118,7 +118,7 @@ class IdAssigner(Generic[R]):
     def _copied(self, line: int, record: R) -> Numbered | BadRow:
         """Return a row with a copy of its record, because the source may modify the original for its next row."""
         try:
-            return line, self._rows.codec.settled(record, reads_back=True)[0]
+            return line, self._rows.codec.check_for_write(record, reads_back=True)[0]
         except RowError:
             # The record may become valid once it has an id. If not, the load reports the error when it writes the row.
             return line, record

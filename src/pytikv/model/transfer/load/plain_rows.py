@@ -82,7 +82,7 @@ class PlainRows:
     def collect(self, line: int, record: Any, given: ProvidedFields) -> Collected:
         """Validate a record and encode its value now, because the source may modify it afterwards. Raises RowError."""
         codec = self._rows.codec
-        record, value = codec.settled(record)
+        record, value = codec.check_for_write(record)
         return line, value or codec.encode(record), self._pick(record), given
 
     def collect_all(self, run: Sequence[Numbered | BadRow], given: Sequence[ProvidedFields]) -> list[Collected]:

@@ -15,7 +15,7 @@ from pytikv.model.records.fields import ClassView, view_of
 from pytikv.model.records.hints import arms, class_of, is_record
 
 
-class Loose:
+class PartialRecord:
     """A stand-in for a record that has only the valid fields, but the properties and methods of its class."""
 
     def __init__(self, view: ClassView, fields: Mapping[str, Any]) -> None:
@@ -30,8 +30,8 @@ class Loose:
         return found.__get__(self, view.cls) if hasattr(found, "__get__") else found
 
 
-def loosely(stored: Any, hint: Any) -> Any:
-    """Convert `stored` to the type `hint`, with a `Loose` in place of each invalid record. Raises ValueError."""
+def convert_partially(stored: Any, hint: Any) -> Any:
+    """Convert `stored` to the type `hint`, with a `PartialRecord` for each invalid record. Raises ValueError."""
     # Importing this package must not load msgspec.
     import msgspec
 
@@ -45,15 +45,15 @@ def loosely(stored: Any, hint: Any) -> Any:
     if is_record(cls) and isinstance(stored, dict):
         return _record(stored, arm)
     if cls is list and inner and isinstance(stored, list):
-        return [loosely(one, inner[0]) for one in stored]
+        return [convert_partially(one, inner[0]) for one in stored]
     if cls is tuple and ... in inner and isinstance(stored, list):
-        return tuple(loosely(one, inner[0]) for one in stored)
+        return tuple(convert_partially(one, inner[0]) for one in stored)
     if cls is dict and inner and isinstance(stored, dict):
-        return {loosely(key, inner[0]): loosely(one, inner[1]) for key, one in stored.items()}
+        return {convert_partially(key, inner[0]): convert_partially(one, inner[1]) for key, one in stored.items()}
     raise ValueError("the value does not fit its type")
 
 
-def _record(stored: Mapping[str, Any], hint: Any) -> Loose:
+def _record(stored: Mapping[str, Any], hint: Any) -> PartialRecord:
     view = view_of(hint)
     assert view is not None
     stored_names = getattr(view.cls, "__struct_encode_fields__", [field.name for field in view.fields])
@@ -61,7 +61,7 @@ def _record(stored: Mapping[str, Any], hint: Any) -> Loose:
     for field, name in zip(view.fields, stored_names, strict=True):
         if name in stored:
             with contextlib.suppress(ValueError):
-                fields[field.name] = loosely(stored[name], field.hint)
+                fields[field.name] = convert_partially(stored[name], field.hint)
         elif field.constant:
             fields[field.name] = field.constant[0]
-    return Loose(view, fields)
+    return PartialRecord(view, fields)

@@ -17,20 +17,20 @@ _UNCHANGING: Final = _IMMUTABLE | {float, datetime.datetime, datetime.date, date
 _MISSING: Final = object()
 
 
-class Contents:
+class FieldSnapshot:
     """A snapshot of a record's field values, against which `changed` compares the record later."""
 
-    __slots__ = ("_forms", "_names", "_record", "_records", "_values")
+    __slots__ = ("_frozen_copies", "_names", "_record", "_records", "_values")
 
     def __init__(self, records: Records[Any], record: object) -> None:
         self._records = records
         self._record = record
         self._names, self._values = self._present()
-        self._forms: dict[str, object] = {}
+        self._frozen_copies: dict[str, object] = {}
         """A comparable copy of each mutable value, by field name."""
         if not _UNCHANGING.issuperset(map(type, self._values)):
             pairs = zip(self._names, self._values, strict=True)
-            self._forms = {name: _form(value) for name, value in pairs if type(value) not in _UNCHANGING}
+            self._frozen_copies = {name: _frozen_copy(value) for name, value in pairs if type(value) not in _UNCHANGING}
 
     def _present(self) -> tuple[list[str], list[object]]:
         """Return the names and the values of the fields, also of those that the class does not declare."""
@@ -44,15 +44,18 @@ class Contents:
         """Return the names of the fields whose contents have changed since this snapshot was made."""
         names, values = self._present()
         if names == self._names and all(map(operator.is_, values, self._values)):
-            now = dict(zip(names, values, strict=True)) if self._forms else {}
-            return [name for name, form in self._forms.items() if _form(now[name]) != form]
+            now = dict(zip(names, values, strict=True)) if self._frozen_copies else {}
+            return [name for name, form in self._frozen_copies.items() if _frozen_copy(now[name]) != form]
         pairs = zip(self._names, self._values, strict=True)
-        old = {name: self._forms[name] if name in self._forms else _form(value) for name, value in pairs}
-        new = dict(zip(names, map(_form, values), strict=True))
+        old = {
+            name: self._frozen_copies[name] if name in self._frozen_copies else _frozen_copy(value)
+            for name, value in pairs
+        }
+        new = dict(zip(names, map(_frozen_copy, values), strict=True))
         return [name for name in old | new if new.get(name, _MISSING) != old.get(name, _MISSING)]
 
 
-def _form(value: Any) -> object:
+def _frozen_copy(value: Any) -> object:
     """Return a copy of `value` that is only for comparison, and shares nothing mutable with it.
 
     Unlike a deep copy, this runs no code of the user's classes. It also notices fields with `compare=False`, and the
@@ -65,14 +68,14 @@ def _form(value: Any) -> object:
         # NaN does not equal itself.
         return kind, value.hex()
     if kind is list or (isinstance(value, Sequence) and not isinstance(value, str)):
-        return list, list(map(_form, value))
+        return list, list(map(_frozen_copy, value))
     if isinstance(value, Mapping):
-        return dict, {key: _form(one) for key, one in value.items()}
+        return dict, {key: _frozen_copy(one) for key, one in value.items()}
     if isinstance(value, Set):
         return set, frozenset(value)
     if is_record(kind):
-        members = [_form(getattr(value, name, _MISSING)) for name in member_hints(kind)]
-        return kind, members, _form(getattr(value, PYDANTIC_EXTRAS, None))
+        members = [_frozen_copy(getattr(value, name, _MISSING)) for name in member_hints(kind)]
+        return kind, members, _frozen_copy(getattr(value, PYDANTIC_EXTRAS, None))
     if (serialize := getattr(value, "SerializePartialToString", None)) is not None:
         return kind, serialize(deterministic=True)
     return kind, value
