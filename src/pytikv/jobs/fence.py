@@ -146,7 +146,7 @@ class FenceLease:
     def holds_until(self) -> int:
         return self._until
 
-    async def renew(self) -> None:
+    async def renew(self, txn_id: int) -> None:
         """Check the fence again. A failure aborts the transaction, whose retry gets the real error from `cover`."""
         try:
             await self.check()

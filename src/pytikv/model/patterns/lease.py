@@ -101,7 +101,7 @@ class _Held:
         # Not the expiry, because a release or an acquisition can end the lease at any time.
         return self._checked_ts
 
-    async def renew(self) -> None:
+    async def renew(self, txn_id: int) -> None:
         now = Timestamp(await now_ts(self._backend))
         row = await _read(snapshot_at(self._backend, now), self._key)
         if row.token != self._token:

@@ -260,7 +260,7 @@ class Guards:
     def holds_until(self) -> int:
         return MAX_TIMESTAMP
 
-    async def renew(self) -> None:
+    async def renew(self, txn_id: int) -> None:
         """Do nothing, because this commit condition never expires."""
 
     def end_commit(self) -> None:

@@ -75,7 +75,7 @@ class Lease:
     def holds_until(self):
         return self.until
 
-    async def renew(self):
+    async def renew(self, txn_id):
         self.renewals += 1
         self.until += HOUR
 
@@ -86,7 +86,7 @@ class Lease:
 @simulated
 async def test_conditions_are_renewed_until_they_outlast_the_commit(node):
     leases = [Lease(HOUR + 1), Lease(HOUR), Lease(0)]
-    await ensure(leases, HOUR)
+    await ensure(leases, HOUR, txn_id=1)
     assert [lease.renewals for lease in leases] == [0, 1, 2]
 
 

@@ -6,6 +6,7 @@ so the type checkers see every use. A blocking object wraps an asyncio object, i
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
@@ -116,6 +117,14 @@ async def now_ts(backend: TxnBackend) -> int:
 def snapshot_at(backend: TxnBackend, ts: int | None) -> AsyncSnapshot:
     """Return a snapshot for the library's own reads, which are not recorded. None is the present."""
     return AsyncSnapshot(backend, ts, _READ_OPTIONS)
+
+
+async def snapshot_past_locks(backend: TxnBackend, ts: int, txn_ids: tuple[int, ...]) -> AsyncSnapshot:
+    """Like `snapshot_at`, but reads ignore the locks of these transactions."""
+    snapshot = snapshot_at(backend, ts)
+    reader = await snapshot._begin_alone()
+    reader.context = dataclasses.replace(reader.context, resolved_locks=txn_ids)
+    return snapshot
 
 
 class OwnTransaction(AsyncTransaction):

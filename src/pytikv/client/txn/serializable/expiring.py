@@ -23,7 +23,7 @@ class NotExpired:
         assert self.log.first_expiry is not None
         return self.log.first_expiry[0]
 
-    async def renew(self) -> None:
+    async def renew(self, txn_id: int) -> None:
         """Raise ReadConflict if the time has come. A commit also calls this shortly before."""
         self.log.refuse_expired(await self.backend.timestamp(self.backend.call().backoffer.deadline))
 

@@ -27,15 +27,18 @@ class Condition(Protocol):
         """Return the timestamp below which the condition is known to hold."""
         ...
 
-    async def renew(self) -> None:
-        """Check the condition again. Raises TransactionAborted if the condition does not hold any more."""
+    async def renew(self, txn_id: int) -> None:
+        """Check the condition again. Raises TransactionAborted if the condition does not hold any more.
+
+        The commit may hold its locks already, under `txn_id`. A read of its keys must ignore these locks.
+        """
 
     def end_commit(self) -> None:
         """Note that the commit has ended, in any way."""
 
 
-async def ensure(conditions: Iterable[Condition], commit_ts: int) -> None:
+async def ensure(conditions: Iterable[Condition], commit_ts: int, txn_id: int) -> None:
     """Raise TransactionAborted unless all conditions hold at `commit_ts`."""
     for condition in conditions:
         while condition.holds_until() <= commit_ts:
-            await condition.renew()
+            await condition.renew(txn_id)

@@ -245,8 +245,9 @@ class Committer:
         """Renew the conditions that may run out during the prewrite."""
         soon_ms = int((self.backend.rt.now() - self.begun_s) * 1000) + _PREWRITE_MS
         soon = self.terms.start_ts + Timestamp.compose(soon_ms)
-        if due := [condition.renew for condition in self.conditions if condition.holds_until() <= soon]:
-            await run_bounded(self.backend.rt, due, self.backend.config.batch_concurrency)
+        if due := [condition for condition in self.conditions if condition.holds_until() <= soon]:
+            renewals = [partial(condition.renew, self.terms.start_ts) for condition in due]
+            await run_bounded(self.backend.rt, renewals, self.backend.config.batch_concurrency)
 
     def _let_stores_commit(self) -> None:
         """Complete the terms of async commit and 1PC."""
@@ -312,7 +313,7 @@ class Committer:
         least = terms.for_update_ts + 1 if terms.makes_readers_wait else 0
         commit_ts = await new_commit_ts(self.backend, self.options, terms.start_ts, call, expired, least)
         if self.conditions:
-            await ensure(self.conditions, commit_ts)
+            await ensure(self.conditions, commit_ts, terms.start_ts)
         if self.check is not None:
             await self.check.run(commit_ts, call)
         return commit_ts

@@ -391,6 +391,6 @@ class RowCondition(LeasedCondition):
                 raise TransactionAborted(self._failure)
         self.trust(view)
 
-    async def renew(self) -> None:
+    async def renew(self, txn_id: int) -> None:
         """Apply the test to a newer view, after the current one has expired."""
         await self.look(self.holds_until())

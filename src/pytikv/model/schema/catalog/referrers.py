@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pytikv.client.txn.backend.interface import TxnBackend
-from pytikv.client.txn.for_tables.access import backend_of, conditions_of, snapshot_at
+from pytikv.client.txn.for_tables.access import backend_of, conditions_of, snapshot_past_locks
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.codec.tuples import prefix_range
 from pytikv.errors import TransactionAborted
@@ -118,6 +118,8 @@ class _NoOtherLinks(LeasedCondition):
         self._child = child
         self._declared = parent.child_at(child)
         self._start_ts = start_ts
+        self._own_locks: tuple[int, ...] = ()
+        """The id under which the commit may have locked rows of the child table."""
         self.referrers: list[Referrer] = []
 
     async def look(self) -> None:
@@ -128,7 +130,8 @@ class _NoOtherLinks(LeasedCondition):
             view = await self._leases.read(self._backend)
         self.referrers, self._view = await self._find(view), view
 
-    async def renew(self) -> None:
+    async def renew(self, txn_id: int) -> None:
+        self._own_locks = (txn_id,)
         view = await self._leases.view(self._backend, self.holds_until())
         kept = [one.link for one in self.referrers if not _has_lost_path(one, self._view, view)]
         if not all(one.link.among(kept) for one in await self._find(view)):
@@ -175,7 +178,8 @@ class _NoOtherLinks(LeasedCondition):
         return Referrer.of(link, index, form, declared.rows, is_declared=True)
 
     async def _has_rows(self, moment: int) -> bool:
-        return not await is_empty(snapshot_at(self._backend, moment), [prefix_range(self._child.rows_head)])
+        snapshot = await snapshot_past_locks(self._backend, moment, self._own_locks)
+        return not await is_empty(snapshot, [prefix_range(self._child.rows_head)])
 
     def _too_old(self) -> TransactionAborted:
         return TransactionAborted(

@@ -368,7 +368,7 @@ class _WritePlanCondition(LeasedCondition):
         self._view = view
         self.write_plan = write_plan
 
-    async def renew(self) -> None:
+    async def renew(self, txn_id: int) -> None:
         view = await self._leases.view(self._backend, self.holds_until())
         is_wiped = self._view.row.is_automatic and not view.row.schema and not view.row.description
         if is_wiped and self.write_plan.live.issuperset(view.row.index_states):

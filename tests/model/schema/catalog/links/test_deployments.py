@@ -6,7 +6,10 @@ import gc
 import pytest
 
 from pytikv.backup import backup, restore
+from pytikv.client.txn.for_tables.access import backend_of, core_of
+from pytikv.client.txn.state.conditions import ensure
 from pytikv.model import Ref, ReferenceViolation, SchemaError, Table
+from pytikv.model.schema.catalog.leases import Leases
 from tests.model.schema.catalog.links.support import Post, User, filled, release, states
 from tests.support.deployments import deploy
 
@@ -74,6 +77,20 @@ def test_the_first_transaction_can_write_and_delete_in_both_tables(db):
         posts.put_many(txn, [Post(1, 1), Post(2)])
         users.delete(txn, 1)
     assert (posts.select().all(db), states(db, posts)) == ([Post(2)], {"author": True})
+
+
+def test_a_delete_whose_lease_ends_during_the_prewrite_does_not_wait_for_its_own_locks(db, monkeypatch):
+    async def ensure_after_expiry(*arguments):
+        Leases.of(backend_of(core_of(txn)), posts.schema.place.catalog_key).generation += 1
+        await ensure(*arguments)
+
+    release()[0].put_many(db, [User(1), User(2)])
+    users, posts = release("cascade")
+    with db.begin(one_pc=False, async_commit=False) as txn:
+        users.delete(txn, 2)
+        posts.put(txn, Post(1, 1))
+        monkeypatch.setattr("pytikv.client.txn.writes.committer.ensure", ensure_after_expiry)
+    assert (users.select().all(db), posts.select().all(db)) == ([User(1)], [Post(1, 1)])
 
 
 @pytest.mark.long(after=1, on_tikv=True)
