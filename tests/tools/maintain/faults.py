@@ -24,7 +24,7 @@ from pytikv.rt.aio import AioRuntime
 from pytikv.tools.cli.duty_flags import DutyFlags
 from pytikv.tools.doctor import examine, maintenance_rules
 from pytikv.tools.maintain.endpoints import Collector
-from pytikv.tools.maintain.maintainer import MaintenancePlan, TimeSlice, maintain_once
+from pytikv.tools.maintain.maintainer import MaintenancePlan, Turn, maintain_once
 from pytikv.tools.maintain.status import Status
 from pytikv.types import Timestamp
 
@@ -104,7 +104,7 @@ class Store:
 
         status, registry = Status("shop", lambda _: None), CollectorRegistry()
         with self.monkeypatch.context() as patch:
-            patch.setattr(TimeSlice, "take", is_taken)
+            patch.setattr(Turn, "take", is_taken)
             asyncio.run(look())
         registry.register(Collector(status))
         lines = [line for line in generate_latest(registry).decode().splitlines() if not line.startswith("#")]
