@@ -185,7 +185,7 @@ class TableUpkeep(Generic[R]):
         reference within the table is first set to None in all rows, or to the row's own key if a rule refuses None. If
         its type does not allow None, or rules refuse both, it needs `on_delete="cascade"`.
         """
-        from pytikv.model.upkeep.dropping import Truncation
+        from pytikv.model.upkeep.truncation import Truncation
 
         pace = Pace(batch)
         return self._run_job(

@@ -3,7 +3,7 @@
 import datetime
 from typing import Any, Literal
 
-from pytikv.model.reflection.dicts import TypedValues, hint_of
+from pytikv.model.reflection.typed_values import TypedValues, hint_of
 from tests.model.schema.definition.built import (
     BYTES,
     FLOAT,

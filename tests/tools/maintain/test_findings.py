@@ -12,7 +12,7 @@ from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.jobs.parts import Label
 from pytikv.model import Table
 from pytikv.model.storage import registry
-from pytikv.model.upkeep.sweep import backlog
+from pytikv.model.upkeep.sweep_backlog import backlog
 from pytikv.tools.doctor import tables as doctor_tables
 from pytikv.tools.doctor.findings import Kind
 from pytikv.tools.monitoring.rules import ALERTS, alert_rules_yaml

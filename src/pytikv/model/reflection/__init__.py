@@ -12,5 +12,5 @@ To reflect the table `user`:
 1. `finding` reads the catalog row and the schema, and returns a `Reflection`. `from_schema` converts the schema to a
 description.
 2. `rows` builds the `Rows` object from it, so that gets and queries run as for a declared table.
-3. `dicts` decodes each row to a dict, and converts values such as dates to their described types.
+3. `dicts` decodes each row to a dict, and `typed_values` converts values such as dates to their described types.
 """

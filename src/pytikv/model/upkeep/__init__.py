@@ -19,6 +19,6 @@ For `users.build_index(db, "age")` and a later `users.check(db)`:
 3. A second pass writes the entries of each batch of rows, and locks these rows. Then the index becomes ready.
 4. `checks` compares the rows with the entries in both directions, and `orphans` checks the foreign keys.
 
-`maintenance` drops an index, `dropping` truncates or drops a table, and `sweep` deletes expired rows. `discovery`,
-`footprint` and `sizes` inspect tables without their classes, for backups and the command line.
+`maintenance` drops an index, `truncation` empties a table, `dropping` removes it, and `sweep` deletes expired rows.
+`discovery`, `footprint` and `sizes` inspect tables without their classes, for backups and the command line.
 """

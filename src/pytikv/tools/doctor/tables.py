@@ -22,7 +22,7 @@ from pytikv.model.schema.catalog.transitions import is_owned
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.upkeep.discovery import StoredTable, stored_tables
 from pytikv.model.upkeep.footprint import TEXT_CATALOGS
-from pytikv.model.upkeep.sweep import backlog
+from pytikv.model.upkeep.sweep_backlog import backlog
 from pytikv.observe.redaction import quoting
 from pytikv.tools.doctor import evidence as ev
 from pytikv.tools.doctor.evidence import Unready

@@ -152,7 +152,7 @@ def _cascades(db: TransactionClient, table: Table[Any], key: object) -> list[str
     """Say what the delete of a row would do to its children, unless it is refused."""
     from pytikv.model.schema.catalog.links import CASCADE, RESTRICT
     from pytikv.model.storage.dispatch import in_client
-    from pytikv.model.upkeep.orphans import links_in_use
+    from pytikv.model.upkeep.links_in_use import links_in_use
 
     layout = table.rows.layout
 
