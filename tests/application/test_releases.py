@@ -1,4 +1,4 @@
-"""Applications with generated migrations: restores, and proof that the simulation notices faults of managed tables."""
+"""Applications with generated migrations: restores, and proof that the simulation notices faults under migrations."""
 
 import asyncio
 import dataclasses

@@ -20,7 +20,7 @@ from tests.support.table_parts import inner_table
 
 
 def create(db, *tables):
-    """Create managed tables as they are declared."""
+    """Create tables by a migration, as they are declared."""
     schemas = {table.name: schema_of(table) for table in tables}
     catalogs = {name: rows_of(schema).catalog for name, schema in schemas.items()}
     for name, schema in schemas.items():

@@ -1,4 +1,4 @@
-"""A call of a managed table waits for as many round trips as the same call without migrations."""
+"""A call on a table with migrations waits for as many round trips as the same call without them."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""`pytikv schema apply`, `finish` and `status`, and the other commands on managed tables."""
+"""`pytikv schema apply`, `finish` and `status`, and the other commands on tables with migrations."""
 
 import sys
 

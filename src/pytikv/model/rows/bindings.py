@@ -87,11 +87,11 @@ class Bindings(Generic[T]):
         self.has_validators = False
         """Whether the class of a declared table runs code when a row is read."""
         self.has_schemas = False
-        """Whether the table was managed in any store."""
+        """Whether the table had a stored schema in any database."""
 
     @property
     def latest(self) -> tuple[T, View] | None:
-        """The rows and the view of the last call, if its table was managed."""
+        """The rows and the view of the last call, if its table had a stored schema."""
         _, _, view, _, rows = self._last
         return (rows, view) if view.row.schema else None
 

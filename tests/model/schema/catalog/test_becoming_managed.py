@@ -1,4 +1,4 @@
-"""A program whose view is from before the first migration leaves the catalog of the managed table alone."""
+"""A program whose view is from before the first migration leaves the catalog of the adopted table alone."""
 
 import contextlib
 

@@ -1,4 +1,4 @@
-"""Keep the catalog rows of managed tables in line with their schemas.
+"""Keep the catalog rows of tables with migrations in line with their schemas.
 
 The schema says what the indexes and references are, and the catalog row has their states. A new table gets them ready.
 Those of a table in use go through their transitions; see `work`.

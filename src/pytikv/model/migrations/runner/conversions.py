@@ -1,6 +1,6 @@
 """Find the rows of a table without migrations that still await an upgrade function or `migrate(convert=)`. No I/O.
 
-A managed table ignores the versions of its rows, so after an adoption nothing would convert these rows any more.
+A stored schema ignores the versions of its rows, so after an adoption nothing would convert these rows any more.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class PendingConversions:
 
     def __call__(self, row: StoredRow) -> None:
         """Raise RowError for a row that awaits a conversion."""
-        # The codec of a managed table hides the stored version.
+        # The codec under a stored schema hides the stored version.
         version = Framing.version_of(self._codec, row.values[0])
         if version < self._upgraded:
             raise self._error(f"it needs an upgrade function to reach version {self._upgraded}", self._upgraded)

@@ -72,7 +72,7 @@ def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> N
 def _check_owner(folder: Folder, place: TableLocation, record: TableRecord) -> None:
     if record.table != place.name:
         raise Principle.ONE_HISTORY.refusal(
-            f"table {place.name!r} is a copy of the managed table {record.table!r}, so no migration can adopt it",
+            f"table {place.name!r} is a copy of table {record.table!r}, which has migrations, so it cannot be adopted",
             "Create a table of another name, and copy the rows",
         )
     if record.folder != folder.name:

@@ -3,7 +3,7 @@
 Each table has a record among its own keys, so a restore takes the record back together with the rows. The folder has
 one too, for what outlasts a table.
 
-Each managed table has a record, which changes in one transaction with its schema. It is a JSON object whose `format` is
+Each owned table has a record, which changes in one transaction with its schema. It is a JSON object whose `format` is
 1, without empty members. A step is named `FILE/DIGEST`, with `.2` and so on for an equal step in the same file.
 
 * `folder`, `table`: the first table that the owning folder creates; the table's own name, which a renamed copy keeps

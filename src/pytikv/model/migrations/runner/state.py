@@ -17,12 +17,12 @@ class State:
     """The records and schemas. A change commits only if the store still has the state that it was computed from.
 
     Attributes:
-        records: The records of the managed tables.
+        records: The records of the tables that migrations own.
         schemas: Their schemas.
         restored: The timestamp of the last restore of any table. It may have brought back equal records.
-        existing: The tables that programs could write when the state was read, managed or not.
-        stopped_runs: What an unfinished `apply --stopped` has stored for the managed tables.
-        incomplete: The managed tables whose catalog does not have exactly the schema's indexes and references ready.
+        existing: The tables that programs could write when the state was read, with or without migrations.
+        stopped_runs: What an unfinished `apply --stopped` has stored for the owned tables.
+        incomplete: The owned tables whose catalog does not have exactly the schema's indexes and references ready.
         empty: The tables without rows that a `Run` has opened, while the store `is_being_created`.
         reordered: The tables whose stored record has other files, or another order of them; see `positions`.
         replaced: The stored files for which the folder has its first one.

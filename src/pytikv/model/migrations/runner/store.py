@@ -123,7 +123,7 @@ def _table_record(place: TableLocation, row: CatalogRow, values: Mapping[bytes, 
         return None
     if not row.schema or record is None or place.schema_key not in values:
         raise SchemaError(
-            f"the managed table {place.name!r} has lost its schema or the record of its migrations: restore the whole "
+            f"table {place.name!r} has lost its schema or the record of its migrations: restore the whole "
             "table with this version of pytikv"
         )
     return record

@@ -122,7 +122,7 @@ class QueryPlan:
         return sum(map(len, self.spans)) == len(self.points)
 
     def in_layout(self, layout: Layout) -> QueryPlan:
-        """Return the plan for a layout that may store its index under another name, as a managed table can."""
+        """Return the plan for a layout that may store its index under another name, as a stored schema can."""
         if layout is self.layout or self.index is None:
             return self
         old, new = self.layout.index_head(self.index.name), layout.index_head(self.index.name)
