@@ -190,7 +190,7 @@ def _schema_changed(place: TableLocation) -> TransactionAborted:
 
 
 # --- ending references ------------------------------------------------------------------------------------------------
-# Keep a release from deleting or changing children by a rule that it has given up.
+# Keep a release from deleting or changing children by an `on_delete` that it no longer declares.
 #
 # The stored reference stays until `finish`, because the old release relies on it. The new release cannot follow its own
 # rule yet either, since the old one might meet orphans or None. So its delete is refused.

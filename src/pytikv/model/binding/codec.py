@@ -262,7 +262,7 @@ class BoundCodec(RowCodec[R]):
 
 
 # --- needs ------------------------------------------------------------------------------------------------------------
-# Decide which steps the rows of a class need under a schema. A class that matches its schema needs none.
+# Decide which translations and checks a class needs under a schema. A class that equals its schema needs none.
 
 _CONTAINERS: Final = (list, tuple, set, frozenset, dict)
 _PLAIN: Final = (*_CONTAINERS, str, int, float, bool, type(None), None)

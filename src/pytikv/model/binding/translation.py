@@ -390,7 +390,7 @@ def _any_of(types: Iterable[Type]) -> Type:
 # Rename the members of a body without a loop in Python.
 #
 # msgspec decodes the body into a generated struct with the old names, and encodes one with the new names. The values
-# stay undecoded. This is the fast path of `translation`, which also takes each body that the structs refuse.
+# stay undecoded. A body that the structs reject takes the slow path of `RecordTranslation`.
 
 
 class Hints(NamedTuple):

@@ -44,7 +44,7 @@ from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.table_schema import DeclaredTable, IndexSchema, Part
 
 # --- text encoding ----------------------------------------------------------------------------------------------------
-# The `KeyEncoding` of a table with text keys. `text_layout` describes the texts and their limits.
+# The `KeyEncoding` of a table with text keys. The module's docstring describes the format and its limits.
 
 END: Final = b"\xff"  # sorts after all UTF-8
 

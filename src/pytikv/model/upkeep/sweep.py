@@ -58,7 +58,7 @@ from pytikv.model.upkeep.table_job import TableJob
 from pytikv.types import Timestamp
 
 # --- sweep positions --------------------------------------------------------------------------------------------------
-# Where the sweeps of a table continue. `sweep` explains the rules.
+# Where the sweeps of a table continue. The module's docstring explains the rules.
 #
 # A position is stored among the keys of its table. But an unattended sweep that deletes nothing must leave these keys
 # as they are, so that a store and its copy stay equal. It keeps its position in the table's note, which copies leave

@@ -302,7 +302,7 @@ def _shown(value: Any) -> str:
 
 
 # --- expression forms -------------------------------------------------------------------------------------------------
-# What the form of an index has for its condition and its computed parts; see `index_forms`.
+# The member `expressions` of a form stores the condition and the computed parts of an index.
 #
 # With it, any writer can maintain the index, and a changed condition is noticed like a changed field.
 

@@ -277,7 +277,7 @@ def is_catalog(value: bytes | None) -> bool:
 # The stored form of a catalog row that pytikv 0.2 to 0.4 refuse.
 #
 # These versions know no schemas, and ignore unknown members. But they refuse a table whose shards are not the declared
-# ones, and their error shows the stored value. So a text takes the place of the number.
+# ones, and their error shows the stored value. So a message replaces the number.
 #
 # They would take over an empty table whatever its shards. `TableLocation.lockout_key` keeps it from looking empty.
 # Text keys have no room for such a key, so there a value in `renamed` makes the takeover fail before it writes.

@@ -229,7 +229,7 @@ def _why_unknown(own: Field, record: Record) -> str:
 
 
 # --- pairing ----------------------------------------------------------------------------------------------------------
-# Tell which field or nested record of a schema a class means.
+# Find the field or nested record of the schema that corresponds to one of the class.
 
 
 def field_for(declared: Field, record: Record) -> Field | None:
