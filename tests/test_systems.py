@@ -19,6 +19,7 @@ from pytikv._support.daemon_threads import map_in_daemons
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.errors import ConfigError, StorageError
 from pytikv.model.migrations.files import read_text
+from pytikv.observe.metrics.serving import MetricsServer
 from pytikv.rt import sockets
 from pytikv.settings.url import parse_target
 from pytikv.testing import ServerProcess
@@ -39,6 +40,18 @@ for number in itertools.count():
     with db.begin() as txn:
         txn.put(b"%09d" % number, b"a\\r\\n\\x1a")
     print(number, flush=True)
+"""
+
+TABLES = """
+from dataclasses import dataclass
+from pytikv.model import Table
+
+@dataclass
+class User:
+    id: int
+    name: str
+
+users = Table("user", User, key="id")
 """
 
 MIGRATION = '''
@@ -167,6 +180,32 @@ def test_a_server_stops_in_order_and_keeps_its_data(tmp_path):
                 server.pause()
         server.heal()
         assert server.stop() == 0
+
+
+def test_metrics_are_not_served_on_a_port_that_is_in_use():
+    with MetricsServer() as first, pytest.raises(ConfigError, match="cannot be served"):
+        MetricsServer(first.port)
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_a_table_passes_through_a_load_an_export_and_a_backup(tmp_path):
+    (tmp_path / "tables.py").write_text(TABLES, "utf-8")
+    rows = f"id,name\r\n1,{TEXT}\r\n2,b\r\n".encode()
+    (tmp_path / "in.csv").write_bytes(rows)
+    restored = f"embedded://{tmp_path / 'restored store'}?api_version=2"
+
+    def succeed(*words: str) -> None:
+        done = subprocess.run(command(*words), cwd=tmp_path, capture_output=True)
+        assert done.returncode == 0, done.stderr.decode()
+
+    with Serving("2") as server:
+        succeed("table", "load", "user", "in.csv", "--tables", "tables.py", "--processes", "1", "--url", server.url)
+        succeed("backup", str(tmp_path / "a backup"), "--url", server.url)
+    succeed("restore", (tmp_path / "a backup").as_uri(), "--url", restored)
+    succeed("table", "export", "user", "out.csv", "--tables", "tables.py", "--url", restored)
+    assert (tmp_path / "out.csv").read_bytes().splitlines() == rows.splitlines()
+    assert not [path for path in tmp_path.rglob("*") if re.search(r'[<>:"|?*\\]|[. ]$', path.name)]
 
 
 @windows_only

@@ -46,7 +46,8 @@ class Timestamp(int):
     @property
     def datetime(self) -> datetime.datetime:
         """The time as an aware datetime in UTC."""
-        return datetime.datetime.fromtimestamp(self.physical_ms / 1000, datetime.UTC)
+        # On Windows, `fromtimestamp` fails for the largest timestamps.
+        return datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC) + datetime.timedelta(milliseconds=self.physical_ms)
 
 
 class Keep(enum.Enum):

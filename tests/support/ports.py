@@ -9,9 +9,11 @@ import socket
 
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 _WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+# `make windows` runs beside the tests on Linux, and Wine shares their ports.
+_FIRST, _END = (10_000, 20_000) if os.name == "posix" else (7_000, 10_000)
 
 # `choose_ports` draws 200 candidates, so the step is limited to leave each worker that many ports.
-OWN_PORTS = range(10_000 + _WORKER, 20_000, min(_WORKERS, 48))
+OWN_PORTS = range(_FIRST + _WORKER, _END, min(_WORKERS, 48))
 """The ports that this test worker may use. Clusters started by a child process use ports from 20,000 up."""
 
 

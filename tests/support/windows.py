@@ -21,10 +21,12 @@ from tests.support.paths import ROOT
 
 IS_WINDOWS = sys.platform == "win32"
 
+_NAMES = (
+    r"(SIG[A-Z0-9]+|ITIMER_REAL|alarm|setitimer|pthread_\w+|AF_UNIX|chown|fork|gete?uid|getpgid|killpg|mkfifo|openpty"
+    r"|register_at_fork|setsid)"
+)
 _MISSING = re.compile(
-    r"module '(os|signal|socket|select|time)' has no attribute '\w+'"
-    r"|<module '(os|signal|socket|select|time)'.*> has no attribute '\w+'"
-    r"|cannot import name '\w+' from '(os|signal)'"
+    rf"module '(os|signal|socket)'.* has no attribute '{_NAMES}'|cannot import name '{_NAMES}'"
     r"|No module named '(fcntl|pty|pwd|resource|termios|uvloop)'"
 )
 _REFUSED = re.compile(r"needs? Linux or macOS|Unsupported signal|cannot find context for 'fork(server)?'")
@@ -42,7 +44,8 @@ def needs_posix(error: BaseException) -> bool:
         return False
     files = [Path(frame.filename) for frame in traceback.extract_tb(error.__traceback__)]
     ours = [file for file in files if file.is_relative_to(ROOT / "tests") or file.is_relative_to(ROOT / "src")]
-    return bool(ours) and ours[-1].is_relative_to(ROOT / "tests")
+    # A failure in the fixtures of all tests would otherwise skip every test.
+    return bool(ours) and ROOT / "tests" / "conftest.py" not in ours and ours[-1].is_relative_to(ROOT / "tests")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -76,7 +79,7 @@ class _Skipper:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, call: pytest.CallInfo) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         report = yield
-        if report.failed and call.excinfo is not None:
+        if report.failed and call.excinfo is not None and call.when != "teardown":
             _skip_if_explained(report, call.excinfo.value)
         return report
 

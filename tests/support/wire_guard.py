@@ -15,8 +15,10 @@ A test fails after any of these:
 from __future__ import annotations
 
 import functools
+import mmap
 import os
 import re
+import subprocess
 import weakref
 from collections.abc import Callable
 from typing import Any
@@ -24,6 +26,7 @@ from typing import Any
 import pytest
 
 from pytikv.rt.caller import CallLoop
+from pytikv.rt.guard import Guard
 from pytikv.server.storage.concurrency import InvalidMaxTsUpdate
 from pytikv.server.storage.errors import FatalRequest
 from pytikv.testing.proxy import FaultProxy
@@ -38,13 +41,14 @@ from pytikv.wire.http2.connection import Connection
 from pytikv.wire.http2.frames import ErrorCode
 from pytikv.wire.server import ServerConnection
 from pytikv.wire.server_calls import ServerCall
+from tests.support.windows import IS_WINDOWS
 
 MARKS = {
     "breaks_protocol": "sends invalid HTTP/2, gRPC or protobuf, or crashes a handler, on purpose",
     "breaks_connections": "ends connections or streams on purpose, in a way that the wire guard does not see",
 }
 _FAULTS = {
-    os: ("kill", "killpg"),
+    **({subprocess.Popen: ("kill", "terminate"), Guard: ("terminate",)} if IS_WINDOWS else {os: ("kill", "killpg")}),
     CallLoop: ("_interrupted",),
     FaultProxy: ("_change", "_stop"),
     Network: ("partition", "break_connections", "process_crashed"),
@@ -150,7 +154,7 @@ class WireGuard:
         if server._log.closed:
             return
         descriptor, start = server._log.fileno(), self._log_read.get(server, 0)
-        text = os.pread(descriptor, os.fstat(descriptor).st_size - start, start)
+        text = _read_from(descriptor, start)
         self._log_read[server] = start + len(text)
         self._protocol_errors += [line.decode(errors="replace") for line in _LOGGED.findall(text)]
 
@@ -178,3 +182,12 @@ class WireGuard:
         reason = self._losses.pop(address, None)
         if reason is not None:
             self._reconnects.append(f"{address}: {reason}")
+
+
+def _read_from(descriptor: int, start: int) -> bytes:
+    """Return the rest of a file without moving its position, at which a server writes."""
+    size = os.fstat(descriptor).st_size
+    if size <= start:
+        return b""
+    with mmap.mmap(descriptor, size, access=mmap.ACCESS_READ) as view:
+        return view[start:]

@@ -54,6 +54,9 @@ _WINSOCK_TEXTS: Final = {
     10065: "No route to host",
 }
 
+IS_REUSE_SAFE: Final = sys.platform != "win32"
+"""Whether a server may set SO_REUSEADDR. On Windows, the option lets it bind a port on which another one listens."""
+
 DIRECT_FROM_S: Final = 0.02
 """Shorter waits use `poll`, because the kernel rounds SO_RCVTIMEO to its ticks of up to 10 ms."""
 

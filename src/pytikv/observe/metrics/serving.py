@@ -28,6 +28,7 @@ from pytikv.errors import ConfigError, WrongType
 from pytikv.observe.metrics.histogram import IS_MULTIPROCESS
 from pytikv.observe.metrics.sink import install
 from pytikv.rt.forks import in_child, notice_fork
+from pytikv.rt.sockets import IS_REUSE_SAFE
 
 _POLL_S: Final = 0.05
 _SILENCE_S: Final = 3.0
@@ -71,6 +72,7 @@ class _Handler(WSGIRequestHandler):
 class _Server(ThreadingMixIn, WSGIServer):
     # `server_close` waits only for threads that are not daemons.
     daemon_threads = False
+    allow_reuse_address = IS_REUSE_SAFE
 
     def server_bind(self) -> None:
         """Bind without looking up the host's name, which HTTPServer would do."""

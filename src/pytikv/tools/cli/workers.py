@@ -46,8 +46,12 @@ def _process_pool(count: int, prepare: Callable[[], object] | None) -> Executor:
     import multiprocessing
     from concurrent.futures import ProcessPoolExecutor
 
-    # A fork would copy the locks of the client's threads.
-    return ProcessPoolExecutor(count, multiprocessing.get_context("spawn"), _start_process, (prepare,))
+    try:
+        # A fork would copy the locks of the client's threads.
+        return ProcessPoolExecutor(count, multiprocessing.get_context("spawn"), _start_process, (prepare,))
+    except ValueError as error:
+        # Windows allows at most 61.
+        raise Failure(f"--processes is too high for this system: {error}", code=USAGE) from None
 
 
 def _start_process(prepare: Callable[[], object] | None) -> None:
