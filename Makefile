@@ -29,6 +29,19 @@ PROTOBUF_TESTS := $(addprefix tests/client/,test_every_write.py test_iterables.p
                     requests/test_request_outcomes.py resilience/test_responses.py txn/reads/test_remote_txn.py \
                     txn/writes/test_bad_input.py txn/writes/test_commit.py txn/writes/test_unreadable_responses.py \
                     watch/test_recorded.py)
+# Windows has other sockets, event loops, clocks, file locks, paths, pipes and processes.
+WINDOWS_TESTS := $(addprefix tests/,test_systems.py rt/test_readiness.py rt/test_rt_conformance.py rt/test_rt_tls.py \
+                   embedded/test_embedded_txn.py::test_every_way_to_commit settings/test_url.py) \
+                 $(foreach page,README.md docs/tutorial.md,'tests/project/docs/test_examples.py::test_python_examples[$(page)]') \
+                 'tests/project/docs/test_examples.py::test_console_examples[docs/tutorial.md]'
+WINDOWS_VENV  := .cache/venv-windows
+WINDOWS       := $(WINDOWS_VENV)/bin/python tools/windows.py
+EXCHANGE      := tests/embedded/exchanged_store.py .cache/windows/exchanged
+
+# For other systems, mypy checks only the files that import a module whose contents differ there. Clusters need POSIX.
+SYSTEM_MODULES := asyncio|ctypes|errno|fcntl|grp|mmap|msvcrt|multiprocessing|os|pty|pwd|readline|resource|select|selectors|shutil|signal|socket|socketserver|ssl|stat|subprocess|sys|tempfile|termios|threading|time|tty
+SYSTEM_FILES    = $(shell grep -rlE --include='*.py' '^ *(import|from) ($(SYSTEM_MODULES))\b' src/pytikv)
+MYPY_FOR        = $(BIN)/mypy --follow-imports=silent --cache-dir .mypy_cache/$(1) --platform $(1)
 
 # Modules are compiled at their first import, not when they are installed, so Python must keep the result.
 unexport PYTHONDONTWRITEBYTECODE
@@ -54,7 +67,7 @@ endef
 # Two installers must not write to one environment at once.
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help tools peers kube demo test test-long test-tikv last-release newest pure-protobuf coverage lint type sim mutate bench interop docs check generate proto lock clean
+.PHONY: help tools peers kube demo test test-long test-tikv last-release newest pure-protobuf windows coverage lint type sim mutate bench interop docs check generate proto lock clean
 
 help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -118,6 +131,14 @@ newest: ## Run the tests that depend on Python's version with the newest one, fr
 pure-protobuf: ## Run the tests that depend on protobuf with its pure Python runtime, which free-threaded Python gets
 	PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python $(MAKE) test WORKERS=$(WORKERS) PRESET="$(if $(strip $(ARGS)),,$(PROTOBUF_TESTS))"
 
+windows: ## Run the tests that depend on the system with Windows' Python under Wine (ARGS selects others); without Wine, only name it
+	$(MAKE) VENV=$(WINDOWS_VENV) $(WINDOWS_VENV)/.has-interop
+	$(WINDOWS_VENV)/bin/python -m ensurepip >/dev/null
+	@$(WINDOWS) --install || exit $$(($$? != 3)); set -ex; \
+	$(WINDOWS) -m pytest $(or $(ARGS),--long $(WINDOWS_TESTS)); \
+	rm -rf $(lastword $(EXCHANGE)); \
+	$(WINDOWS_VENV)/bin/python $(EXCHANGE) 0; $(WINDOWS) $(EXCHANGE) 1; $(WINDOWS_VENV)/bin/python $(EXCHANGE) 2
+
 coverage: ## Measure the line and branch coverage of all tests, on a new Python, where it costs little time
 	$(MAKE) newest NEWEST=$(NEWEST_FULL) WORKERS=$(WORKERS) PRESET="--cov --long"
 
@@ -128,9 +149,11 @@ lint: $(HAS)-lint ## Check style, import rules and generated files
 	$(BIN)/python tools/generate.py --check
 	$(BIN)/python tools/gen_proto.py --check
 
-type: $(HAS)-test $(HAS)-type ## Run mypy --strict and pyright, also on the examples in the docs
+type: $(HAS)-test $(HAS)-type ## Run mypy --strict and pyright, also on the examples in the docs; check the system calls for Windows and macOS
 	$(BIN)/python -m tools.extract_guides
 	$(BIN)/mypy src/pytikv examples tests/project/typing build/guides
+	@echo mypy --platform win32; $(call MYPY_FOR,win32) $(filter-out src/pytikv/cluster/%,$(SYSTEM_FILES))
+	@echo mypy --platform darwin; $(call MYPY_FOR,darwin) $(SYSTEM_FILES)
 	$(BIN)/pyright
 	$(BIN)/pyright --project tests/project/typing
 

@@ -141,7 +141,9 @@ def test_arguments_and_pipes_carry_any_text(tmp_path):
 
     def output(*words: str, stdin: str = "") -> bytes:
         options = {"input": stdin.encode(), "capture_output": True, "cwd": tmp_path}
-        return subprocess.run(command(*words, "--url", server.url), check=True, **options).stdout
+        done = subprocess.run(command(*words, "--url", server.url), **options)
+        assert done.returncode == 0, done.stderr.decode()
+        return done.stdout
 
     with Serving("2") as server:
         output("put", "*", TEXT)

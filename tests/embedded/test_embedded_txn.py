@@ -24,6 +24,7 @@ from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 from pytikv.server.mvcc.errors import KeyIsLocked
 from tests.support.rivals import as_rival
 from tests.support.waiting import until
+from tests.support.windows import posix_only
 
 
 @pytest.fixture(params=["memory", "disk"])
@@ -521,6 +522,7 @@ def test_options_of_views(db: pytikv.TransactionClient, option: dict[str, Any]) 
 
 
 @pytest.mark.long
+@posix_only("it forks")
 def test_a_forked_child_gets_an_error_and_no_hang(tmp_path: Path) -> None:
     code = f"""
 import os, pytikv

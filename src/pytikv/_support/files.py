@@ -47,7 +47,8 @@ if sys.platform == "win32":
         os.lseek(descriptor, _LOCKED_BYTE, os.SEEK_SET)
         try:
             msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
-        except PermissionError:
+        except OSError:
+            # With valid arguments there is no other failure, and Wine sets no error code.
             raise BlockingIOError(errno.EAGAIN, "the file is locked") from None
 
     def open_to_sync(path: Path) -> BinaryIO:

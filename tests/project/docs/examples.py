@@ -98,7 +98,7 @@ def run_program(page: Path, source: str, folder: Path, *, compares: bool = True)
     script = folder / "page.py"
     script.write_text(source, "utf-8")
     command = [sys.executable, "-W", "error", str(script)]
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=300)
     assert done.returncode == 0, f"{page}: {done.stderr}"
     for block, printed in zip(blocks(page, "python"), done.stdout.split(END_OF_BLOCK)[:-1], strict=True):
         if compares:
@@ -116,7 +116,7 @@ def run_command(command: str, folder: Path, url: str) -> str:
     search_path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     environment = {**os.environ, "PYTIKV_URL": url, "PATH": search_path}
     done = subprocess.run(
-        command, shell=True, cwd=folder, env=environment, input="", capture_output=True, text=True, timeout=60
+        command, shell=True, cwd=folder, env=environment, input="", capture_output=True, text=True, timeout=300
     )
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
