@@ -157,7 +157,7 @@ def test_delete_a_reserved_key_that_is_no_marker(data, words, target):
 def test_put_a_sound_copy_in_place_of_a_damaged_part(source, folder, target, number, how):
     part = sorted(folder.glob("*.zst"))[number]
     good = damage(part, how)
-    assert "to continue" not in fails(["restore", folder, "--url", target], "put a sound copy").stderr
+    assert "to continue" not in fails(["restore", folder, "--url", target], "with an intact copy").stderr
     part.write_bytes(good)
     succeeds("restore", folder, "--url", target)
     verify(folder, target)

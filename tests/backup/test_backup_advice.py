@@ -165,7 +165,7 @@ def test_name_the_kind_with_api_v1(data, tmp_path, query, held):
     assert "name the kind, txn or raw" in command("backup", tmp_path / "x", "--url", url, code=2).stderr
     if "ttl" not in query:
         refused = command("backup", tmp_path / "x", "--url", url, "--kind", other, code=1)
-        assert f"it takes the kind {held}" in refused.stderr
+        assert f"use the kind {held}" in refused.stderr
     for kind in (held, "auto"):
         command("backup", tmp_path / kind, "--url", url, "--kind", kind)
         assert verify(tmp_path / kind, url).pairs == len(getattr(data, held)(url))

@@ -65,10 +65,10 @@ def test_a_directory_that_was_put_back_ends_the_follower(data, tmp_path, monkeyp
     last = data.txn(source)
     shutil.rmtree(tmp_path / "shop")
     shutil.copytree(tmp_path / "saved", tmp_path / "shop")
-    with pytest.raises(ChangesLost, match="put back to an earlier state"):
+    with pytest.raises(ChangesLost, match="reset to an earlier state"):
         function(source, target, follow=at_once())
     if function is backup:
-        assert "put back" in list_backups(target)[0].ended
+        assert "reset to" in list_backups(target)[0].ended
         assert restored(target, "latest") == last
 
 
@@ -80,7 +80,7 @@ def test_a_source_that_is_put_back_under_a_running_follower_ends_it(data, folder
         data.put(source, {b"lost": b"1"})
         follower.catch_up()
         put_back(data, source, earlier)
-        with pytest.raises(ChangesLost, match="put back to an earlier state"):
+        with pytest.raises(ChangesLost, match="reset to an earlier state"):
             follower.result()
 
 
@@ -99,7 +99,7 @@ def test_a_target_that_is_put_back_under_a_running_follower_gets_the_changes_aga
         follower.catch_up()
         follower.stop()
     assert data.txn(target) == data.txn(source)
-    assert "was put back to an earlier state of the copy" in caplog.text
+    assert "has an older position than this follower wrote" in caplog.text
 
 
 def test_a_watch_of_the_source_does_not_see_the_follower_work(data, folder):
@@ -210,7 +210,7 @@ def test_a_damaged_log_is_left_out_only_on_request(data, folder):
 
 def test_a_store_is_not_compared_with_itself(data):
     source = data.filled(txn=3, raw=0)
-    with pytest.raises(pytikv.InvalidArgument, match="both sides are"):
+    with pytest.raises(pytikv.InvalidArgument, match="the source and the copy are both"):
         verify(source, source)
 
 

@@ -66,7 +66,7 @@ def test_a_restore_that_fails_says_how_to_go_on(data, folder):
         part.write_bytes(bytes(part.stat().st_size))
     done = run("restore", folder, "--url", data.new())
     assert done.exit_code == 1
-    assert re.fullmatch(r"error: .* is damaged: .* add --skip-damaged to do without it\n", done.stderr)
+    assert re.fullmatch(r"error: .* is damaged: .* add --skip-damaged to restore without it\n", done.stderr)
 
 
 @pytest.mark.parametrize("words", [["--rate", "fast"], ["--rate", "0"], ["--prefix", "a", "--end", "b"]])

@@ -61,7 +61,7 @@ def test_the_changes_after_a_damaged_segment_are_restored_and_the_gap_is_named(d
     source, target = with_log(data, folder, days=(b"monday", b"tuesday", b"wednesday")), data.new()
     first, second, _ = segments(folder)
     flip(second)
-    with pytest.raises(BackupDamaged, match=r"go only --to \d+.*add --skip-damaged"):
+    with pytest.raises(BackupDamaged, match=r"restore only up to --to \d+.*add --skip-damaged"):
         restore(folder, target, to="latest")
     with pytest.raises(PartsLost, match=f"commits after {first.name.split('-')[3]} .* may be missing") as caught:
         restore(folder, target, to="latest", skip_damaged=True)

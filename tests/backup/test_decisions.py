@@ -91,7 +91,7 @@ def test_a_moment_lies_between_the_years_2000_and_3000():
 def test_without_the_moment_of_the_backup_only_the_end_of_its_log_is_known():
     log = LOG._replace(start=0)
     assert moment_in("latest", "folder", log) == Choice(END)
-    with pytest.raises(BackupError, match="go only --to latest"):
+    with pytest.raises(BackupError, match="use --to latest"):
         moment_in(END - 1, "folder", log)
 
 
@@ -101,7 +101,7 @@ def test_without_the_moment_of_the_backup_only_the_end_of_its_log_is_known():
 def test_without_a_head_a_moment_says_what_is_unknown(to, ts, may_be_late):
     log = LOG._replace(head_problem="the head is missing")
     choice = moment_in(to, "folder", log)
-    assert choice.unknown.startswith("without the head")
+    assert choice.unknown.startswith("the log's head file is damaged or missing")
     assert (choice.ts, "commits after" in choice.unknown) == (ts, may_be_late)
     with pytest.raises(BackupError, match="does not cover"):
         moment_in(START - 1, "folder", log)

@@ -52,7 +52,7 @@ def test_each_recipient_can_read_it(data, folder, tmp_path):
     backup(source, folder, encrypt_to=[PUBLIC, public.decode() + " ada@laptop\n"])
     for identity in (SECRET, tmp_path / "id_ed25519"):
         assert verify(folder, source, identity=identity).pairs == 262
-    with pytest.raises(BackupError, match="the identity does not fit") as caught:
+    with pytest.raises(BackupError, match="the given identity cannot decrypt") as caught:
         verify(folder, identity=str(pyrage.x25519.Identity.generate()))
     assert not isinstance(caught.value, BackupDamaged)
 
@@ -105,7 +105,7 @@ def test_the_readable_half_of_the_manifest_must_match_the_other(data, folder):
     text = json.dumps(content)
     sha256 = hashlib.sha256(text.encode()).hexdigest()
     (folder / "manifest.json").write_text(f'{{"format": 2, "sha256": "{sha256}", "content": {text}}}')
-    with pytest.raises(BackupDamaged, match="does not match its encrypted half"):
+    with pytest.raises(BackupDamaged, match="does not match its encrypted contents"):
         verify(folder, identity=SECRET)
 
 

@@ -89,7 +89,7 @@ def test_a_catalog_row_that_an_earlier_release_has_changed_is_repaired(data, mon
         data.put(target, {key: data.txn(source)[key].replace(b"city", b"town")})
     copy(source, target, follow=at_once())
     verify(source, target)
-    assert "They are the source's again" in caplog.text
+    assert "metadata was written back" in caplog.text
 
 
 @pytest.mark.long(after=1, on_tikv=True)

@@ -222,7 +222,7 @@ def test_verify_finds_a_bad_segment_and_earlier_moments_still_restore(data, fold
         bad.write_bytes(first.read_bytes() if how == "swapped" else sound[:-1] + bytes([sound[-1] ^ 1]))
     assert bad.name[:26] in command("verify", folder, code=1).stdout
     error = command("restore", folder, "--to", "latest", "--url", data.new(), code=1).stderr
-    advised = int(re.search(r"go only --to (\d+)", error)[1])
+    advised = int(re.search(r"restore only up to --to (\d+)", error)[1])
     assert restored(folder, advised)[b"round"] == (b"secret 1" if bad is last else b"secret 0")
     bad.write_bytes(sound)
     assert restored(folder, "latest") == data.txn(source)

@@ -74,7 +74,7 @@ def test_raw_data_is_left_out_with_a_warning(data, folder):
         (["999999999d"], "not a timestamp of TiKV"),
         (["yesterday"], "--at must be a time such as"),
         ([""], "--at must be a time such as"),
-        (["1m", "--kind", "raw"], "raw data has no past"),
+        (["1m", "--kind", "raw"], "raw data has no old versions"),
     ],
 )
 def test_a_bad_moment_is_refused(data, folder, words, message):

@@ -100,7 +100,7 @@ class Case:
         if self.to != "backup" and self.log == "none":
             return "has no log"
         if self.to != "backup" and self.log == "gap" and self.ts > MIDDLE and not self.skip_damaged:
-            return f"go only --to {MIDDLE}"
+            return f"restore only up to --to {MIDDLE}"
         if self.damaged and (self.damaged == "second" or not self.table) and not self.skip_damaged:
             return "is missing"
         return None
@@ -111,7 +111,7 @@ class Case:
             return refusal
         is_followed = self.is_source and self.log != "ended"
         if self.to == "latest" and is_followed and (self.replace or self.start_over) and not self.continues:
-            return "name the moment"
+            return "restore to a fixed timestamp"
         if self.marker == "foreign" and not self.start_over:
             return "holds an unfinished copy"
         if self.marker == "timed" and not self.start_over:

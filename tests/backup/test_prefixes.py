@@ -134,5 +134,5 @@ def test_a_table_is_not_restored_at_the_cost_of_a_copy_that_follows(data, folder
     with pytikv.TransactionClient.connect(source) as db:
         Table("invoice", Invoice, key="id").put(db, Invoice(1))
     backup(source, folder)
-    with running(copy, source, target), pytest.raises(BackupError, match=r"into another store$"):
+    with running(copy, source, target), pytest.raises(BackupError, match=r"into another database$"):
         restore(folder, target, tables=["invoice"], rename={"invoice": "before"}, start_over=start_over)

@@ -99,7 +99,7 @@ def test_verify_quotes_the_first_problem_lists_a_hundred_and_counts_all(data, ke
 
 @pytest.mark.parametrize("moment", [{"same_ts": True}, {"to": "latest"}])
 def test_two_stores_are_compared_at_no_other_moment(source, moment):
-    with pytest.raises(pytikv.InvalidArgument, match="give no other"):
+    with pytest.raises(pytikv.InvalidArgument, match="leave out --same-ts and --to"):
         verify(source, source, **moment)
 
 
@@ -165,7 +165,7 @@ def test_an_error_about_a_key_says_which_one_and_why(tmp_path):
 
 def test_the_timestamp_of_a_backup_is_compared_only_with_its_own_store(source, place):
     place.write(manifests.MANIFEST, manifests.encode(manifests.Manifest(PLAN, [])))
-    with pytest.raises(pytikv.InvalidArgument, match="needs a store"):
+    with pytest.raises(pytikv.InvalidArgument, match="name that database with --against"):
         verify(place.name, same_ts=True)
     with pytest.raises(pytikv.InvalidArgument, match="belongs to tikv://pd, not to"):
         verify(place.name, source, same_ts=True)
@@ -228,7 +228,7 @@ def test_without_a_plan_the_most_frequent_backup_is_rebuilt_from_parts_that_do_n
     assert [(part.span, part.size, part.payload, part.expiring) for part in lost] == [
         (Span("txn", b"d", b"e"), 0, 0, 0)
     ]
-    assert "moment is unknown" in uncertainty
+    assert "timestamp is unknown" in uncertainty
 
 
 @pytest.mark.parametrize(("saved", "lost", "doubts"), [(b"", 1, 0), (b"a", 0, 0), (b"A", 0, 1)])
@@ -246,7 +246,7 @@ def test_a_rebuilt_manifest_quotes_a_few_damaged_parts_and_needs_a_sound_one(dat
     place.write(manifests.MANIFEST, b"")
     for number in range(5):
         place.write(f"txn-000000-00000{number}-{'0' * 16}.zst", b"")
-    with pytest.raises(BackupDamaged, match=r"no sound part either.*Nothing was written$") as caught:
+    with pytest.raises(BackupDamaged, match=r"no intact part either.*Nothing was written$") as caught:
         restore(place.name, data.new(), skip_damaged=True)
     assert str(caught.value).count(".zst is damaged") == 1
     add_part(place, b"", b"m")

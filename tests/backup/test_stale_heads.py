@@ -61,7 +61,7 @@ def test_a_gap_after_an_old_head_is_damage(diary):
     segments(diary)[1].unlink()
     with pytest.raises(VerifyFailed, match="is missing"):
         verify(diary.path)
-    with pytest.raises(BackupDamaged, match=f"go only --to {diary.label.ts + 1}"):
+    with pytest.raises(BackupDamaged, match=f"restore only up to --to {diary.label.ts + 1}"):
         diary.restored_days()
 
 

@@ -233,7 +233,7 @@ def test_the_prefix_chooses_among_tables_of_one_name(data, db, folder):
     backup(db, folder)
     words = ["restore", folder, "--url", new, "--table"]
     fails([*words, "membr"], "no table 'membr' in the backup, only 'member' with the prefix b'a/', 'member' with")
-    fails([*words, "member"], "several such tables.*choose one with --prefix")
+    fails([*words, "member"], "several tables of that name.*choose one with --prefix")
     succeeds(*words, "member", "--prefix", "b/")
     assert data.txn(new) == {key: value for key, value in data.txn(db).items() if key.startswith(b"b/")}
 

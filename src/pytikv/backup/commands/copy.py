@@ -96,8 +96,8 @@ def copy(
 def _warn_of_sequences(origin: Store, spans: list[Span]) -> None:
     def stopped(keys: int) -> None:
         warn(
-            f"the search for tables ended after {keys:,} keys of no table: if further tables have `ids`, check that "
-            "their sequences are copied too"
+            f"the search for tables ended after {keys:,} keys that belong to no table, so some tables were not "
+            "checked: if they use `ids`, check that the range includes their sequences"
         )
 
     tables = (table for span in of_kind("txn", spans) for table in all_tables(origin.scan, span, stopped))

@@ -28,7 +28,10 @@ def give_up(url: str, scope: Scope, tables: Sequence[str] = (), source: str | No
     with open_store(url, must_exist=True) as store:
         for marker in markers:
             if state_of(marker) is State.FOLLOWING:
-                raise BackupError(f"{store} is a standby, which has all data: finish its copy, or do a failover")
+                raise BackupError(
+                    f"{store} is a standby whose initial copy is complete, so it cannot be given up: finish its copy, "
+                    "or do a failover"
+                )
         for marker in markers:
             Writer(store, StartPlan(marker, continues=True), Job(scope.jobs, None, None)).give_up()
     return markers
@@ -38,7 +41,10 @@ def _from_folder(markers: Sequence[Unfinished], source: str) -> list[Unfinished]
     with Folder(source, None) as folder:
         found = [marker for marker in markers if marker.source.partition(" with --to ")[0] == str(folder)]
     if not found:
-        raise BackupError(f"there is only {markers[0]}: leave out the folder to give that up")
+        raise BackupError(
+            f"no unfinished restore comes from that folder, but there is {markers[0]}: leave out the folder to give "
+            "that up"
+        )
     return found
 
 

@@ -157,7 +157,8 @@ def _follow(
     start = log_start(str(folder), label, source.origin, follower.span, recipients.texts if recipients else [])
     if not logs.has_log(sizes) and not follower.note.register(label.id, start, is_new=False):
         raise BackupError(
-            f"{folder} holds a backup that was made without --follow, or a range delete came after it: use a new folder"
+            f"{folder} holds a backup that cannot get a log, because it was made without --follow, or a range delete "
+            "came after it: use a new folder"
         )
     job.describe(start, outline.files)
     job.report.txn_pairs = sum(file.pairs for file in outline.files)
@@ -179,18 +180,28 @@ def _hand_over(log: LogWriter, follower: Follower) -> None:
     if successor is not None:
         log.save("a newer backup beside it has taken over")
         follower.note.release()
-        logger.warning("%s has ended for good, because the newer backup %r beside it has taken over", log, successor)
+        logger.warning(
+            "%s is closed permanently, because the newer backup %r in the same parent folder has taken over",
+            log,
+            successor,
+        )
 
 
 def _spans(source: Store, keys: KeyRange, kind: Kind | None, at: Timestamp | None) -> list[Span]:
     if at is None:
         return source.spans_to_read(kind, keys)
     if kind == "raw":
-        raise InvalidArgument("raw data has no past moments: save either raw data as it is now, or transactional data")
+        raise InvalidArgument(
+            "raw data has no old versions, so it cannot be saved as of a past time: leave out --at, or save only "
+            "transactional data with --kind txn"
+        )
     spans = source.spans_to_read(kind or "txn", keys)
     require_past(source, at)
     if kind is None and source.holds_both and source.has_data(Span("raw", *keys)):
-        logger.warning("the raw data of %s is left out, because it has no past moments", source)
+        logger.warning(
+            "the raw data of %s is left out, because it has no old versions and so cannot be saved as of a past time",
+            source,
+        )
     return spans
 
 
@@ -329,7 +340,7 @@ class _Run:
     def _resume(self, plan: BackupPlan) -> None:
         if self.follower is not None and not self.follower.note.register(plan.id, plan.ts or 0, is_new=False):
             raise BackupError(
-                f"the unfinished backup in {self.folder} began without --follow, or a range delete has come since: "
-                "discard it with --start-over"
+                f"the unfinished backup in {self.folder} cannot get a log, because it began without --follow, or a "
+                "range delete has come since: discard it with --start-over"
             )
         self._claim.resume(plan)

@@ -72,12 +72,14 @@ def verify(
     """
     scope = Scope(prefix=prefix, start=start, end=end, kind=kind, rate=rate, jobs=jobs)
     if same_ts and against is None:
-        raise InvalidArgument("a comparison at the same timestamp needs a store to compare against")
+        raise InvalidArgument("--same-ts compares the backup with a database: name that database with --against")
     check_log_moment(to)
     job = Job(jobs, rate, on_progress)
     if against is not None and names_store(source):
         if same_ts or to is not None:
-            raise InvalidArgument("two stores are compared at the moment that the copy has, so give no other")
+            raise InvalidArgument(
+                "two databases are always compared at the copy's current position: leave out --same-ts and --to"
+            )
         return _compare_stores(cast("ConnectTarget", source), against, scope.keys, kind, job, on_problem)
     with Folder(cast("Location", source), storage_options) as folder:
         check = _Check(str(folder), job, on_problem)
@@ -164,7 +166,9 @@ def _compare_stores(
 ) -> Report:
     with open_store(source, must_exist=True) as origin, open_store(copy, must_exist=True) as store:
         if origin.origin == store.origin:
-            raise InvalidArgument(f"both sides are {store}: give the source first, and its copy with --against")
+            raise InvalidArgument(
+                f"the source and the copy are both {store}: give the source first, and its copy with --against"
+            )
         check = _Check(f"the copy in {store}", job, on_problem, ("source", "copy"))
         with both_sides(origin, store, keys, kind, job) as (original, copied):
             check.readers = {span.kind: copied for span in original.spans}

@@ -148,7 +148,9 @@ class Archive:
         self._job.report.changes = reading.changes
         for after, until, problem in reading.losses:
             if not self.skip_damaged:
-                raise BackupDamaged(f"{problem}: put a sound copy in its place, or go only --to {after}")
+                raise BackupDamaged(
+                    f"{problem}: replace the file with an intact copy, or restore only up to --to {after}"
+                )
             self.problems.append(problem)
             self.unknown.append(
                 f"commits after {show(after)} and up to {show(min(until, ts))} may be missing, so some keys may have "
@@ -254,10 +256,10 @@ def _unsealed(folder: Folder, name: str, outline: Manifest | Outline, secret: Id
     try:
         plain = secret.decrypt(outline.sealed)
     except ValueError:
-        raise BackupError(f"the identity does not fit; {advice}") from None
+        raise BackupError(f"the given identity cannot decrypt the manifest; {advice}") from None
     manifest = manifests.decode_manifest(plain, where)
     if isinstance(manifest, Outline) or manifests.outline(manifest, recipients) != replace(outline, sealed=b""):
-        raise BackupDamaged(f"{where} is damaged: its readable half does not match its encrypted half")
+        raise BackupDamaged(f"{where} is damaged: its unencrypted summary does not match its encrypted contents")
     return manifest
 
 
@@ -396,7 +398,7 @@ def salvage(
     sound, problems = _read_parts(folder, sorted(unread), decrypt, job)
     sound |= trusted
     if not sound:
-        raise BackupDamaged("; ".join([f"{folder} has no sound part either", *problems[:1]]))
+        raise BackupDamaged("; ".join([f"{folder} has no intact part either", *problems[:1]]))
     backup_id = plan.id if plan else Counter(sound.values()).most_common(1)[0][0]
     own = sorted((part for part, owner in sound.items() if owner == backup_id), key=lambda part: part.span)
     whole, unknown = _complete_plan(plan, backup_id, own, folder)
@@ -439,7 +441,8 @@ def _complete_plan(
     if known is None:
         spans = [Span(kind, start, end) for kind in KINDS if any(part.span.kind == kind for part in own)]
         uncertainty = (
-            f"{folder.path(PLAN)} is lost too, so the backup's moment is unknown, and whether it had further ranges"
+            f"{folder.path(PLAN)} is lost too, so the backup's timestamp is unknown, and so is whether it had further "
+            "ranges"
         )
         return BackupPlan(backup_id, "", "", Origin("", 0, None, 0), None, spans, spans), [uncertainty]
     if not known.bounds:
@@ -466,6 +469,6 @@ def _cover(
                 chosen.append(part)
         for gap in span.without(part.span for part in chosen):
             chosen.append(BackupPart("", gap, 0, "", 1, 0, 0))
-            lost[chosen[-1]] = "; ".join([f"no sound part holds {gap}", *problems[:3]])
+            lost[chosen[-1]] = "; ".join([f"no intact part holds {gap}", *problems[:3]])
         listed += sorted(chosen, key=lambda part: part.span)
     return listed, lost

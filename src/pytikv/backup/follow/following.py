@@ -40,7 +40,10 @@ RETRY_AFTER_S: Final = 2.0
 FLUSH_EVERY_S: Final = 5.0
 """The interval at which the target is flushed and the GC barrier is advanced."""
 _COLLECTED: Final = "garbage collection has removed the later changes"
-_RANGE_DELETED: Final = "a range delete has removed keys of the source, which no watch sees, or the source was put back"
+_RANGE_DELETED: Final = (
+    "either a range delete, which a follower cannot see, has removed keys of the source, or the source was reset to "
+    "an earlier state"
+)
 
 
 class Target(Protocol):
@@ -113,7 +116,7 @@ class Follower:
 
     def _check_paused(self) -> None:
         if self.options.is_paused:
-            raise Paused("the follower was paused: the same call with a new Follow continues")
+            raise Paused("the follower was paused: to resume, repeat the call with a new Follow")
 
     def _refuse_raw_data(self) -> None:
         if found := self._source.first_data(self._raw):
@@ -138,7 +141,7 @@ class Follower:
         if found is NoteStatus.TAKEN_OVER:
             raise TakenOver(f"another follower has taken over {target}, so this one has stopped")
         if found is NoteStatus.REWOUND:
-            raise self._lose(target, "the source was put back to an earlier state, and lacks some of these commits")
+            raise self._lose(target, "the source was reset to an earlier state, and lacks some of these commits")
         if found is NoteStatus.GONE:
             is_collected = oldest_moment(self._source) > target.position
             raise self._lose(target, _COLLECTED if is_collected else _RANGE_DELETED)

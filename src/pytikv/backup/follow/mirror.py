@@ -146,8 +146,9 @@ class Mirror:
         if repairs := comparing.repairs(source, Timestamp(self.position), self._store, spans, job):
             self._store.txn.run(self._apply, repairs, self.marker, **write_options())
             logger.warning(
-                "a program of an earlier pytikv has changed the catalog or the description of a table in %s by reading "
-                "it with another declaration. They are the source's again: run `pytikv doctor --tables MODULE` there",
+                "a process with an earlier pytikv has changed the metadata of a table in %s by reading it with "
+                "another declaration. The source's metadata was written back: run `pytikv doctor --tables MODULE` "
+                "there",
                 self._store,
             )
             wait_for_catalog_leases()

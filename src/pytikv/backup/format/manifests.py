@@ -204,7 +204,10 @@ def wrap(document: msgspec.Struct, version: int) -> bytes:
     content = msgspec.json.encode(document)
     data = msgspec.json.encode(_Envelope(version, hashlib.sha256(content).hexdigest(), msgspec.Raw(content)))
     if len(data) >= MAX_MANIFEST_BYTES:
-        raise TooLarge(f"a file of the backup would list too many parts or regions for {MAX_MANIFEST_BYTES:,} bytes")
+        raise TooLarge(
+            f"the backup has too many parts or regions for a manifest or plan file of {MAX_MANIFEST_BYTES:,} bytes: "
+            "back up smaller key ranges"
+        )
     return data + b"\n"
 
 

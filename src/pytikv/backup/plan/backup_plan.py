@@ -65,5 +65,8 @@ def log_start(folder: str, label: Label, origin: Origin, span: Span, recipients:
         raise BackupError(f"{folder} already holds a complete backup of other data: use a new folder")
     if set(label.recipients) != set(recipients):
         how = "with " + " ".join(f"--encrypt-to {each!r}" for each in label.recipients)
-        raise BackupError(f"continue the backup in {folder} {how if label.recipients else 'without --encrypt-to'}")
+        raise BackupError(
+            f"the backup in {folder} has other encryption settings: continue it "
+            f"{how if label.recipients else 'without --encrypt-to'}"
+        )
     return label.ts

@@ -156,8 +156,10 @@ def _refuse_own_deletes(request: RestoreRequest, backup: BackupFacts, target: Ta
     is_open_end = request.to == "latest" and backup.moment.begun is None
     is_followed = target.identity == backup.manifest.plan.origin.identity and backup.log and not backup.log.ended
     if is_open_end and is_followed and (request.replace or request.start_over):
-        advice = f"name the moment that replaces its data: --to {backup.moment.ts}"
-        raise BackupError(f"the log follows {target.name}, so {advice}")
+        advice = f"restore to a fixed timestamp with --to {backup.moment.ts}"
+        raise BackupError(
+            f"the log is still recording {target.name}, so it would also record the deletes of this restore: {advice}"
+        )
 
 
 def _clears(request: RestoreRequest, selection: Selection, target: TargetFacts) -> list[Span]:
@@ -265,8 +267,8 @@ def require_moment(request: RestoreRequest, moment: Choice, log: LogFacts | None
         )
     if is_logged:
         raise BackupError(
-            f"the backup has a log of this keyspace from {show(log.start)} to {show(log.end)}, whose end includes "
-            "any accident: choose the moment with --to, which takes a time, backup or latest"
+            f"the backup has a log of this keyspace from {show(log.start)} to {show(log.end)}, and restoring to its "
+            "end would repeat any accidental change: choose the moment with --to, which takes a time, backup or latest"
         )
 
 
@@ -307,14 +309,19 @@ def moment_in(to: LogMoment, folder: str, log: LogFacts | None, *, skip_damaged:
         raise BackupError(f"the backup in {folder} has no log, which `backup --follow` writes: leave out --to")
     ts = _timestamp(to, log)
     if not log.start and ts < log.position:
-        raise BackupError(f"the moment of the backup in {folder} is lost with its plan, so go only --to latest")
+        raise BackupError(
+            f"the plan file of the backup in {folder} is lost, so the backup's timestamp is unknown and only the end "
+            "of the log can be restored: use --to latest"
+        )
     if log.head_problem and ts >= log.start:
         return _guessed(ts, to, log)
     if not log.start <= ts <= log.position:
         covered = f"{show(log.start)} to {show(log.end)}"
         raise BackupError(f"the backup in {folder} does not cover {show(ts)}, only the span from {covered}")
     if ts > log.end and not skip_damaged:
-        raise BackupDamaged(f"{log.problem}: put a sound copy in its place, or go only --to {log.end}")
+        raise BackupDamaged(
+            f"{log.problem}: replace the file with an intact copy, or restore only up to --to {log.end}"
+        )
     return Choice(ts, warning=". Also, ".join(_warnings(ts, to, folder, log)))
 
 
@@ -340,7 +347,10 @@ def _timestamp(to: LogMoment, log: LogFacts) -> int:
 
 
 def _guessed(ts: int, to: LogMoment, log: LogFacts) -> Choice:
-    unknown = "without the head, it is unknown whether the last segments of a follower's run are missing"
+    unknown = (
+        "the log's head file is damaged or missing, so it is unknown whether the last segments of a follower's run "
+        "are missing"
+    )
     if to == "latest" or ts > log.position:
         unknown += f", and whether there were commits after {show(log.position)}, which is the restored moment"
     return Choice(min(ts, log.position), unknown=unknown)

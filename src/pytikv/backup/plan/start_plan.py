@@ -83,7 +83,10 @@ def plan_start(wanted: Unfinished, clears: Sequence[Span], target: TargetFacts, 
     for marker in target.markers:
         # Starting over would stop the follower and delete all its tables, only to restore one table.
         if wanted.tables and state_of(marker) is State.FOLLOWING:
-            raise BackupError(f"{target.name} holds {marker}, which follows: restore the table into another store")
+            raise BackupError(
+                f"{target.name} holds {marker}, which is still following its source: restore the table into another "
+                "database"
+            )
     earlier = None if start_over else _own_marker(wanted, clears, target)
     discarded = [marker for marker in target.markers if marker is not earlier]
     if earlier is not None:

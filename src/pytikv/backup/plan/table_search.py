@@ -207,6 +207,6 @@ def _warnings(scan: Scan, users: dict[str, list[TableLocation]], held: Sequence[
                 continue
         more = f" and {len(places) - 1:,} more" if len(places) > 1 else ""
         yield (
-            f"the range has table {label(places[0])}{more} without the sequence {name!r}, so another store would give "
-            "out the same ids again: there, move the sequence past the largest id with `advance`"
+            f"the range has table {label(places[0])}{more} without the sequence {name!r}, so the target database would "
+            "give out the same ids again: in the target, move the sequence past the largest id with `advance`"
         )

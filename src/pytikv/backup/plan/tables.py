@@ -66,7 +66,7 @@ def find_table(scan: Scan, catalogs: Iterable[bytes], name: str, prefix: bytes |
         return table_at(scan, fitting[0]) or footprint(fitting[0], None)
     shown = ", ".join(map(label, (fitting or places)[:_NAMES_SHOWN]))
     if fitting:
-        raise BackupError(f"the backup has several such tables, {shown}: choose one with --prefix")
+        raise BackupError(f"the backup has several tables of that name, {shown}: choose one with --prefix")
     raise BackupError(
         f"found no table {name!r} in the backup{f', only {shown}' if shown else ''}: check the name, and give the "
         "table's prefix with --prefix if it has one"
@@ -104,8 +104,8 @@ def plan_moves(tables: Iterable[Footprint], names: Mapping[str, str], saved: Seq
 def lost_indexes(moves: Iterable[Move]) -> list[str]:
     """Return a warning for each renamed table whose indexes cannot be restored, because it has text keys."""
     return [
-        f"table {restored.place.name!r} has text keys, so its indexes stay with table {saved.place.name!r}: declare it "
-        "without them"
+        f"table {restored.place.name!r} is restored without indexes, because their text keys belong to table "
+        f"{saved.place.name!r}: declare it without them"
         for saved, restored in moves
         if len(restored.data) < len(saved.data)
     ]

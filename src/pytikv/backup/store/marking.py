@@ -99,7 +99,8 @@ class Markers:
             return msgspec.json.decode(value, type=kind)
         except ValueError as error:
             raise BackupError(
-                f"the reserved key {format_key(key)} in {self._store} is no marker ({error}): delete that key"
+                f"the reserved key {format_key(key)} in {self._store} is not a valid restore marker ({error}): delete "
+                "that key"
             ) from None
 
     def _require(self, present: bytes | None, *allowed: Unfinished | None) -> None:
@@ -185,7 +186,10 @@ class Markers:
         self._require(present, marker)
         if self._decode(marker.key, present or b"", Unfinished).position != marker.position:
             # On this error the follower restarts from the stored position, which is the right recovery.
-            raise BackupError(f"{self._store} was put back to an earlier state of the copy")
+            raise BackupError(
+                f"the copy in {self._store} has an older position than this follower wrote, so the database was reset "
+                "to an earlier state"
+            )
 
     def transact(self, marker: Unfinished, work: Callable[[Transaction], T], fence_slot: int | None = None) -> T:
         """Call `work` in a transaction that commits only while this run owns `marker`. `work` may be retried.

@@ -198,8 +198,8 @@ class Store:
             return "raw"
         if (key := self._first_raw_key(keys)) is not None:
             raise BackupError(
-                f"{self} has API v1, records of transactions, and raw keys such as {format_key(key)}: name the "
-                "kind txn, or for the raw data add cf=default to the URL"
+                f"{self} has API v1 and holds both transactional data and raw keys such as {format_key(key)}: choose "
+                "--kind txn, or for the raw data add cf=default to the URL"
             )
         return "txn"
 
@@ -251,13 +251,13 @@ class Store:
             # Stores with API v1ttl have only the family `default`. Connecting refuses them.
             self.client("txn")
             if self._family_has("default", span) and not self._family_has("write", Span("raw", b"", b"")):
-                return f"{self} has API v1 and only raw data: it takes the kind raw"
+                return f"{self} has API v1 and only raw data: use the kind raw"
             return ""
         for cf in () if self.has_ttl() else ("write", "lock"):
             if self._family_has(cf, span):
                 return (
-                    f"{self} has API v1 and data in the column family {cf!r}, which transactions use: it takes the "
-                    "kind txn. For the raw data of one family, add cf=default, cf=lock or cf=write to the URL"
+                    f"{self} has API v1 and data in the column family {cf!r}, which transactions use: use the kind "
+                    "txn. For the raw data of one family, add cf=default, cf=lock or cf=write to the URL"
                 )
         return ""
 

@@ -46,7 +46,7 @@ T = TypeVar("T")
 SAVE_EVERY_S: Final = 1.0
 HEARTBEAT_S: Final = 30.0
 """While a run deletes or checks, it saves its unchanged marker at this interval, so that it does not look stalled."""
-FOR_DAMAGE: Final = "put a sound copy of the file in its place, or add --skip-damaged to do without it"
+FOR_DAMAGE: Final = "replace the file with an intact copy, or add --skip-damaged to restore without it"
 
 _SPLITS_AT_ONCE: Final = 64
 _MAX_SPLIT_KEY_BYTES: Final = MAX_KEY_SIZE - 4  # with API v2, the prefix of the keyspace counts too
@@ -333,7 +333,7 @@ class Writer:
         if isinstance(error, TikvError):
             error.outcome = Outcome.UNDETERMINED
         if isinstance(error, TakenOver):
-            error.add_note("this run has stopped, and the other one decides the result")
+            error.add_note("this run has stopped, and the result depends on the run that has taken over")
             if self._summary is not None:
                 with deadline(_LAST_SAVE_S):
                     self._summary.withdraw()

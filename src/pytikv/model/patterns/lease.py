@@ -270,8 +270,8 @@ class Lease:
             return None
         if is_held and caller != self._acquired_by:
             raise InvalidArgument(
-                f"lease {self.name!r} is held by another thread or task through the same object, which keeps it: give "
-                "each its own Lease, or extend it with renew"
+                f"lease {self.name!r} is already held by another thread or task through the same object: give each its "
+                "own Lease, or extend it with renew"
             )
         # A restore may have taken the row back to before tokens that are still in use. Fewer than 1,000 are given
         # out in a millisecond, so all of those are below the restore's time in microseconds.

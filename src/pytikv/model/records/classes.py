@@ -183,7 +183,11 @@ class Records(ABC, Generic[R]):
         if not lost and not self.has_extras:
             lost = list(self.extras(record))
         if lost:
-            raise self.error(f"would be lost: {type(record).__name__} has it, but not {self.cls.__name__}", lost[0])
+            raise self.error(
+                f"would be lost, because it is a field of the subclass {type(record).__name__} but not of "
+                f"{self.cls.__name__}",
+                lost[0],
+            )
         return False
 
     def refuse_subclass(self, record: R) -> None:

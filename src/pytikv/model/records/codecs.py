@@ -119,7 +119,8 @@ class RowCodec(Framing[R]):
         if self._changes_again(back, change.name):
             text = (
                 "changes every time it is read, because a validator or __post_init__ converts the stored value again. "
-                "Let it leave a valid value as it is: hash a password before you create the record"
+                "Make that code leave a converted value unchanged; for example, hash a password before you create the "
+                "record"
             )
             raise self._records.error(text, change.name)
         raise self._changed(change)
@@ -275,7 +276,8 @@ class RowCodec(Framing[R]):
         for name, found in self._misread(new, bodies).items():
             if not is_kept(getattr(old, name), getattr(new, name)):
                 text = (
-                    f"would still be read as {shown(found)}, because of other stored fields: replace the row with put"
+                    f"would still be read as {shown(found)} after this update, because a validator derives it from "
+                    "other stored fields: replace the row with put"
                 )
                 raise self._records.error(text, name)
 
