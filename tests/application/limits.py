@@ -40,7 +40,7 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
     },
     "client.txn.serializable": {
         "KEPT_BYTES": (0, 100, 200, 1000),
-        "WAVE_BYTES": _BYTES,
+        "READ_BATCH_BYTES": _BYTES,
         **dict.fromkeys(["_JOINED_PAIRS", "_OWN_CHUNK", "_QUICK_RANGES", "_QUICK_KEYS", "_KEPT_BYTES"], _COUNT),
         "_SHARED_CONNECTION_REQUESTS": _COUNT,
     },

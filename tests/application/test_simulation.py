@@ -73,10 +73,10 @@ def test_a_seed_repeats_its_run(kind):
 def test_some_seed_finds_a_range_that_is_kept_only_by_a_losing_path(monkeypatch):
     def fold_into_the_page(room, page, is_void):
         room._page_bytes -= page.size
-        room._folded = room._folded or collections.defaultdict(read_log.Cover)
+        room._folded = room._folded or collections.defaultdict(read_log.RangeSet)
         page._folded = page.fold(room._folded)
 
-    monkeypatch.setattr(read_log._Room, "_fold", fold_into_the_page)
+    monkeypatch.setattr(read_log._MemoryBudget, "_fold", fold_into_the_page)
     outcomes = map(KINDS["conflicts"], starting_at(29, 500))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     text = failed.describe()

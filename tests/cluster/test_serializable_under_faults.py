@@ -14,7 +14,7 @@ import pytest
 
 import pytikv
 from pytikv import Outcome
-from pytikv.client.txn.writes import ending
+from pytikv.client.txn.writes import coordinator
 from pytikv.cluster import LocalCluster
 from pytikv.rt.aio import AioRuntime
 from pytikv.tools.simulation.serial_history import replay
@@ -85,7 +85,7 @@ def test_every_read_agrees_with_the_replay(real_binaries, record_property, monke
 
         with pytikv.TransactionClient.connect(cluster.url, timeout=PATIENCE_S) as db:
             db.run(lambda txn: txn.batch_delete(KEYS))
-        monkeypatch.setattr(ending, "check_of", lambda *_: None)
+        monkeypatch.setattr(coordinator, "check_of", lambda *_: None)
         findings = replay(*asyncio.run(play(cluster, [cluster.heal] * 3)))
         record_property("findings without the check", len(findings))
         assert findings

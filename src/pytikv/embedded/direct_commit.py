@@ -8,7 +8,7 @@ from operator import attrgetter
 from typing import Final
 
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.serializable.decisions import Wave
+from pytikv.client.txn.serializable.decisions import ReadBatch
 from pytikv.client.txn.state.buffer import DELETED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.codec import memcomparable
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -23,7 +23,7 @@ _DIRECT_BYTES: Final = 64 << 20
 """The largest change of the engine, which exists twice in memory while it is written."""
 _FRESH_S: Final = 3600.0
 """The protocol checks the age of older transactions."""
-_DIRECT_WAVES: Final = 16
+_DIRECT_BATCHES: Final = 16
 _DIRECT_READS: Final = 1 << 17
 """Writers of the same keys wait while the reads are validated, so the protocol validates larger read sets."""
 _RANGE_READS: Final = 16
@@ -57,11 +57,11 @@ def may_be_direct(writes: WriteBuffer, options: TxnOptions, age_s: float) -> boo
     )
 
 
-def read_count(waves: Sequence[Wave]) -> int | None:
+def read_count(read_batches: Sequence[ReadBatch]) -> int | None:
     """Return the number of keys that the validation of a read set reads, or None if it is too large."""
-    if len(waves) > _DIRECT_WAVES:
+    if len(read_batches) > _DIRECT_BATCHES:
         return None
-    count = sum([len(keys) + sum([_RANGE_READS + one.length for one in ranges]) for keys, ranges in waves])
+    count = sum([len(keys) + sum([_RANGE_READS + one.length for one in ranges]) for keys, ranges in read_batches])
     return count if count <= _DIRECT_READS else None
 
 

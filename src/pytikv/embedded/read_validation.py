@@ -15,8 +15,8 @@ import dataclasses
 from collections.abc import Callable, Sequence
 from contextlib import closing
 
-from pytikv.client.txn.serializable.decisions import Wave
-from pytikv.client.txn.serializable.stretches import Seen, Stretch, is_as_seen
+from pytikv.client.txn.serializable.decisions import ReadBatch
+from pytikv.client.txn.serializable.read_ranges import ReadRange, Seen, is_as_seen
 from pytikv.codec.api import KeyCodec
 from pytikv.server.mvcc.errors import MvccError
 from pytikv.server.pd.state.tso import BoundReached
@@ -31,7 +31,7 @@ class ReadValidation:
     new_timestamp: Callable[[], int]
     codec: KeyCodec
     start_ts: int
-    waves: Sequence[Wave]
+    read_batches: Sequence[ReadBatch]
 
     def __call__(self, least_ts: int) -> int | None:
         """Return a new timestamp, at least `least_ts`, at which all reads hold. Return None if that is not certain."""
@@ -39,7 +39,7 @@ class ReadValidation:
             commit_ts = self.new_timestamp()
             if commit_ts < least_ts:
                 return None
-            for keys, ranges in self.waves:
+            for keys, ranges in self.read_batches:
                 if keys and not self._keys_hold(keys, commit_ts):
                     return None
                 if ranges and not self._ranges_hold(ranges, commit_ts):
@@ -53,7 +53,7 @@ class ReadValidation:
         values = self.reads.get_all([prefix + key for key, _ in keys], ts)
         return all(value == seen or is_as_seen(seen, value) for (_, seen), value in zip(keys, values, strict=True))
 
-    def _ranges_hold(self, ranges: Sequence[Stretch], ts: int) -> bool:
+    def _ranges_hold(self, ranges: Sequence[ReadRange], ts: int) -> bool:
         # One more pair than a range may have shows that it has grown.
         wanted = [
             (*self.codec.encode_range(one.start, one.end), one.length + len(one.own) + 1, one.kind.keys_only)

@@ -231,7 +231,7 @@ class EmbeddedTxn(EmbeddedPd):
         is_alive = now < end_of_call(now, self.config) and start_ts >= self._pd.gc_states.txn_safe_point
         if not is_alive or not may_be_direct(writes, options, now - begun_s):
             return None
-        reads = 0 if check is None else read_count(check.waves)
+        reads = 0 if check is None else read_count(check.read_batches)
         if reads is None:
             return None
         prefix = self.codec.prefix
@@ -249,7 +249,7 @@ class EmbeddedTxn(EmbeddedPd):
             # A reader that has met the memory locks must not roll back a transaction that goes on with the protocol.
             props.lock_ttl_ms = lock_ttl_ms(writes.byte_count, int((now - begun_s) * 1000), options.lock_ttl_ms)
             mutations += range_lock_checks(range_locks, writes, prefix)
-            validate = ReadValidation(self._store.txn.reads, self._take, self.codec, start_ts, check.waves)
+            validate = ReadValidation(self._store.txn.reads, self._take, self.codec, start_ts, check.read_batches)
             commit = partial(commit, validate=validate)
         try:
             done = await self._run(len(mutations) + reads, commit, props, mutations)

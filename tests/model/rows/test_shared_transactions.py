@@ -11,7 +11,7 @@ import functools
 import pytest
 
 import pytikv
-from pytikv.client.txn.state.sharing import ledger
+from pytikv.client.txn.state.sharing import access_log
 from pytikv.errors import InvalidArgument
 from pytikv.model import Table
 from pytikv.model.patterns import Counter
@@ -263,7 +263,7 @@ async def test_index_entries_that_changed_since_a_query_refuse_no_write(txn):
 
 @in_both_modes
 async def test_the_only_writer_of_a_key_does_not_search_its_history(txn, monkeypatch):
-    monkeypatch.delattr(ledger.Ledger, "_last_read", raising=False)
+    monkeypatch.delattr(access_log.AccessLog, "_last_read", raising=False)
     await txn.get(b"n")
     await elsewhere(txn.get, b"n")
     for _ in range(3):
@@ -274,9 +274,9 @@ async def test_the_only_writer_of_a_key_does_not_search_its_history(txn, monkeyp
 
 
 def test_a_ledger_forgets_its_oldest_entries(monkeypatch):
-    monkeypatch.setattr(ledger, "MAX_ENTRIES", 4)
-    kept, keys = ledger.Ledger(), [b"%d" % number for number in range(9)]
-    one, other = ledger.Caller(), ledger.Caller()
+    monkeypatch.setattr(access_log, "MAX_ENTRIES", 4)
+    kept, keys = access_log.AccessLog(), [b"%d" % number for number in range(9)]
+    one, other = access_log.Caller(), access_log.Caller()
     for key in keys:
         kept.note_keys(one, [key], kept.now)
         kept.note_write(other, {key: b""}, None)
@@ -285,7 +285,7 @@ def test_a_ledger_forgets_its_oldest_entries(monkeypatch):
 
 
 def test_tasks_are_told_once_that_the_ledger_has_forgotten_something(monkeypatch, caplog):
-    monkeypatch.setattr(ledger, "MAX_ENTRIES", 4)
+    monkeypatch.setattr(access_log, "MAX_ENTRIES", 4)
 
     async def change(txn, prefix):
         for number in range(9):

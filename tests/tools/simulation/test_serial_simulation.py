@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from pytikv.client.txn.serializable import decisions, logged_scan, stretches
-from pytikv.client.txn.writes import ending
+from pytikv.client.txn.serializable import decisions, logged_scan, read_ranges
+from pytikv.client.txn.writes import coordinator
 from pytikv.errors import Outcome
 from pytikv.tools.simulation.serial_history import Get, Played, Scan, Undone, Write, replay
 from pytikv.tools.simulation.serial_simulation import (
@@ -56,13 +56,13 @@ def test_histories_pass_while_crowds_take_turns_and_their_holders_die(run, seeds
 
 
 def without_a_check(patch):
-    patch.setattr(ending, "check_of", lambda *_: None)
+    patch.setattr(coordinator, "check_of", lambda *_: None)
 
 
 def every_lock_guards(patch):
-    guard_of = ending._guard_of_lock
+    guard_of = coordinator._guard_of_lock
     patch.setattr(
-        ending,
+        coordinator,
         "_guard_of_lock",
         lambda locks, _, key, seen: guard_of(locks, 1 << 64, key, seen),
     )
@@ -73,11 +73,11 @@ def without_the_end_of_a_scan(patch):
 
 
 def without_single_keys(patch):
-    patch.setattr(ending, "waves", lambda _, ranges: decisions.waves([], ranges))
+    patch.setattr(coordinator, "read_batches", lambda _, ranges: decisions.read_batches([], ranges))
 
 
 def ranges_only_count_their_pairs(patch):
-    patch.setattr(stretches.Stretch, "is_same", lambda self, stored: len(self._without_own(stored)) == self.length)
+    patch.setattr(read_ranges.ReadRange, "is_same", lambda self, stored: len(self._without_own(stored)) == self.length)
 
 
 @pytest.mark.long

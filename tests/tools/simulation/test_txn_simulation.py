@@ -118,7 +118,7 @@ def committed_primary_rolled_back(patch: pytest.MonkeyPatch) -> None:
 
     def status_of(answer: Any) -> Any:
         status = honest(answer)
-        rolled_back = lock_decisions.TxnStatus(lock_decisions.Fate.ROLLED_BACK, is_fresh=True)
+        rolled_back = lock_decisions.TxnStatus(lock_decisions.TxnState.ROLLED_BACK, is_fresh=True)
         return rolled_back if status.is_final else status
 
     patch.setattr(lock_resolver, "status_of", status_of)

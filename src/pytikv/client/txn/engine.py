@@ -14,11 +14,11 @@ from pytikv._support.lazy import LazyNames
 
 _HOMES: Final = {
     "Background": "pytikv.client.txn.backend.background",
-    "Ending": "pytikv.client.txn.writes.ending",
-    "Found": "pytikv.client.txn.writes.lock_requests",
+    "CommitCoordinator": "pytikv.client.txn.writes.coordinator",
+    "LockResult": "pytikv.client.txn.writes.lock_requests",
     "Heartbeats": "pytikv.client.txn.writes.heartbeat",
     "HeldKeys": "pytikv.client.txn.writes.retry_locks",
-    "LockWish": "pytikv.client.txn.writes.lock_requests",
+    "LockSpec": "pytikv.client.txn.writes.lock_requests",
     "PessimisticLocks": "pytikv.client.txn.writes.pessimistic",
     "Pipeline": "pytikv.client.txn.writes.pipelined",
     "RetryLocks": "pytikv.client.txn.writes.retry_locks",
@@ -27,7 +27,7 @@ _HOMES: Final = {
     "Visibility": "pytikv.client.txn.gc.visibility",
     "batches": "pytikv.client.txn.backend.sizes",
     "end_transaction": "pytikv.client.txn.writes.cleanup",
-    "refuse_mixed_state": "pytikv.client.txn.writes.giving_up",
+    "check_reads_at_rollback": "pytikv.client.txn.writes.rollback_check",
     "run_bounded": "pytikv.client.requests.by_region",
     "scan_ahead": "pytikv.client.txn.reads.scan",
 }
@@ -49,15 +49,15 @@ if TYPE_CHECKING:
     from pytikv.client.txn.reads.scan import scan_ahead as scan_ahead
     from pytikv.client.txn.reads.snapshot_reader import SnapshotReader as SnapshotReader
     from pytikv.client.txn.writes.cleanup import end_transaction as end_transaction
-    from pytikv.client.txn.writes.ending import Ending as Ending
-    from pytikv.client.txn.writes.giving_up import refuse_mixed_state as refuse_mixed_state
+    from pytikv.client.txn.writes.coordinator import CommitCoordinator as CommitCoordinator
     from pytikv.client.txn.writes.heartbeat import Heartbeats as Heartbeats
-    from pytikv.client.txn.writes.lock_requests import Found as Found
-    from pytikv.client.txn.writes.lock_requests import LockWish as LockWish
+    from pytikv.client.txn.writes.lock_requests import LockResult as LockResult
+    from pytikv.client.txn.writes.lock_requests import LockSpec as LockSpec
     from pytikv.client.txn.writes.pessimistic import PessimisticLocks as PessimisticLocks
     from pytikv.client.txn.writes.pipelined import Pipeline as Pipeline
     from pytikv.client.txn.writes.retry_locks import HeldKeys as HeldKeys
     from pytikv.client.txn.writes.retry_locks import RetryLocks as RetryLocks
+    from pytikv.client.txn.writes.rollback_check import check_reads_at_rollback as check_reads_at_rollback
 else:
     # A transaction on a backend that `connect` did not open, as in a simulation, loads the parts at their first use.
     def __getattr__(name: str) -> object:

@@ -28,7 +28,7 @@ from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.txn.writes.lock_requests import Found, LockWish
+from pytikv.client.txn.writes.lock_requests import LockResult, LockSpec
 from pytikv.errors import KeyExists, KeyLocked
 from pytikv.observe.telemetry import ATTEMPT, RUN, RunRecord, Telemetry, records_runs
 from pytikv.types import Versioned
@@ -66,10 +66,10 @@ class ObservedWrites(TransactionWrites):
     def _facts(self) -> dict[str, Any]:
         return self.facts
 
-    def lock(self, keys: Sequence[bytes], wish: LockWish) -> CoroutineType[Any, Any, dict[bytes, Found]]:
+    def lock(self, keys: Sequence[bytes], spec: LockSpec) -> CoroutineType[Any, Any, dict[bytes, LockResult]]:
         if self.locks is None:
-            return super().lock(keys, wish)  # type: ignore[return-value]  # a coroutine of a plain function
-        return _record(self, "txn_lock", super().lock, keys, wish, keys=len(keys))
+            return super().lock(keys, spec)  # type: ignore[return-value]  # a coroutine of a plain function
+        return _record(self, "txn_lock", super().lock, keys, spec, keys=len(keys))
 
     def flush(self) -> CoroutineType[Any, Any, None]:
         return _record(self, "txn_flush", super().flush)

@@ -8,7 +8,7 @@ The transaction checks the arguments of a call, takes the token, and hands it to
     TransactionReads    reads the buffer and the stores                                    `operations.reads`
     TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `operations.writes`
     ReadLog             serializable: what was read, for the check at the commit           `serializable.read_log`
-    Ending              runs the commit, where an optimistic transaction finds conflicts   `writes.ending`
+    Ending              runs the commit, where an optimistic transaction finds conflicts   `writes.coordinator`
 
 All methods may raise WrongType and InvalidArgument (also if the transaction is not open, or another thread is using
 it), ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded, RegionUnavailable and ServerError. Reads may
@@ -93,7 +93,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         "_connection",
         "_drop_guard",
         "_id",
-        "_life",
+        "_lifecycle",
         "_made_reads",
         "_options",
         "_outcome",
@@ -111,7 +111,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """For internal use: call `begin` of a client instead."""
         self._backend = backend
         self._options = options
-        self._life = Lifecycle()
+        self._lifecycle = Lifecycle()
         self._calls: Lifecycle | None = None  # the order of the calls of tables; see `access.in_order`
         self._buffer = buffer = WriteBuffer(
             options.max_entry_bytes, None if options.pipelined else options.max_txn_bytes
@@ -131,7 +131,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     def __repr__(self) -> str:
         kind = "pessimistic" if self._options.pessimistic else "optimistic"
-        return f"<AsyncTransaction start_ts={self._start_ts} {kind} {self._life.state.name.lower()}>"
+        return f"<AsyncTransaction start_ts={self._start_ts} {kind} {self._lifecycle.state.name.lower()}>"
 
     # --- begin and state ----------------------------------------------------------------------------------------------
 
@@ -140,10 +140,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     async def _begin(self: SelfT) -> SelfT:
         """Fetch start_ts. Raises InvalidArgument if the transaction has already begun."""
-        if self._life.state is not NEW:
+        if self._lifecycle.state is not NEW:
             raise InvalidArgument("the transaction has already begun")
         backend, options, writes = self._backend, self._options, self._writes
-        self._life.enter()
+        self._lifecycle.enter()
         try:
             self._begun_s = now = backend.rt.now()
             ts = await backend.timestamp(end_of_call(now, backend.config))
@@ -164,14 +164,14 @@ class AsyncTransaction(AsyncScans, HasNoSet):
                 writes.log = ReadLog(self.start_ts)
             if writes.retry is not None and writes.retry.likely_keys:
                 await self._reads().fetch_ahead(writes.retry.likely_keys)
-            self._life.state = OPEN
+            self._lifecycle.state = OPEN
         except BaseException:
             # Nobody ends a transaction that has not begun, and a retry may have locks already.
             if writes.retry is not None and writes.retry.locks_first:
                 await self._release(waits=False)
             raise
         finally:
-            self._life.leave()
+            self._lifecycle.leave()
         return self
 
     async def _lock_first(self, retry: Retry, now_ts: Timestamp) -> None:
@@ -197,7 +197,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         return own_id
 
     async def __aenter__(self: SelfT) -> SelfT:
-        if self._life.state is NEW:
+        if self._lifecycle.state is NEW:
             await self._begin()
         self._enter_block(runner_of(self._backend.rt))
         return self
@@ -233,7 +233,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
     @property
     def is_open(self) -> bool:
         """Whether the transaction has begun and not ended."""
-        return self._life.state is OPEN
+        return self._lifecycle.state is OPEN
 
     @property
     def is_pessimistic(self) -> bool:
@@ -247,7 +247,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     async def _wait(self, order: Lifecycle | None = None) -> None:
         """Wait for the operations that other tasks have started, or for their calls in `order`."""
-        order = order or self._life
+        order = order or self._lifecycle
         if order.resume():
             return
         if self._buffer.stages:
@@ -260,8 +260,8 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             await wait_for_token(self._calls, self._backend.rt)
             with self._calls:
                 pass  # this passes the token on
-        if not self._life.token:
-            await wait_for_token(self._life, self._backend.rt)
+        if not self._lifecycle.token:
+            await wait_for_token(self._lifecycle, self._backend.rt)
 
     # --- inner transactions and retries -------------------------------------------------------------------------------
 
@@ -318,24 +318,24 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """Return the value of `key`, or None if it does not exist."""
         if type(key) is not bytes:
             check_key(key)
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
+        with self._lifecycle:
             return await self._reads().get(key)
 
     async def batch_get(self, keys: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the pairs of those keys that exist, in the order of `keys` and without duplicates."""
         wanted = check_keys(keys)
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
+        with self._lifecycle:
             return await self._reads().batch_get(wanted)
 
     def _is_strict(self) -> bool:
         return self._backend.config.strict
 
     def _pages(self, spec: ScanSpec) -> Pages:
-        return self._recorded(TransactionScan(self._life, self._wait, self._start_scan, spec))
+        return self._recorded(TransactionScan(self._lifecycle, self._wait, self._start_scan, spec))
 
     def _recorded(self, pages: Pages) -> Pages:
         """Return a scan whose pages are recorded as calls, if the transaction is observed."""
@@ -354,9 +354,9 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """
         if self._put_at_once(key, value):
             return
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
+        with self._lifecycle:
             await self._writes.write(key, value)
 
     async def insert(self, key: bytes, value: bytes) -> None:
@@ -366,17 +366,17 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """
         check_key(key)
         check_value(value)
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
+        with self._lifecycle:
             await self._writes.insert(key, value)
 
     async def delete(self, key: bytes) -> None:
         """Delete a key. The key need not exist. A pessimistic transaction locks the key, as in `put`."""
         check_key(key)
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
+        with self._lifecycle:
             await self._writes.write(key, None)
 
     async def batch_put(self, pairs: Mapping[bytes, bytes] | Iterable[tuple[bytes, bytes]]) -> None:
@@ -413,10 +413,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
                 "deleted: scan the keys in a snapshot, and pass them to batch_delete"
             )
         spec = ScanSpec(low, high, limit=None, reverse=False, keys_only=True, paging=self._PAGING)
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
         # This is one operation, so that no other task writes between the scan and the deletes.
-        with self._life:
+        with self._lifecycle:
             pages = self._recorded(await self._start_scan(spec))
             await delete_scanned(pages, self._writes, self._options.max_txn_bytes)
 
@@ -428,9 +428,9 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """Write all pairs, or none if one is refused (too large, or locked by another transaction). None deletes."""
         if self._write_at_once(writes):
             return
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
+        with self._lifecycle:
             await self._writes.write_all(writes)
 
     def _put_at_once(self, key: bytes, value: bytes) -> bool:
@@ -439,16 +439,16 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             check_key(key)
             check_value(value)
         writes = self._writes
-        if writes.locks is not None or writes.pipeline is not None or not self._life.token:
+        if writes.locks is not None or writes.pipeline is not None or not self._lifecycle.token:
             return False
-        self._life.enter_open()
+        self._lifecycle.enter_open()
         try:
             if writes.tracker is None:
                 writes.buffer.put(key, value)
             else:
                 writes.put_at_once(key, value)
         finally:
-            self._life.leave()
+            self._lifecycle.leave()
         return True
 
     def _write_at_once(self, writes: Mapping[bytes, bytes | None], new: Container[bytes] = ()) -> bool:
@@ -456,9 +456,9 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
         Otherwise do nothing and return False. The caller has checked that keys and values are bytes.
         """
-        if self._writes.locks is not None or self._writes.pipeline is not None or not self._life.token:
+        if self._writes.locks is not None or self._writes.pipeline is not None or not self._lifecycle.token:
             return False
-        with self._life:
+        with self._lifecycle:
             self._writes.write_at_once(writes, new)
         return True
 
@@ -468,11 +468,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         Its `rollback()` undoes them without an exception. Keys that were locked stay locked. Not for pipelined
         transactions. If it undoes a write of an asyncio task outside the block, the commit raises InvalidArgument.
         """
-        if self._life.state is not OPEN:
-            raise InvalidArgument(f"the transaction {self._life.state.value}")
+        if self._lifecycle.state is not OPEN:
+            raise InvalidArgument(f"the transaction {self._lifecycle.state.value}")
         if self._options.pipelined:
             raise InvalidArgument("a pipelined transaction has no savepoints: writes that were sent cannot be undone")
-        if not self._life.token or (self._calls is not None and not self._calls.token):
+        if not self._lifecycle.token or (self._calls is not None and not self._calls.token):
             raise InvalidArgument(_SHARED_SAVEPOINT)
         return self._writes.savepoint()
 
@@ -491,7 +491,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     def _assert(self, key: bytes, flag: int, other: int) -> None:
         check_key(key)
-        with self._life:
+        with self._lifecycle:
             if self._options.assertions == "off":
                 raise InvalidArgument("assertions are off: begin the transaction with assertions='fast' or 'strict'")
             if self._buffer.written(key) is None:
@@ -512,10 +512,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """
         wanted = check_keys(keys)
         wait_s = None if wait is None else check_seconds("wait", wait)
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
-            await self._writes.lock(wanted, engine.LockWish(wait_s=wait_s, is_shared=bool(shared)))
+        with self._lifecycle:
+            await self._writes.lock(wanted, engine.LockSpec(wait_s=wait_s, is_shared=bool(shared)))
 
     async def get_for_update(
         self, key: bytes, *, wait: float | None = None, only_if_exists: bool = False
@@ -539,11 +539,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         """
         wanted = check_keys(keys)
         wait_s = None if wait is None else check_seconds("wait", wait)
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
-            wish = engine.LockWish(wait_s=wait_s, returns_values=True, only_if_exists=bool(only_if_exists))
-            found = await self._writes.lock(wanted, wish)
+        with self._lifecycle:
+            spec = engine.LockSpec(wait_s=wait_s, returns_values=True, only_if_exists=bool(only_if_exists))
+            found = await self._writes.lock(wanted, spec)
         if not self._options.pessimistic:
             return await self.batch_get(wanted)
         return self._writes.locked_pairs(wanted, found)
@@ -554,10 +554,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         wait_s = None if wait is None else check_seconds("wait", wait)
         if not self._options.pessimistic:
             return await self.get_for_update(key, wait=wait) is not None
-        if not self._life.token:
+        if not self._lifecycle.token:
             await self._wait()
-        with self._life:
-            found = await self._writes.lock([key], engine.LockWish(wait_s=wait_s, checks_existence=True))
+        with self._lifecycle:
+            found = await self._writes.lock([key], engine.LockSpec(wait_s=wait_s, checks_existence=True))
             return key in self._writes.locked_pairs([key], found)
 
     # --- commit and rollback ------------------------------------------------------------------------------------------
@@ -565,7 +565,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if self._life.state is not OPEN:
+        if self._lifecycle.state is not OPEN:
             return
         if error is None:
             await self.commit()
@@ -579,9 +579,9 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         TransactionAborted, AssertionFailed or TransactionTooLarge, nothing was written. After CommitUndetermined, read
         the data before you repeat the transaction.
         """
-        if self._calls is not None or not self._life.token:
+        if self._calls is not None or not self._lifecycle.token:
             await self._wait_for_all()
-        with self._life:
+        with self._lifecycle:
             state, writes = FAILED, self._writes
             try:
                 if (
@@ -617,16 +617,16 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         assert read_ts is not None
         holder = self._writes.locks or self._writes.held
         begun_s = self._begun_s if holder is None else holder.begun_s
-        ending = engine.Ending(self._options, self._writes, read_ts, own_id, begun_s)
+        coordinator = engine.CommitCoordinator(self._options, self._writes, read_ts, own_id, begun_s)
         try:
-            await ending.commit(self._conditions.values() if self._conditions else ())
+            await coordinator.commit(self._conditions.values() if self._conditions else ())
         except WriteConflict as error:
             # A call that retries judges its conflicts itself.
             if self._writes.retry is None and (keys := self._inner_conflicts(error).keys):
                 explain_conflict(error, min(keys), self._nest().applied)
             raise
         finally:
-            self._outcome, self._commit_ts, self._id = ending.outcome, ending.commit_ts, ending.own_id
+            self._outcome, self._commit_ts, self._id = coordinator.outcome, coordinator.commit_ts, coordinator.own_id
 
     async def rollback(self) -> None:
         """Discard the writes and release the locks. Does nothing if the transaction has ended or never began.
@@ -634,14 +634,14 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         If its client is closed, the locks expire instead. A pessimistic serializable transaction ends too, but then
         raises ReadConflict if its reads did not fit together, unless the caller is handling a retryable error.
         """
-        if self._life.state is OPEN:
+        if self._lifecycle.state is OPEN:
             await self._wait_for_all()
-        if self._life.state in (NEW, OPEN):
-            self._life.enter()
+        if self._lifecycle.state in (NEW, OPEN):
+            self._lifecycle.enter()
             try:
                 await self._abandon(sys.exception(), waits=True)
             finally:
-                self._life.leave()
+                self._lifecycle.leave()
 
     async def _abandon(self, reason: BaseException | None, *, waits: bool) -> None:
         """Roll back. `waits`: return after the locks are released, instead of releasing them in the background.
@@ -651,9 +651,9 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         if self._writes.locks is not None:
             self._writes.locks.refuse()
             if self._writes.log is not None and self._id is not None:
-                self._life.state = ROLLED_BACK
+                self._lifecycle.state = ROLLED_BACK
                 try:
-                    await engine.refuse_mixed_state(self._writes, self._options, self._id, reason)
+                    await engine.check_reads_at_rollback(self._writes, self._options, self._id, reason)
                 except BaseException as error:
                     await self._release(waits=isinstance(error, Exception))
                     raise
@@ -668,11 +668,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     def _end_unsent(self) -> None:
         """End the transaction after its client was closed: nothing can be sent any more."""
-        if self._life.state in (NEW, OPEN):
+        if self._lifecycle.state in (NEW, OPEN):
             self._end(ROLLED_BACK)
 
     def _end(self, state: State) -> None:
-        self._life.state = state
+        self._lifecycle.state = state
         self._runner = None
         if self._block is not None:
             self._block.clear()

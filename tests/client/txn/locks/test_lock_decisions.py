@@ -3,10 +3,10 @@
 import pytest
 
 from pytikv.client.txn.locks.decisions import (
-    Fate,
     FellBack,
     ReadVerdict,
     SecondaryCheck,
+    TxnState,
     TxnStatus,
     expires_in_ms,
     group_locks,
@@ -24,22 +24,22 @@ Lock = kvrpcpb.LockInfo
 
 
 @pytest.mark.parametrize(
-    ("answer", "fate", "is_final"),
+    ("answer", "state", "is_final"),
     [
-        (Answer(commit_version=7), Fate.COMMITTED, True),
-        (Answer(), Fate.ROLLED_BACK, True),
-        (Answer(action=kvrpcpb.LockNotExistRollback), Fate.ROLLED_BACK, True),
-        (Answer(action=kvrpcpb.TTLExpireRollback), Fate.ROLLED_BACK, True),
-        (Answer(action=kvrpcpb.TTLExpirePessimisticRollback), Fate.LOCK_GONE, False),
-        (Answer(action=kvrpcpb.LockNotExistDoNothing), Fate.LOCK_GONE, False),
-        (Answer(lock_ttl=5, action=kvrpcpb.MinCommitTSPushed), Fate.PUSHED, False),
-        (Answer(lock_ttl=5), Fate.ALIVE, False),
+        (Answer(commit_version=7), TxnState.COMMITTED, True),
+        (Answer(), TxnState.ROLLED_BACK, True),
+        (Answer(action=kvrpcpb.LockNotExistRollback), TxnState.ROLLED_BACK, True),
+        (Answer(action=kvrpcpb.TTLExpireRollback), TxnState.ROLLED_BACK, True),
+        (Answer(action=kvrpcpb.TTLExpirePessimisticRollback), TxnState.LOCK_GONE, False),
+        (Answer(action=kvrpcpb.LockNotExistDoNothing), TxnState.LOCK_GONE, False),
+        (Answer(lock_ttl=5, action=kvrpcpb.MinCommitTSPushed), TxnState.PUSHED, False),
+        (Answer(lock_ttl=5), TxnState.ALIVE, False),
     ],
 )
-def test_status(answer: Answer, fate: Fate, is_final: bool) -> None:
+def test_status(answer: Answer, state: TxnState, is_final: bool) -> None:
     status = status_of(answer)
-    assert (status.fate, status.is_final) == (fate, is_final)
-    assert status.is_alive == (fate in (Fate.PUSHED, Fate.ALIVE))
+    assert (status.state, status.is_final) == (state, is_final)
+    assert status.is_alive == (state in (TxnState.PUSHED, TxnState.ALIVE))
     assert not status.is_async_commit
 
 
@@ -57,9 +57,9 @@ def test_async_commit_is_told_by_the_primary() -> None:
         (TxnStatus.final(9), ReadVerdict.ACCESS),
         (TxnStatus.final(11), ReadVerdict.IGNORE),
         (TxnStatus.final(0), ReadVerdict.IGNORE),
-        (TxnStatus(Fate.PUSHED), ReadVerdict.IGNORE),
-        (TxnStatus(Fate.ALIVE), ReadVerdict.WAIT),
-        (TxnStatus(Fate.LOCK_GONE), ReadVerdict.WAIT),
+        (TxnStatus(TxnState.PUSHED), ReadVerdict.IGNORE),
+        (TxnStatus(TxnState.ALIVE), ReadVerdict.WAIT),
+        (TxnStatus(TxnState.LOCK_GONE), ReadVerdict.WAIT),
     ],
 )
 def test_what_a_reader_at_10_does(status: TxnStatus, verdict: ReadVerdict) -> None:
@@ -159,8 +159,8 @@ def test_the_number_of_cached_statuses_is_limited() -> None:
 
 def test_statuses_that_may_change_are_not_cached() -> None:
     cache = TxnStatusCache()
-    for fate in (Fate.ALIVE, Fate.PUSHED, Fate.LOCK_GONE):
-        cache.put(1, TxnStatus(fate))
+    for state in (TxnState.ALIVE, TxnState.PUSHED, TxnState.LOCK_GONE):
+        cache.put(1, TxnStatus(state))
     assert cache.get(1) is None
     cache.put(1, TxnStatus.final(0))
     cache.put(1, TxnStatus.final(0))

@@ -70,7 +70,7 @@ def peak_bytes(db, pairs, isolation, **scan):
 @pytest.mark.own_server("needs no server")
 def test_a_scan_keeps_digests_in_place_of_its_pairs(db, monkeypatch):
     monkeypatch.setattr(read_log, "KEPT_BYTES", 10_000)
-    monkeypatch.setattr(decisions, "WAVE_BYTES", 10_000)
+    monkeypatch.setattr(decisions, "READ_BATCH_BYTES", 10_000)
     fill(db, 8000)
     peaks = [peak_bytes(db, 8000, isolation, batch_size=16) for isolation in ("serializable", "SI", "serializable")]
     # The pairs would take 1.4 MB.
@@ -87,9 +87,9 @@ def test_taking_the_first_pair_again_and_again_keeps_the_check_linear(db, monkey
     for _ in range(60):
         [(key, _)] = txn.scan(b"k", b"l", limit=1, reverse=reverse)
         txn.delete(key)
-    _, stretches = txn._core._writes.log.used()
+    _, read_ranges = txn._core._writes.log.used()
     # The first page that has kept its pairs spans the digests once more.
-    assert sum(stretch.length + len(stretch.own) for stretch in stretches) <= 2 * 60
+    assert sum(read_range.length + len(read_range.own) for read_range in read_ranges) <= 2 * 60
     db.run(lambda other: other.put(b"k0000030 and a half", b""))
     with pytest.raises(ReadConflict):
         txn.commit()

@@ -213,7 +213,7 @@ def test_a_commit_lies_above_the_version_that_its_lock_has_met(store, node):
 
 
 def test_the_locks_outlive_a_long_check(store, monkeypatch):
-    monkeypatch.setattr(decisions, "WAVE_BYTES", 1)
+    monkeypatch.setattr(decisions, "READ_BATCH_BYTES", 1)
     node, reader = store.node(timeout=100), store.node(timeout=100)
 
     async def run():

@@ -6,15 +6,15 @@ import pytest
 
 from pytikv.client.txn.serializable import read_log
 from pytikv.client.txn.serializable.read_log import ReadLog, Unused
-from pytikv.client.txn.serializable.stretches import Kind
+from pytikv.client.txn.serializable.read_ranges import ScanKind
 
 KEYS = [bytes([number]) for number in range(1, 14)]
-WHOLE = Kind(keys_only=False, hides_records=False)
+WHOLE = ScanKind(keys_only=False, hides_records=False)
 
 
 def checked_keys(log):
-    _, stretches = log.used()
-    return {key for one in stretches for key in KEYS if one.start <= key < one.end and key not in one.own}
+    _, read_ranges = log.used()
+    return {key for one in read_ranges for key in KEYS if one.start <= key < one.end and key not in one.own}
 
 
 @pytest.mark.parametrize("kept_bytes", [0, 1000, read_log.KEPT_BYTES])

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
+from pytikv.client.txn.writes.heartbeat import Heartbeat, Heartbeats
 from pytikv.errors import LockTimeout, Outcome, TransactionAborted
 from pytikv.testing.sim import World
 from tests.support.txn_world import Fault, Store, error_of, simulated
@@ -215,7 +215,7 @@ async def test_each_transaction_has_its_own_times_and_one_heartbeat_under_way(no
 @simulated
 async def test_a_heartbeat_lasts_for_an_hour_or_if_pipelined_for_a_day(node, is_pipelined, minutes):
     node.faults = [Fault("KvTxnHeartBeat", "fail")]
-    beat = Beat(b"a", node.store.now_ts(), is_pipelined)
+    beat = Heartbeat(b"a", node.store.now_ts(), is_pipelined)
     Heartbeats.of(node).begin(beat)
     beat.begun_s -= minutes * 60 - 11
     await node.rt.sleep(11)

@@ -21,10 +21,10 @@ from pytikv.client.txn.state.buffer import (
     Entry,
 )
 from pytikv.client.txn.writes.plan import (
+    CommitParams,
     CommitPlan,
     Intent,
     Mutation,
-    Terms,
     broken_assertion,
     choose_primary,
     choose_protocol,
@@ -160,7 +160,7 @@ def test_assertions_are_checked_against_what_locking_told() -> None:
 
 def test_the_request_of_an_async_commit() -> None:
     start_ts = Timestamp.compose(1000)
-    terms = Terms(b"a", start_ts, 3000, max_commit_ts=max_commit_ts(start_ts, 10, 2000))
+    terms = CommitParams(b"a", start_ts, 3000, max_commit_ts=max_commit_ts(start_ts, 10, 2000))
     terms.is_async_commit, terms.secondaries, terms.min_commit_ts = True, [b"b"], start_ts + 99
     batch = [mutation(kvrpcpb.Put, b"a", b"1", kvrpcpb.Exist), mutation(kvrpcpb.Del, b"b")]
     request = prewrite_request(terms, batch, 2)
@@ -180,7 +180,7 @@ def test_the_request_of_an_async_commit() -> None:
 
 def test_the_request_of_a_pessimistic_transaction() -> None:
     start_ts, later = Timestamp.compose(1000), Timestamp.compose(1500)
-    terms = Terms(b"a", start_ts, 20_000, for_update_ts=later)
+    terms = CommitParams(b"a", start_ts, 20_000, for_update_ts=later)
     batch = [
         mutation(kvrpcpb.Put, b"a", b"1", 0, P.DO_PESSIMISTIC_CHECK),
         mutation(kvrpcpb.Lock, b"b", b"", 0, P.DO_PESSIMISTIC_CHECK, later),
@@ -205,13 +205,13 @@ def test_an_async_commit_may_have_exactly_its_number_of_keys():
 
 @pytest.mark.parametrize(("wanted", "sent"), [(0, 11), (10, 11), (11, 11), (12, 12)])
 def test_a_plain_prewrite_asks_only_for_a_commit_after_its_start(wanted, sent):
-    request = prewrite_request(Terms(b"a", 10, 3000, min_commit_ts=wanted), [mutation(kvrpcpb.Put, b"a")], 1)
+    request = prewrite_request(CommitParams(b"a", 10, 3000, min_commit_ts=wanted), [mutation(kvrpcpb.Put, b"a")], 1)
     plain = {"primary_lock": b"a", "start_version": 10, "lock_ttl": 3000, "txn_size": 1}
     assert request == P(mutations=[{"key": b"a"}], min_commit_ts=sent, **plain)
 
 
 def test_a_prewrite_lists_no_secondaries_after_a_fallback():
-    terms = Terms(b"a", 10, 3000, secondaries=[b"b"])
+    terms = CommitParams(b"a", 10, 3000, secondaries=[b"b"])
     assert not prewrite_request(terms, [mutation(kvrpcpb.Put, b"a")], 1).secondaries
 
 

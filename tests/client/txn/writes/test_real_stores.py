@@ -336,7 +336,7 @@ def test_two_threads_on_one_transaction_are_refused(place: Place) -> None:
     thread = threading.Thread(target=wait)
     thread.start()
     # This waits until the thread has started.
-    until(lambda: not txn._core._life.token)
+    until(lambda: not txn._core._lifecycle.token)
     for operation in (lambda: txn.get(b"b"), lambda: txn.put(b"b", b"1"), txn.commit, txn.rollback):
         with pytest.raises(InvalidArgument, match="still running"):
             operation()

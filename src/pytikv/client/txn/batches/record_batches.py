@@ -66,16 +66,16 @@ R = TypeVar("R")
 _LOST_COMMITS: Final = 5
 _ROOM: Final = 0.75  # share of a prewrite request; the encoding of keys needs the rest
 _KNOWN: Final = 3
-_SHARED: Final[Slot[Counter[_Home]]] = Slot()
+_SHARED: Final[Slot[Counter[_TableId]]] = Slot()
 _OPTIONS: Final = {"causal": True, "isolation": "SI"}
 _REFUSALS: Final = (KeyExists, InvalidArgument, TransactionTooLarge)
 
 Item = tuple[str, Any]
 """A table's name and a row's key."""
 
-_Home = tuple[bytes, str]
+_TableId = tuple[bytes, str]
 """Identifies a table."""
-_Place = bytes
+_RowId = bytes
 """Identifies a row, and sorts by its key. Not by its shard: only rows in one transaction can swap unique values."""
 
 
@@ -84,7 +84,7 @@ class Operation:
     """A put or deletion that its table has checked and encoded."""
 
     writer: RowWriter
-    place: _Place
+    place: _RowId
     item: Item
     size: int
     row: Any = None
@@ -97,7 +97,7 @@ class RowWriter(Protocol):
     """Turns the records of one table into writes."""
 
     @property
-    def home(self) -> _Home:
+    def home(self) -> _TableId:
         """Identifies the table."""
         ...
 
@@ -226,20 +226,20 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         check_count("concurrency", concurrency, low=1, high=1024)
         self._db = db
         self._concurrency = concurrency
-        self._waiting: dict[_Place, Operation] = {}
-        self._sent: dict[_Place, Operation] = {}  # sent, no response yet
+        self._waiting: dict[_RowId, Operation] = {}
+        self._sent: dict[_RowId, Operation] = {}  # sent, no response yet
         self.waiting_bytes = 0
         """Number of collected bytes that were not sent yet."""
         self.is_full = False
         """Whether enough records were collected to write them."""
         # By table, how many flushes found existing rows; and the tables where this flush did.
         shared = db._backend.shared.setdefault(_SHARED, Counter())
-        self._known: Counter[_Home] = Counter() if expect_new else shared
+        self._known: Counter[_TableId] = Counter() if expect_new else shared
         self._known_most = _KNOWN if expect_new else 1
         self._is_load = expect_new  # a load records its own operations
-        self._met: set[_Home] = set()
-        self._refused: dict[_Place, TikvError] = {}  # in this flush, by others' unique values or references
-        self._lost: Counter[_Place] = Counter()  # in this flush, the undetermined commits of each row
+        self._met: set[_TableId] = set()
+        self._refused: dict[_RowId, TikvError] = {}  # in this flush, by others' unique values or references
+        self._lost: Counter[_RowId] = Counter()  # in this flush, the undetermined commits of each row
         self._has_released = False  # whether a transaction since then may have removed such a reason
         self._ranks: dict[RowWriter, int] = {}
         self._related: set[bytes] = set()  # in this flush, the row keys of the puts that may be parents
@@ -384,10 +384,10 @@ class AsyncBatchWriter(AsyncWriter[Item]):
             if not self._has_released and 1 < len(related) < len(self._refused):
                 await self._write_again(related)
 
-    def _refused_by_references(self) -> list[_Place]:
+    def _refused_by_references(self) -> list[_RowId]:
         return [place for place, error in self._refused.items() if not isinstance(error, KeyExists)]
 
-    async def _write_again(self, places: Sequence[_Place]) -> None:
+    async def _write_again(self, places: Sequence[_RowId]) -> None:
         """Try refused records again: first those that cannot cascade, and then the others."""
         again = [self._sent[place] for place in places]
         for place in places:

@@ -48,7 +48,7 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
     ) -> None:
         core = self._core
         try:
-            commits = error is None and core._life.state is OPEN
+            commits = error is None and core._lifecycle.state is OPEN
             self._rt.run(core.commit() if commits else core.__aexit__(kind, error, traceback))
         except ClientClosed:
             core._end_unsent()

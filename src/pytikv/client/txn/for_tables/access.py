@@ -30,8 +30,8 @@ from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.serializable.read_log import CountedPage as CountedPage
 from pytikv.client.txn.serializable.read_log import Progress as Progress
 from pytikv.client.txn.serializable.read_log import Unused as Unused
-from pytikv.client.txn.serializable.stretches import ValuePart as ValuePart
-from pytikv.client.txn.serializable.stretches import existence as existence
+from pytikv.client.txn.serializable.read_ranges import ValuePart as ValuePart
+from pytikv.client.txn.serializable.read_ranges import existence as existence
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.state.buffer import MUST_NOT_EXIST
 from pytikv.client.txn.state.conditions import OWN_STORE, Condition
@@ -258,9 +258,9 @@ async def read_ahead(txn: Reader, keys: Iterable[bytes]) -> dict[bytes, bytes]:
     """
     if isinstance(txn, AsyncSnapshot):
         return await (txn._reader or await txn._begin()).read_ahead(list(dict.fromkeys(keys)))
-    if not txn._life.token:
+    if not txn._lifecycle.token:
         await txn._wait()
-    with txn._life:
+    with txn._lifecycle:
         return await txn._reads().fetch_ahead(list(dict.fromkeys(keys)))
 
 
@@ -271,9 +271,9 @@ def needs_request(txn: AsyncTransaction, keys: Iterable[bytes]) -> bool:
 
 async def read_unchecked(txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[bytes, bytes]:
     """Return the stored pairs of distinct keys, without the transaction's writes. A commit does not check this read."""
-    if not txn._life.token:
+    if not txn._lifecycle.token:
         await txn._wait()
-    with txn._life:
+    with txn._lifecycle:
         return await (await txn._reads().reader()).batch_get(keys)
 
 
@@ -290,9 +290,9 @@ def part_reader(txn: Reader, part: ValuePart | None) -> Callable[[Sequence[bytes
 
 
 async def _batch_get_part(txn: AsyncTransaction, part: ValuePart, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    if not txn._life.token:
+    if not txn._lifecycle.token:
         await txn._wait()
-    with txn._life:
+    with txn._lifecycle:
         return await txn._reads().batch_get(list(dict.fromkeys(keys)), part)
 
 
@@ -300,9 +300,9 @@ async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[
     """Like `txn.batch_get`, but without the writes that came after `own`, which is that of a `ParallelReads`."""
     if own.reads is not None:
         # The query may take back some of these reads, so they must not count as the transaction's own.
-        if not txn._life.token:
+        if not txn._lifecycle.token:
             await txn._wait()
-        with txn._life:
+        with txn._lifecycle:
             return await txn._reads().batch_get_in(own, keys)
 
     written = txn._buffer.written
@@ -407,9 +407,9 @@ def write_at_once(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], n
 
 async def write_in_order(txn: AsyncTransaction, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> None:
     """Like `write_at_once` in an optimistic transaction, after the operations that other tasks have started."""
-    if not txn._life.token:
+    if not txn._lifecycle.token:
         await txn._wait()
-    with txn._life:
+    with txn._lifecycle:
         txn._writes.write_at_once(writes, new)
 
 
@@ -564,7 +564,7 @@ async def flush_portion(txn: AsyncTransaction, writes: Mapping[bytes, bytes | No
 
     Unlike `put`, this takes empty values. Only the transaction's own reads would mistake them for deletions.
     """
-    with txn._life:
+    with txn._lifecycle:
         for key, value in writes.items():
             txn._buffer.delete(key) if value is None else txn._buffer.put(key, value)
         await txn._writes.flush()

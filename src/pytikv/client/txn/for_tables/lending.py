@@ -126,13 +126,13 @@ class SharedTransaction(AsyncTransaction):
         self._writes.log, self._writes.retry = lender._writes.log, lender._writes.retry
         self._made_reads = lender._reads().shared_with(self._writes)
         self._assumed_free: list[bytes] = []
-        self._life.state = OPEN
+        self._lifecycle.state = OPEN
         self._enter_block(runner_of(self._backend.rt))
         borrower.recall_inner(self)
 
     def _end_loan(self) -> bool:
         """Refuse all further calls. Return False if one is still running, or if the loan had ended before."""
-        if self._life.state is State.RETURNED:
+        if self._lifecycle.state is State.RETURNED:
             return False
         self._end(State.RETURNED)
         if self._writes.nest is not None:
@@ -140,7 +140,7 @@ class SharedTransaction(AsyncTransaction):
         return self._is_idle()
 
     def _is_idle(self) -> bool:
-        return bool(self._life.token and (self._calls is None or self._calls.token))
+        return bool(self._lifecycle.token and (self._calls is None or self._calls.token))
 
     @property
     def outcome(self) -> Outcome:
@@ -163,8 +163,8 @@ class SharedTransaction(AsyncTransaction):
             with contextlib.suppress(TikvError):
                 await self._wait_for_all()
                 # This passes the token on.
-                self._life.enter()
-                self._life.leave()
+                self._lifecycle.enter()
+                self._lifecycle.leave()
 
     def check_loan(self) -> None:
         """Report what a commit would report about the function's own savepoints."""
@@ -191,7 +191,7 @@ class SharedTransaction(AsyncTransaction):
     async def commit(self) -> None:
         """Raise TransactionAborted, because the writes of the other functions are in the same transaction."""
         await self.finish_calls()
-        with self._life:
+        with self._lifecycle:
             self.wants_own_commit = True
             self._end(FAILED)
         raise TransactionAborted("a function cannot commit a transaction that it shares; nothing was written")
@@ -201,7 +201,7 @@ class SharedTransaction(AsyncTransaction):
 
     async def _wait(self, order: Lifecycle | None = None) -> None:
         # Calls may overlap inside the savepoint of a loan, because that one is around all tasks of the function.
-        order = order or self._life
+        order = order or self._lifecycle
         if self._buffer.stages > 1:
             await super()._wait(order)
         elif not order.resume():

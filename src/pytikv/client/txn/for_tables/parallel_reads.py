@@ -14,7 +14,7 @@ from pytikv.client.pages import Pages, Pair, ScanSpec
 from pytikv.client.txn import engine
 from pytikv.client.txn.operations.reads import QueryView
 from pytikv.client.txn.serializable.read_log import IsVoid, Unused
-from pytikv.client.txn.serializable.stretches import ValuePart
+from pytikv.client.txn.serializable.read_ranges import ValuePart
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
 
@@ -55,9 +55,9 @@ class ParallelReads:
         if isinstance(txn, AsyncSnapshot):
             await engine.run_bounded(rt, jobs, limit)
             return
-        if not txn._life.token:
+        if not txn._lifecycle.token:
             await txn._wait()
-        with txn._life:
+        with txn._lifecycle:
             await engine.run_bounded(rt, jobs, limit)
 
     async def is_short(self, spec: ScanSpec) -> bool:

@@ -46,7 +46,7 @@ _RESERVE_S: Final = 0.05
 _LONGEST_LOOK_S: Final = 1.0
 
 
-class Fate(enum.Enum):
+class TxnState(enum.Enum):
     """State of a transaction, as its primary key shows it."""
 
     COMMITTED = "committed"
@@ -59,7 +59,7 @@ class Fate(enum.Enum):
 class TxnStatus(NamedTuple):
     """The status of a transaction. `primary` is the lock on its primary key, if there is one."""
 
-    fate: Fate
+    state: TxnState
     commit_ts: int = 0
     ttl_ms: int = 0
     primary: kvrpcpb.LockInfo | None = None
@@ -69,12 +69,12 @@ class TxnStatus(NamedTuple):
     @property
     def is_final(self) -> bool:
         """Whether the status can no longer change."""
-        return self.fate is Fate.COMMITTED or self.fate is Fate.ROLLED_BACK
+        return self.state is TxnState.COMMITTED or self.state is TxnState.ROLLED_BACK
 
     @property
     def is_alive(self) -> bool:
         """Whether its lock exists."""
-        return self.fate is Fate.ALIVE or self.fate is Fate.PUSHED
+        return self.state is TxnState.ALIVE or self.state is TxnState.PUSHED
 
     @property
     def is_async_commit(self) -> bool:
@@ -84,18 +84,18 @@ class TxnStatus(NamedTuple):
     @classmethod
     def final(cls, commit_ts: int) -> TxnStatus:
         """Return the status of a transaction that committed at `commit_ts`, or was rolled back (0)."""
-        return cls(Fate.COMMITTED, commit_ts) if commit_ts else cls(Fate.ROLLED_BACK)
+        return cls(TxnState.COMMITTED, commit_ts) if commit_ts else cls(TxnState.ROLLED_BACK)
 
 
 def status_of(answer: kvrpcpb.CheckTxnStatusResponse) -> TxnStatus:
     """Return the status from a response without an error."""
     primary = answer.lock_info if answer.HasField("lock_info") else None
     if answer.commit_version:
-        return TxnStatus(Fate.COMMITTED, answer.commit_version, is_fresh=True)
+        return TxnStatus(TxnState.COMMITTED, answer.commit_version, is_fresh=True)
     if answer.lock_ttl:
-        fate = Fate.PUSHED if answer.action == kvrpcpb.MinCommitTSPushed else Fate.ALIVE
-        return TxnStatus(fate, ttl_ms=answer.lock_ttl, primary=primary, is_fresh=True)
-    return TxnStatus(Fate.ROLLED_BACK if answer.action in _ROLLED_BACK else Fate.LOCK_GONE, is_fresh=True)
+        state = TxnState.PUSHED if answer.action == kvrpcpb.MinCommitTSPushed else TxnState.ALIVE
+        return TxnStatus(state, ttl_ms=answer.lock_ttl, primary=primary, is_fresh=True)
+    return TxnStatus(TxnState.ROLLED_BACK if answer.action in _ROLLED_BACK else TxnState.LOCK_GONE, is_fresh=True)
 
 
 class ReadVerdict(enum.Enum):
@@ -108,9 +108,9 @@ class ReadVerdict(enum.Enum):
 
 def read_verdict(status: TxnStatus, read_ts: int) -> ReadVerdict:
     """Return what a reader at `read_ts` does."""
-    if status.fate is Fate.COMMITTED:
+    if status.state is TxnState.COMMITTED:
         return ReadVerdict.ACCESS if status.commit_ts <= read_ts else ReadVerdict.IGNORE
-    if status.fate is Fate.ROLLED_BACK or status.fate is Fate.PUSHED:
+    if status.state is TxnState.ROLLED_BACK or status.state is TxnState.PUSHED:
         return ReadVerdict.IGNORE
     return ReadVerdict.WAIT
 

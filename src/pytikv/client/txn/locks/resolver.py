@@ -10,7 +10,7 @@ an expired transaction. Then the locks are handled as `decisions` says:
 * **Async commit, expired**: the secondaries decide; they are checked region by region.
 * **Silent, after it promised a quick heartbeat** (`decisions`): the transaction is ended before its TTL.
 * **An optimistic commit that needs a key of the pessimistic caller**: it is ended, because both would wait for each
-  other. Only commits of other clients get here; ours withdraw (`writes.ending`).
+  other. Only commits of other clients get here; ours withdraw (`writes.coordinator`).
 * **Primary not found** (TxnNotFound): its prewrite may still arrive. Or the transaction was rolled back, and the record
   of this is gone from a key that is written often. After `_MAX_CHECKS` the caller repeats its own request, because the
   lock may be gone as well. After the lock's TTL the transaction is rolled back for good.
@@ -41,11 +41,11 @@ from pytikv.client.txn.backend.interface import TxnBackend, shared_service
 from pytikv.client.txn.backend.key_batches import for_each_batch, send_checked, send_to_key
 from pytikv.client.txn.backend.key_errors import key_error
 from pytikv.client.txn.locks.decisions import (
-    Fate,
     FellBack,
     LockGroup,
     ReadVerdict,
     SecondaryCheck,
+    TxnState,
     TxnStatus,
     expires_in_ms,
     group_locks,
@@ -60,9 +60,9 @@ from pytikv.types import MAX_TIMESTAMP
 
 _MAX_CHECKS: Final = 3
 _TIME_AGE_S: Final = 0.05
-_MISMATCH: Final = TxnStatus(Fate.LOCK_GONE, is_fresh=True)
+_MISMATCH: Final = TxnStatus(TxnState.LOCK_GONE, is_fresh=True)
 """The key that the lock names as its primary has another lock or none. Leave that key alone."""
-_NOT_FOUND: Final = TxnStatus(Fate.ALIVE)
+_NOT_FOUND: Final = TxnStatus(TxnState.ALIVE)
 """The primary key has neither a lock nor a record of the transaction."""
 
 
@@ -285,7 +285,7 @@ class LockResolver:
             )
             if status is not _NOT_FOUND:
                 return status
-            by_lock = TxnStatus(Fate.ALIVE, ttl_ms=lock.lock_ttl)
+            by_lock = TxnStatus(TxnState.ALIVE, ttl_ms=lock.lock_ttl)
             left_ms = await self._wait_ms(group, by_lock, call) if lock.lock_ttl else 0
             if not left_ms:
                 rollback_if_not_exist = True
@@ -404,10 +404,10 @@ class TxnStatusCache:
             known = self._statuses.setdefault(start_ts, TxnStatus.final(status.commit_ts))
             if len(self._statuses) > MAX_STATUSES:
                 self._statuses.popitem(last=False)
-        if (known.fate, known.commit_ts) != (status.fate, status.commit_ts):
+        if (known.state, known.commit_ts) != (status.state, status.commit_ts):
             raise ServerError(
-                f"stores contradict each other about transaction {start_ts}: {known.fate.value} at {known.commit_ts}, "
-                f"and {status.fate.value} at {status.commit_ts}"
+                f"stores contradict each other about transaction {start_ts}: {known.state.value} at {known.commit_ts}, "
+                f"and {status.state.value} at {status.commit_ts}"
             )
 
     def __len__(self) -> int:

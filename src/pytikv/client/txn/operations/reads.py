@@ -22,7 +22,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.reads.merged_scan import MergedScan
 from pytikv.client.txn.serializable.logged_scan import LoggedScan
 from pytikv.client.txn.serializable.read_log import IsVoid, Reads, Unused
-from pytikv.client.txn.serializable.stretches import ValuePart
+from pytikv.client.txn.serializable.read_ranges import ValuePart
 from pytikv.client.txn.state.buffer import BufferView, FrozenWrites, WriteBuffer
 from pytikv.client.txn.state.lifecycle import Lifecycle
 from pytikv.errors import InvalidArgument
@@ -222,7 +222,7 @@ class TransactionScan:
     The scan starts with its first page. Only then does it call `start`, which looks at the transaction's writes.
     """
 
-    life: Lifecycle
+    lifecycle: Lifecycle
     wait: Callable[[], Awaitable[None]]
     start: Callable[[ScanSpec], Awaitable[Pages]]
     spec: ScanSpec
@@ -233,9 +233,9 @@ class TransactionScan:
         return self.scan is not None and self.scan.is_done
 
     async def next_page(self) -> Sequence[Pair]:
-        if not self.life.token:
+        if not self.lifecycle.token:
             await self.wait()
-        with self.life:
+        with self.lifecycle:
             if self.scan is None:
                 self.scan = await self.start(self.spec)
             return await self.scan.next_page()

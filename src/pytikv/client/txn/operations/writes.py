@@ -19,7 +19,7 @@ from pytikv.client.txn import engine
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.serializable.range_lock_keys import RangesByLockKey
 from pytikv.client.txn.serializable.read_log import ReadLog
-from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.client.txn.serializable.read_ranges import ReadRange
 from pytikv.client.txn.state.buffer import LOCKED, MUST_NOT_EXIST, WriteBuffer
 from pytikv.client.txn.state.nesting import Nest
 from pytikv.client.txn.state.savepoint import AllOrNone, Savepoint, Savepoints
@@ -45,7 +45,7 @@ class Retry(Protocol):
         """Lock the keys of the attempt's turn, and return its read timestamp. Call this only if `locks_first`."""
         ...
 
-    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
+    def admit(self, writes: TransactionWrites, read_ranges: Sequence[ReadRange], start_ts: int) -> None:
         """Raise WriteConflict if the attempt should wait for its turn."""
 
     def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
@@ -155,7 +155,7 @@ class TransactionWrites:
         if self.locks is not None:
             # The limits are checked before the key is locked.
             self.buffer.check(key, value or b"")
-            await self.lock([key], engine.LockWish(must_not_exist=must_not_exist))
+            await self.lock([key], engine.LockSpec(must_not_exist=must_not_exist))
         self._buffer_one(key, value, MUST_NOT_EXIST if must_not_exist else 0)
         if self.pipeline is not None:
             self.pipeline.check()
@@ -183,7 +183,7 @@ class TransactionWrites:
                 await self.write(key, value)
             return
         if self.locks is not None:
-            await self.lock(list(writes), engine.LockWish())  # one request for all that are not locked yet
+            await self.lock(list(writes), engine.LockSpec())  # one request for all that are not locked yet
         self.write_at_once(writes, ())
 
     async def flush(self) -> None:
@@ -198,17 +198,17 @@ class TransactionWrites:
             self.savepoints = Savepoints(self.buffer, on_undo)
         return Savepoint(self.savepoints)
 
-    async def lock(self, keys: Sequence[bytes], wish: engine.LockWish) -> dict[bytes, engine.Found]:
+    async def lock(self, keys: Sequence[bytes], spec: engine.LockSpec) -> dict[bytes, engine.LockResult]:
         """Lock distinct keys now and return what `wish` asks for. An optimistic transaction only marks them."""
         if self.pipeline is not None:
             raise InvalidArgument("a pipelined transaction cannot lock keys")
-        is_plain_mark = self.locks is None and not wish.is_shared and not wish.only_if_exists
+        is_plain_mark = self.locks is None and not spec.is_shared and not spec.only_if_exists
         if is_plain_mark and self.buffer.mark_new(keys, LOCKED):
             return {}
         for key in keys:
             self.buffer.check(key, b"")
         if self.locks is None:
-            if wish.is_shared or wish.only_if_exists:
+            if spec.is_shared or spec.only_if_exists:
                 raise InvalidArgument("shared locks and only_if_exists need a pessimistic transaction")
             for key in keys:
                 self.buffer.mark(key, add=LOCKED)
@@ -216,28 +216,28 @@ class TransactionWrites:
         if not keys:
             return {}
         # A wait with a limit ends by itself, and the program may expect its usual error.
-        if self.nest is not None and wish.wait_s is None:
-            self.nest.refuse_wait(self.backend, keys, LockTimeout, wish.is_shared)
+        if self.nest is not None and spec.wait_s is None:
+            self.nest.refuse_wait(self.backend, keys, LockTimeout, spec.is_shared)
         # The wait for locks is added to the time of a call.
-        end = end_of_call(self.backend.rt.now(), self.backend.config, wish.wait_s or 0.0)
+        end = end_of_call(self.backend.rt.now(), self.backend.config, spec.wait_s or 0.0)
         if self.log is None:
-            found = await self.locks.lock(keys, wish, self.backend.call(end))
+            found = await self.locks.lock(keys, spec, self.backend.call(end))
         else:
-            found = await self._lock_and_log(self.locks, self.log, keys, wish, end)
-        if self.tracker is not None and (wish.returns_values or wish.checks_existence):
+            found = await self._lock_and_log(self.locks, self.log, keys, spec, end)
+        if self.tracker is not None and (spec.returns_values or spec.checks_existence):
             self.tracker.read(keys)
         return found
 
     async def _lock_and_log(
-        self, locks: engine.PessimisticLocks, log: ReadLog, keys: Sequence[bytes], wish: engine.LockWish, end: float
-    ) -> dict[bytes, engine.Found]:
+        self, locks: engine.PessimisticLocks, log: ReadLog, keys: Sequence[bytes], spec: engine.LockSpec, end: float
+    ) -> dict[bytes, engine.LockResult]:
         """Lock keys, and note what the caller learns about those that get no lock."""
         unlocked = [key for key in keys if not self.buffer.flags(key) & LOCKED]
         # The value shows whether an earlier read still holds, so that the commit need not read the key again.
         if len(unlocked) == len(keys) and any(map(log.has_key, keys)):
-            wish = wish._replace(returns_values=True)
+            spec = spec._replace(returns_values=True)
         try:
-            found = await locks.lock(keys, wish, self.backend.call(end))
+            found = await locks.lock(keys, spec, self.backend.call(end))
         except KeyExists as error:
             if error.key is not None:
                 log.note_presence(error.key, True)
@@ -247,7 +247,7 @@ class TransactionWrites:
                 log.note_presence(key, False)
         return found
 
-    def locked_pairs(self, keys: Sequence[bytes], found: Mapping[bytes, engine.Found]) -> dict[bytes, bytes]:
+    def locked_pairs(self, keys: Sequence[bytes], found: Mapping[bytes, engine.LockResult]) -> dict[bytes, bytes]:
         """Return the pairs that exist, from the result of `lock` and the transaction's own writes."""
         pairs = {}
         for key in keys:
@@ -259,7 +259,7 @@ class TransactionWrites:
                 pairs[key] = entry.found
         return pairs
 
-    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
+    def check_commit(self, read_ranges: Sequence[ReadRange], start_ts: int) -> None:
         """Raise an error if a commit that has read these ranges must not go on."""
         if self.nest is not None:
             if self.locks is None:
@@ -267,7 +267,7 @@ class TransactionWrites:
             self.nest.refuse_repetition(self.backend, self.buffer)
             self.nest.warn_of_repetition()
         if self.retry is not None:
-            self.retry.admit(self, stretches, start_ts)
+            self.retry.admit(self, read_ranges, start_ts)
 
     def can_avoid(self, key: bytes) -> bool:
         """Tell whether a retry without a locked key is better than a wait for that key."""

@@ -55,7 +55,7 @@ class Arrival:
     fn: object
     args: Sequence[Any]
     at: float
-    life: Lifecycle | None = None
+    lifecycle: Lifecycle | None = None
     """The state of that attempt, once it has begun."""
     has_met_queue: bool = False
     was_wasted: bool = False
@@ -63,7 +63,7 @@ class Arrival:
     @property
     def has_passed(self) -> bool:
         """Whether the first attempt has committed without meeting a wait queue."""
-        return self.life is not None and self.life.state is COMMITTED and not self.has_met_queue
+        return self.lifecycle is not None and self.lifecycle.state is COMMITTED and not self.has_met_queue
 
     def traits(self) -> tuple[str, frozenset[tuple[int, object]]]:
         """Return a name that all closures of the function share, and the numbered arguments that may name a row."""

@@ -52,7 +52,7 @@ from pytikv.client.txn.retries.retrying_call import RetryingCall
 from pytikv.client.txn.retries.scheduler import Scheduler
 from pytikv.client.txn.retries.wait_queues import Waiter
 from pytikv.client.txn.serializable.conflicts import must_wait
-from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.client.txn.serializable.read_ranges import ReadRange
 from pytikv.client.txn.state import nesting
 from pytikv.client.txn.state.lifecycle import FAILED
 from pytikv.client.txn.transaction import AsyncTransaction
@@ -152,7 +152,7 @@ class Attempts:
             self._attempt_began = self._backend.rt.now()
             self._began = self._began or self._attempt_began
             if self._arrival is not None:
-                self._arrival.life = txn._life
+                self._arrival.lifecycle = txn._lifecycle
         self.made += 1
         txn._writes.retry = self
         if self._call is not None:
@@ -218,7 +218,7 @@ class Attempts:
 
     # --- before the commit --------------------------------------------------------------------------------------------
 
-    def admit(self, writes: TransactionWrites, stretches: Sequence[Stretch], start_ts: int) -> None:
+    def admit(self, writes: TransactionWrites, read_ranges: Sequence[ReadRange], start_ts: int) -> None:
         """Hold the wait queues of the commit's keys. Raises WriteConflict if the call should wait for its turn.
 
         Raises DeadlineExceeded if a retry has too little time left for its prewrite.
@@ -226,7 +226,7 @@ class Attempts:
         scheduler, call, now = self._scheduler(), self._call, self._backend.rt.now()
         if self.made > 1 and not has_time_to_prewrite(current_deadline(), now, now - self._attempt_began):
             raise DeadlineExceeded("too little time was left for the commit, so it was not sent")
-        ranges = scheduler.changed_ranges(writes.buffer, stretches) if stretches else writes.range_locks
+        ranges = scheduler.changed_ranges(writes.buffer, read_ranges) if read_ranges else writes.range_locks
         # A pessimistic transaction has locked its rows already.
         keys = writes.buffer.sorted_keys()[:MAX_KEYS] if writes.locks is None else []
         if ranges:
@@ -323,7 +323,11 @@ class Attempts:
     def _has_run_out_at_lock(self, error: BaseException, txn: AsyncTransaction) -> bool:
         """Return True if a commit has waited until just before the deadline, which would cut off another prewrite."""
         deadline = current_deadline()
-        if deadline is None or txn._life.state is not FAILED or not isinstance(error, (KeyLocked, DeadlineExceeded)):
+        if (
+            deadline is None
+            or txn._lifecycle.state is not FAILED
+            or not isinstance(error, (KeyLocked, DeadlineExceeded))
+        ):
             return False
         return is_nearly_over(deadline, self._backend.rt.now(), self._attempt_s)
 

@@ -182,7 +182,7 @@ class RetryingCall:
             return now_ts
         with contextlib.suppress(KeyLocked, LockTimeout):
             for key, wait_s in _in_application_order(self._history.lock_order, contended):
-                await locks.lock([key], engine.LockWish(wait_s), backend.call())
+                await locks.lock([key], engine.LockSpec(wait_s), backend.call())
         read_ts = await backend.timestamp(end_of_call(backend.rt.now(), backend.config))
         locks.advance_to(read_ts)
         return read_ts

@@ -17,7 +17,7 @@ from pytikv.client.txn.serializable.range_lock_keys import (
     has_any,
     range_lock_key,
 )
-from pytikv.client.txn.serializable.stretches import Range, Stretch
+from pytikv.client.txn.serializable.read_ranges import Range, ReadRange
 from pytikv.client.txn.state.buffer import WriteBuffer
 
 MAX_QUEUED: Final = 100_000
@@ -46,7 +46,7 @@ class Scheduler:
         """Whether no further call may wait for a turn."""
         return len(self.queued) >= MAX_QUEUED
 
-    def changed_ranges(self, buffer: WriteBuffer, read_ranges: Sequence[Stretch]) -> RangesByLockKey:
+    def changed_ranges(self, buffer: WriteBuffer, read_ranges: Sequence[ReadRange]) -> RangesByLockKey:
         """Return the ranges that an attempt has both read and changed.
 
         If calls already queue for a similar range, the attempt's range gets the same range lock key.

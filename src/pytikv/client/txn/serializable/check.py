@@ -30,9 +30,9 @@ from pytikv.client.txn.options import TxnOptions, at_leaders
 from pytikv.client.txn.reads.scan import SnapshotScan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.serializable import conflicts
-from pytikv.client.txn.serializable.decisions import Wave, lock_to_yield_to, may_take_long, patience_s
+from pytikv.client.txn.serializable.decisions import ReadBatch, lock_to_yield_to, may_take_long, patience_s
 from pytikv.client.txn.serializable.read_log import ReadLog
-from pytikv.client.txn.serializable.stretches import Digest, Parts, Range, Seen, Stretch, is_as_seen
+from pytikv.client.txn.serializable.read_ranges import Digest, Parts, Range, ReadRange, Seen, is_as_seen
 from pytikv.errors import ReadConflict
 from pytikv.observe.telemetry import as_step
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -58,16 +58,16 @@ class ReadCheck:
         self,
         backend: TxnBackend,
         options: TxnOptions,
-        reads: list[Wave],
-        stretches: Sequence[Stretch],
+        reads: list[ReadBatch],
+        read_ranges: Sequence[ReadRange],
         read_ts: int,
         own_id: int,
     ) -> None:
-        self.stretches = stretches
+        self.read_ranges = read_ranges
         """The ranges of all waves."""
         self._backend = backend
         self._options = at_leaders(options.read_options())
-        self.waves = reads
+        self.read_batches = reads
         self._read_ts = read_ts
         self._own_id = own_id
         self._made_s = backend.rt.now()
@@ -77,7 +77,7 @@ class ReadCheck:
     @property
     def is_large(self) -> bool:
         """Whether the check may take so long that the transaction's locks need a heartbeat."""
-        return may_take_long(self.waves)
+        return may_take_long(self.read_batches)
 
     async def run(self, ts: int, call: Call) -> None:
         """Raise ReadConflict unless all reads give the same at `ts`, which is from PD. Raises the errors of reads."""
@@ -90,9 +90,9 @@ class ReadCheck:
             await as_step(now, "phase", "check", self._run(reader))
 
     async def _run(self, reader: SnapshotReader) -> None:
-        for keys, stretches in self.waves:
+        for keys, read_ranges in self.read_batches:
             self._waits_since.clear()
-            jobs = [partial(self._check_stretch, reader, stretch) for stretch in stretches]
+            jobs = [partial(self._check_range, reader, read_range) for read_range in read_ranges]
             if keys:
                 jobs.append(partial(self._check_keys, reader, keys))
             await run_bounded(self._backend.rt, jobs, self._concurrency())
@@ -119,35 +119,35 @@ class ReadCheck:
             if value != seen and not is_as_seen(seen, value):
                 raise conflicts.key_changed(key, self._read_ts)
 
-    async def _check_stretch(self, reader: SnapshotReader, stretch: Stretch) -> None:
-        compare = partial(self._compare_stretch, stretch)
-        if stretch.kind.part is None or isinstance(stretch.pairs, Digest):
+    async def _check_range(self, reader: SnapshotReader, read_range: ReadRange) -> None:
+        compare = partial(self._compare_range, read_range)
+        if read_range.kind.part is None or isinstance(read_range.pairs, Digest):
             await compare(reader)
         else:
             await compare_past_locks(reader, compare, lambda key: True)
 
-    async def _compare_stretch(self, stretch: Stretch, reader: SnapshotReader) -> None:
+    async def _compare_range(self, read_range: ReadRange, reader: SnapshotReader) -> None:
         # One more pair than the range may have shows that it has grown.
-        limit = stretch.length + len(stretch.own) + 1
+        limit = read_range.length + len(read_range.own) + 1
         paging = Paging(min(limit, MAX_SCAN_PAGE), growth=1, long_after=None)
-        ranges = await self._by_region(stretch)
+        ranges = await self._by_region(read_range)
         parts: list[list[Pair]] = [[] for _ in ranges]
 
         async def read(at: int) -> None:
-            spec = ScanSpec(*ranges[at], limit, False, stretch.kind.keys_only, paging)
-            parts[at] = await drain(SnapshotScan(reader, spec, hides=stretch.kind.hides_records))
+            spec = ScanSpec(*ranges[at], limit, False, read_range.kind.keys_only, paging)
+            parts[at] = await drain(SnapshotScan(reader, spec, hides=read_range.kind.hides_records))
 
         await run_bounded(self._backend.rt, [partial(read, at) for at in range(len(ranges))], self._concurrency())
         stored = parts[0] if len(parts) == 1 else list(itertools.chain.from_iterable(parts))
-        if not stretch.is_same(stored):
-            raise conflicts.range_changed(stretch, stretch.first_change(stored), self._read_ts)
+        if not read_range.is_same(stored):
+            raise conflicts.range_changed(read_range, read_range.first_change(stored), self._read_ts)
 
-    async def _by_region(self, stretch: Stretch) -> list[Range]:
+    async def _by_region(self, read_range: ReadRange) -> list[Range]:
         """Divide a stretch at the known borders of regions, because a scan would ask them one after another."""
         backend = self._backend
-        pieces = await backend.pieces(*backend.codec.encode_range(stretch.start, stretch.end), backend.call())
+        pieces = await backend.pieces(*backend.codec.encode_range(read_range.start, read_range.end), backend.call())
         borders = [backend.codec.decode_key(piece.start_key) for piece in pieces[1:]]
-        return list(itertools.pairwise([stretch.start, *borders, stretch.end]))
+        return list(itertools.pairwise([read_range.start, *borders, read_range.end]))
 
     def _before_wait(self, locks: Sequence[kvrpcpb.LockInfo]) -> None:
         """Raise ReadConflict unless the check may wait for these locks."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from pytikv.client.txn.serializable.stretches import Stretch
+from pytikv.client.txn.serializable.read_ranges import ReadRange
 from pytikv.errors import ReadConflict, WriteConflict, format_key
 from pytikv.observe.key_owners import Owner, owner_of, shown_owner
 
@@ -25,15 +25,17 @@ def key_expired(key: bytes, start_ts: int) -> ReadConflict:
     return _conflict(text, owner, ReadConflict(key=key, start_ts=start_ts))
 
 
-def range_changed(stretch: Stretch, key: bytes | None, start_ts: int) -> ReadConflict:
+def range_changed(read_range: ReadRange, key: bytes | None, start_ts: int) -> ReadConflict:
     """Return the error for a range. `key`: the first one that differs, if it is known."""
-    owner = owner_of(stretch.start if key is None else key)
+    owner = owner_of(read_range.start if key is None else key)
     where = "" if key is None else f", at key {format_key(key)}"
     text = (
-        f"{shown_range(stretch.start, stretch.end)}{shown_owner(owner)} has changed since transaction "
+        f"{shown_range(read_range.start, read_range.end)}{shown_owner(owner)} has changed since transaction "
         f"{start_ts} read it{where}"
     )
-    return _conflict(text, owner, ReadConflict(key=key, start_ts=start_ts, key_range=(stretch.start, stretch.end)))
+    return _conflict(
+        text, owner, ReadConflict(key=key, start_ts=start_ts, key_range=(read_range.start, read_range.end))
+    )
 
 
 def key_is_changing(key: bytes, start_ts: int, lock_ts: int) -> ReadConflict:

@@ -18,10 +18,10 @@ from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.sizes import batches
 from pytikv.client.txn.serializable.conflicts import key_changed
-from pytikv.client.txn.serializable.stretches import PAIR_BYTES, Seen, Stretch, size_of_seen
+from pytikv.client.txn.serializable.read_ranges import PAIR_BYTES, ReadRange, Seen, size_of_seen
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
-WAVE_BYTES: Final = 2 << 20
+READ_BATCH_BYTES: Final = 2 << 20
 """The reads that are repeated at the same time are closed at this size."""
 _QUICK_RANGES: Final = 32
 _QUICK_KEYS: Final = 1024
@@ -42,11 +42,11 @@ class Guard(enum.Enum):
 _NO_GUARD: Final = Guard.NONE  # looking up a member of an enum is slow
 
 
-class Wave(NamedTuple):
+class ReadBatch(NamedTuple):
     """Reads that are repeated at the same time."""
 
     keys: Sequence[tuple[bytes, Seen]]
-    stretches: Sequence[Stretch]
+    read_ranges: Sequence[ReadRange]
 
 
 def unguarded(
@@ -66,27 +66,29 @@ def unguarded(
     return left
 
 
-def waves(keys: Sequence[tuple[bytes, Seen]], stretches: Sequence[Stretch]) -> list[Wave]:
+def read_batches(keys: Sequence[tuple[bytes, Seen]], read_ranges: Sequence[ReadRange]) -> list[ReadBatch]:
     """Divide reads so that the responses to one wave fit into memory. A small transaction has a single wave."""
-    if not keys and not stretches:
+    if not keys and not read_ranges:
         return []
     key_bytes = sum([len(key) + (len(seen) if type(seen) is bytes else size_of_seen(seen)) for key, seen in keys])
-    if key_bytes + PAIR_BYTES * len(keys) + sum([stretch.size for stretch in stretches]) < WAVE_BYTES:
-        return [Wave(keys, stretches)]
-    reads: list[tuple[bytes, Seen] | Stretch] = [*keys, *stretches]
+    if key_bytes + PAIR_BYTES * len(keys) + sum([read_range.size for read_range in read_ranges]) < READ_BATCH_BYTES:
+        return [ReadBatch(keys, read_ranges)]
+    reads: list[tuple[bytes, Seen] | ReadRange] = [*keys, *read_ranges]
     return [
-        Wave([one for one in some if not isinstance(one, Stretch)], [one for one in some if isinstance(one, Stretch)])
-        for some in batches(reads, _size_of, WAVE_BYTES)
+        ReadBatch(
+            [one for one in some if not isinstance(one, ReadRange)], [one for one in some if isinstance(one, ReadRange)]
+        )
+        for some in batches(reads, _size_of, READ_BATCH_BYTES)
     ]
 
 
-def may_take_long(reads: Sequence[Wave]) -> bool:
+def may_take_long(reads: Sequence[ReadBatch]) -> bool:
     """Tell whether a check may outlast ordinary locks. Each range takes a request, even if it is empty."""
     return len(reads) > 1 or any(len(keys) > _QUICK_KEYS or len(ranges) > _QUICK_RANGES for keys, ranges in reads)
 
 
-def _size_of(read: tuple[bytes, Seen] | Stretch) -> int:
-    if isinstance(read, Stretch):
+def _size_of(read: tuple[bytes, Seen] | ReadRange) -> int:
+    if isinstance(read, ReadRange):
         return read.size
     return len(read[0]) + size_of_seen(read[1]) + PAIR_BYTES
 

@@ -14,7 +14,7 @@ from typing import Final
 from pytikv.client.pages import Pages, Pair, ScanSpec, after_key
 from pytikv.client.txn.reads.restores import hides_records
 from pytikv.client.txn.serializable.read_log import CountedPage, Reads, SeenPage
-from pytikv.client.txn.serializable.stretches import Kind, Range, ValuePart
+from pytikv.client.txn.serializable.read_ranges import Range, ScanKind, ValuePart
 from pytikv.client.txn.state.buffer import FrozenWrites
 
 _OWN_CHUNK: Final = 1024
@@ -54,7 +54,7 @@ class LoggedScan:
         self._pages = pages
         self._own = own
         self._reads = reads
-        self._kind = Kind(spec.keys_only, hides_records(spec.start, spec.end), None if spec.keys_only else part)
+        self._kind = ScanKind(spec.keys_only, hides_records(spec.start, spec.end), None if spec.keys_only else part)
         self._reverse = spec.reverse
         self._left = spec.limit
         self._rest: Range | None = None if spec.is_empty else (spec.start, spec.end)

@@ -14,7 +14,7 @@ from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from pytikv.client.txn.serializable.stretches import Range, Stretch
+from pytikv.client.txn.serializable.read_ranges import Range, ReadRange
 from pytikv.client.txn.state.buffer import WriteBuffer
 
 SUFFIX: Final = b"\0pytikv/turn"
@@ -47,19 +47,19 @@ def _shortened(key: bytes) -> bytes:
     return key[:_KEPT_BYTES] + zlib.crc32(key).to_bytes(4)
 
 
-def changed_ranges(stretches: Sequence[Stretch], buffer: WriteBuffer) -> Iterator[Range]:
+def changed_ranges(read_ranges: Sequence[ReadRange], buffer: WriteBuffer) -> Iterator[Range]:
     """Yield the ranges that a transaction has read, and that others would read differently after its commit."""
     whole: Range | None = None
     is_changed = False
-    for stretch in sorted(stretches, key=lambda one: one.start):
+    for read_range in sorted(read_ranges, key=lambda one: one.start):
         # A long range was read in pieces, whose borders differ between transactions.
-        if whole is not None and (not whole[1] or stretch.start <= whole[1]):
-            whole = whole[0], _later_end(whole[1], stretch.end)
+        if whole is not None and (not whole[1] or read_range.start <= whole[1]):
+            whole = whole[0], _later_end(whole[1], read_range.end)
         else:
             if whole is not None and is_changed:
                 yield whole
-            whole, is_changed = (stretch.start, stretch.end), False
-        is_changed = is_changed or _is_changed(stretch, buffer)
+            whole, is_changed = (read_range.start, read_range.end), False
+        is_changed = is_changed or _is_changed(read_range, buffer)
     if whole is not None and is_changed:
         yield whole
 
@@ -68,12 +68,12 @@ def _later_end(one: bytes, other: bytes) -> bytes:
     return max(one, other) if one and other else b""
 
 
-def _is_changed(stretch: Stretch, buffer: WriteBuffer) -> bool:
+def _is_changed(read_range: ReadRange, buffer: WriteBuffer) -> bool:
     keys = buffer.sorted_keys()
-    end = bisect_left(keys, stretch.end) if stretch.end else len(keys)
-    for at in range(bisect_left(keys, stretch.start), end):
+    end = bisect_left(keys, read_range.end) if read_range.end else len(keys)
+    for at in range(bisect_left(keys, read_range.start), end):
         entry = buffer.written(keys[at])
-        if entry is not None and stretch.is_changed_by(keys[at], entry.found):
+        if entry is not None and read_range.is_changed_by(keys[at], entry.found):
             return True
     return False
 

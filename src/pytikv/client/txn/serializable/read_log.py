@@ -24,14 +24,14 @@ from typing import Final, NamedTuple, TypeVar, overload
 
 from pytikv.client.pages import Pair
 from pytikv.client.txn.serializable.conflicts import key_expired
-from pytikv.client.txn.serializable.stretches import (
+from pytikv.client.txn.serializable.read_ranges import (
     PAIR_BYTES,
     Digest,
-    Kind,
     Parts,
     Range,
+    ReadRange,
+    ScanKind,
     Seen,
-    Stretch,
     ValuePart,
     both,
     digest_of_value,
@@ -85,7 +85,7 @@ class OwnKeys:
         return slice(bisect_left(self._ordered, start), bisect_left(self._ordered, end) if end else len(self._ordered))
 
 
-class Cover:
+class RangeSet:
     """A union of ranges."""
 
     __slots__ = ("_ranges", "_tail")
@@ -121,7 +121,7 @@ T = TypeVar("T")
 KEPT_BYTES: Final = 2 << 20
 _key_of: Final = operator.itemgetter(0)
 
-_Covers = collections.defaultdict[tuple[OwnKeys, Kind], Cover]
+_Covers = collections.defaultdict[tuple[OwnKeys, ScanKind], RangeSet]
 """What some pages have covered, for each series of pages and way of scanning."""
 
 
@@ -177,7 +177,7 @@ class SeenPage:
 
     __slots__ = ("_bounds", "_folded", "_kind", "_own", "_pairs", "_reverse", "number", "progress", "scan", "size")
 
-    def __init__(self, kind: Kind, bounds: Range, pairs: list[Pair], own: OwnKeys, *, reverse: bool) -> None:
+    def __init__(self, kind: ScanKind, bounds: Range, pairs: list[Pair], own: OwnKeys, *, reverse: bool) -> None:
         self._kind = kind
         self._bounds = bounds
         self._pairs = pairs
@@ -185,14 +185,14 @@ class SeenPage:
         self._reverse = reverse
         self.number = own.last_page
         self.size = size_of_pairs(pairs)
-        self._folded: list[Stretch] | None = None
+        self._folded: list[ReadRange] | None = None
         """What the page still adds to the check after it has given up its pairs. These stretches omit own keys."""
         self.progress: Progress | None = None
         """Set while the caller may not have taken all pairs."""
         self.scan: weakref.ref[object] | None = None
         """The scan, which lives as long as the caller can take more pairs."""
 
-    def stretches(self, covers: _Covers, unused: Sequence[Range] = ()) -> list[Stretch]:
+    def read_ranges(self, covers: _Covers, unused: Sequence[Range] = ()) -> list[ReadRange]:
         """Return what the caller has read of the page so far, without `unused` and what earlier pages have covered."""
         if self._folded is not None:
             return [one._replace(own=self._own.within(self.number, (one.start, one.end))) for one in self._folded]
@@ -200,7 +200,7 @@ class SeenPage:
         if bounds is None:
             return []
         cover, pairs = covers[self._own, self._kind], self._pairs[::-1] if self._reverse else self._pairs
-        return [self._stretch(pairs, *new) for used in gaps(*bounds, unused) for new in cover.add(*used)]
+        return [self._read_range(pairs, *new) for used in gaps(*bounds, unused) for new in cover.add(*used)]
 
     def _used_bounds(self) -> Range | None:
         used = len(self._pairs) if self.progress is None else self.progress.used
@@ -211,27 +211,27 @@ class SeenPage:
         (start, end), last_key = self._bounds, self._pairs[used - 1][0]
         return (last_key, end) if self._reverse else (start, last_key + b"\0")
 
-    def _stretch(self, ascending: list[Pair], start: bytes, end: bytes) -> Stretch:
+    def _read_range(self, ascending: list[Pair], start: bytes, end: bytes) -> ReadRange:
         high = bisect_left(ascending, end, key=_key_of) if end else len(ascending)
         pairs = ascending[bisect_left(ascending, start, key=_key_of) : high]
         own = self._own.within(self.number, (start, end))
         stored = [pair for pair in pairs if pair[0] not in own] if own else pairs
-        return Stretch(self._kind, start, end, stored, len(stored), own)
+        return ReadRange(self._kind, start, end, stored, len(stored), own)
 
-    def fold(self, covers: _Covers) -> list[Stretch]:
+    def fold(self, covers: _Covers) -> list[ReadRange]:
         """Give up the pairs, and return digests of what `covers` lacked. The page then adds nothing to the check."""
         # A digest cannot grow, so a page that may still be iterated counts as a whole.
         if self.scan is not None and self.scan() is not None:
             self.progress = None
-        digests = [stretch.folded() for stretch in self.stretches(covers)]
+        digests = [read_range.folded() for read_range in self.read_ranges(covers)]
         self._pairs, self._folded, self.progress = [], [], None
         return digests
 
     def fold_alone(self) -> None:
         """Replace the pairs by digests that stay with this page, and on which no other page relies."""
-        digests = self.fold(collections.defaultdict(Cover))
+        digests = self.fold(collections.defaultdict(RangeSet))
         # Many such pages may span the same own keys, so each looks them up again when it is checked.
-        self._folded = [stretch._replace(own=frozenset()) for stretch in digests]
+        self._folded = [read_range._replace(own=frozenset()) for read_range in digests]
 
 
 class Unused(NamedTuple):
@@ -248,11 +248,13 @@ IsVoid = Callable[[], bool]
 class Reads:
     """Some reads at the transaction's timestamp. `unused` returns those of them that do not count."""
 
-    __slots__ = ("_is_void", "_twice", "keys", "pages", "room", "unused")
+    __slots__ = ("_is_void", "_twice", "budget", "keys", "pages", "unused")
 
-    def __init__(self, room: _Room, unused: Callable[[], Unused] | None = None, is_void: IsVoid | None = None) -> None:
+    def __init__(
+        self, budget: _MemoryBudget, unused: Callable[[], Unused] | None = None, is_void: IsVoid | None = None
+    ) -> None:
         self._is_void = is_void
-        self.room = room
+        self.budget = budget
         self._twice: set[bytes] = set()
         """A query may have used the first read of these keys, and name only the second one as unused."""
         self.keys: dict[bytes, Seen] = {}
@@ -262,7 +264,7 @@ class Reads:
     def note_key(self, key: bytes, value: bytes | None) -> None:
         """Note the value of a key, or None for a missing one."""
         if key not in self.keys:
-            self.keys[key] = None if value is None else self.room.keep_value(value)
+            self.keys[key] = None if value is None else self.budget.keep_value(value)
             return
         known = self.keys[key]
         if type(known) is Parts:
@@ -271,13 +273,13 @@ class Reads:
             self._twice.add(key)
 
     def _note_parts(self, keys: Sequence[bytes], found: Mapping[bytes, bytes], part: ValuePart) -> None:
-        self.room.has_parts = True
+        self.budget.has_parts = True
         # All values that are kept share this mapping.
         lazy = {part: None}
         for key in keys:
             value = found.get(key)
             if key not in self.keys:
-                self.keys[key] = None if value is None else _with_part(self.room.keep_value(value), value, lazy)
+                self.keys[key] = None if value is None else _with_part(self.budget.keep_value(value), value, lazy)
                 continue
             known = self.keys[key]
             if value is not None and isinstance(known, Parts) and part not in known.digests:
@@ -293,18 +295,20 @@ class Reads:
         if part is not None:
             self._note_parts(keys, found, part)
             return
-        if self.keys.keys().isdisjoint(keys) and self.room.keep_values(found.values()):
+        if self.keys.keys().isdisjoint(keys) and self.budget.keep_values(found.values()):
             self.keys.update(dict.fromkeys(keys))
             self.keys.update(found)
             return
         for key in keys:
             self.note_key(key, found.get(key))
 
-    def note_page(self, kind: Kind, bounds: Range, pairs: list[Pair], own: list[bytes], *, reverse: bool) -> SeenPage:
+    def note_page(
+        self, kind: ScanKind, bounds: Range, pairs: list[Pair], own: list[bytes], *, reverse: bool
+    ) -> SeenPage:
         """Note a page of a scan. `own`: the keys in its range that the transaction had written, in ascending order."""
-        page = SeenPage(kind, bounds, pairs, self.room.keep_own(bounds, own), reverse=reverse)
+        page = SeenPage(kind, bounds, pairs, self.budget.keep_own(bounds, own), reverse=reverse)
         self.pages.append(page)
-        self.room.keep_page(page, self._is_void)
+        self.budget.keep_page(page, self._is_void)
         return page
 
     def used(self) -> tuple[Mapping[bytes, Seen], list[SeenPage], list[Range]]:
@@ -333,7 +337,7 @@ def _with_part(kept: bytes | Digest, value: bytes, lazy: Mapping[ValuePart, None
     return kept if used is None else Parts(kept, {part: digest_of_value(used)})
 
 
-class _Room:
+class _MemoryBudget:
     """Limits the memory of one log."""
 
     __slots__ = ("_folded", "_own", "_page_bytes", "_pages", "_value_bytes", "digests", "has_parts")
@@ -341,7 +345,7 @@ class _Room:
     def __init__(self) -> None:
         self.has_parts = False
         """Whether some key was noted with a part."""
-        self.digests: list[Stretch] = []
+        self.digests: list[ReadRange] = []
         """The folded pages on which later pages rely. They are checked even if their query takes them back."""
         self._value_bytes = 0
         self._page_bytes = 0
@@ -391,7 +395,7 @@ class _Room:
             page.fold_alone()
         else:
             if self._folded is None:
-                self._folded = collections.defaultdict(Cover)
+                self._folded = collections.defaultdict(RangeSet)
             self.digests += page.fold(self._folded)
 
 
@@ -428,14 +432,14 @@ class ReadLog:
     def direct(self) -> Reads:
         """The reads that always count."""
         if self._direct is None:
-            self._direct = Reads(_Room())
+            self._direct = Reads(_MemoryBudget())
         return self._direct
 
     def new_query(self, unused: Callable[[], Unused], is_void: IsVoid | None = None) -> Reads:
         """Return the place for the reads of a query."""
         if self._queries is None:
             self._queries = []
-        self._queries.append(Reads(self.direct.room, unused, is_void))
+        self._queries.append(Reads(self.direct.budget, unused, is_void))
         return self._queries[-1]
 
     def note_owner(self, key: bytes, owner: bytes) -> None:
@@ -465,7 +469,7 @@ class ReadLog:
         if self.first_expiry is not None and self.first_expiry[0] <= ts:
             raise key_expired(self.first_expiry[1], self.read_ts)
 
-    def used(self) -> tuple[list[tuple[bytes, Seen]], list[Stretch]]:
+    def used(self) -> tuple[list[tuple[bytes, Seen]], list[ReadRange]]:
         """Return all that counts. A key comes more than once only if it has `presences`."""
         direct, presences = self._direct, sorted(self.presences) if self.presences else ()
         if direct is None:
@@ -474,17 +478,17 @@ class ReadLog:
         pages: list[tuple[SeenPage, list[Range]]] = [(page, []) for page in direct.pages]
         for reads in self._queries or ():
             more_keys, more_pages, unused = reads.used()
-            if direct.room.has_parts:
+            if direct.budget.has_parts:
                 more_keys = {key: both(keys[key], seen) if key in keys else seen for key, seen in more_keys.items()}
             keys.update(more_keys)
             pages += [(page, unused) for page in more_pages]
-        digests = direct.room.digests
-        stretches = joined(digests + _stretches_of(pages)) if pages or digests else []
-        return [*keys.items(), *presences], stretches
+        digests = direct.budget.digests
+        read_ranges = joined(digests + _read_ranges_of(pages)) if pages or digests else []
+        return [*keys.items(), *presences], read_ranges
 
 
-def _stretches_of(pages: list[tuple[SeenPage, list[Range]]]) -> list[Stretch]:
+def _read_ranges_of(pages: list[tuple[SeenPage, list[Range]]]) -> list[ReadRange]:
     """Return what some pages add to the check. Each comes with the ranges that do not count."""
     pages.sort(key=lambda one: one[0].number)
-    covers: _Covers = collections.defaultdict(Cover)
-    return [stretch for page, unused in pages for stretch in page.stretches(covers, unused)]
+    covers: _Covers = collections.defaultdict(RangeSet)
+    return [read_range for page, unused in pages for read_range in page.read_ranges(covers, unused)]

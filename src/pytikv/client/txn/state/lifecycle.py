@@ -47,10 +47,10 @@ Waiter = Any
 """A future of the runtime. This module does no I/O, so it cannot import that type."""
 
 
-class Keeper(Protocol):
+class TokenKeeper(Protocol):
     """Keeps the token between two operations of one task while others wait."""
 
-    def keep(self, life: Lifecycle) -> bool:
+    def keep(self, lifecycle: Lifecycle) -> bool:
         """Take the token from an operation that ends, and call `pass_on` later. Or return False."""
         ...
 
@@ -72,7 +72,7 @@ class Lifecycle:
         self.token: list[None] = [None]
         """Empty while an operation runs or waits."""
         self._waiting: collections.deque[Waiter] | None = None
-        self.keeper: Keeper | None = None
+        self.keeper: TokenKeeper | None = None
         self.state = state
 
     def join(self, waiter: Waiter) -> None:

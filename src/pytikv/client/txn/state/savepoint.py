@@ -19,7 +19,7 @@ from types import TracebackType
 from typing import Final
 
 from pytikv.client.txn.state.buffer import WriteBuffer
-from pytikv.client.txn.state.sharing.ledger import Change
+from pytikv.client.txn.state.sharing.access_log import Change
 from pytikv.errors import InvalidArgument
 
 
@@ -50,14 +50,14 @@ class _Stage:
 class Savepoints:
     """The savepoints of one transaction. `on_undo` gets the changes of `wrote` when they are rolled back."""
 
-    __slots__ = ("_buffer", "_failed", "_on_undo", "_robbed", "_stages")
+    __slots__ = ("_buffer", "_failed", "_on_undo", "_stages", "_undone_by_others")
 
     def __init__(self, buffer: WriteBuffer, on_undo: Callable[[Sequence[Change]], None] | None) -> None:
         self._buffer = buffer
         self._on_undo = on_undo
         self._stages: list[_Stage] = []
         self._failed: set[_Block] = set()
-        self._robbed: set[_Scope] = set()
+        self._undone_by_others: set[_Scope] = set()
         """Writers whose writes were undone by a block that is not around them."""
 
     def check_write(self) -> None:
@@ -76,7 +76,7 @@ class Savepoints:
 
     def check_commit(self) -> None:
         """Raise InvalidArgument if a write is missing although none of its blocks has failed."""
-        if any(self._failed.isdisjoint(writer) for writer in self._robbed):
+        if any(self._failed.isdisjoint(writer) for writer in self._undone_by_others):
             raise InvalidArgument(
                 "the rollback of a savepoint also undid writes of another task, so nothing was committed: let no other "
                 "task write while a savepoint is open"
@@ -119,7 +119,7 @@ class Savepoints:
         del self._stages[depth:]
         self._buffer.undo(undone[0].number)
         for stage in undone:
-            self._robbed.update(writer for writer in stage.writers if block not in writer)
+            self._undone_by_others.update(writer for writer in stage.writers if block not in writer)
             if self._on_undo is not None:
                 self._on_undo(stage.changes)
             if block not in stage.outer:

@@ -28,11 +28,11 @@ class _TaskKeeper:
         self._task: object = None
         self._in_a_row = 0
 
-    def keep(self, life: Lifecycle) -> bool:
+    def keep(self, lifecycle: Lifecycle) -> bool:
         self._task = running_task()
         if self._task is None:
             return False
-        self._rt.call_soon(partial(self._pass_on, life))
+        self._rt.call_soon(partial(self._pass_on, lifecycle))
         return True
 
     def give_back(self) -> bool:
@@ -42,14 +42,14 @@ class _TaskKeeper:
         self._in_a_row += 1
         return True
 
-    def _pass_on(self, life: Lifecycle) -> None:
+    def _pass_on(self, lifecycle: Lifecycle) -> None:
         if self._task is not None:
             self._task = None
             self._in_a_row = 0
-            life.pass_on()
+            lifecycle.pass_on()
 
 
-async def wait_for_token(life: Lifecycle, rt: Runtime) -> None:
+async def wait_for_token(lifecycle: Lifecycle, rt: Runtime) -> None:
     """Wait for the earlier operations. The caller must then start its own before it waits for anything else.
 
     Each of them has a deadline of its own, so only an ambient deadline ends this wait.
@@ -59,18 +59,18 @@ async def wait_for_token(life: Lifecycle, rt: Runtime) -> None:
         raise InvalidArgument(BUSY)
     rt.check_loop()
     waiter: Future[None] = rt.create_future()
-    if life.keeper is None:
-        life.keeper = _TaskKeeper(rt)
-    life.join(waiter)
+    if lifecycle.keeper is None:
+        lifecycle.keeper = _TaskKeeper(rt)
+    lifecycle.join(waiter)
     try:
         await rt.wait(waiter, current_deadline())
     except BaseException as error:
-        life.give_up(waiter)
+        lifecycle.give_up(waiter)
         if isinstance(error, TimeoutError):
             raise DeadlineExceeded("timed out while waiting for earlier calls in the same transaction") from None
         raise
-    if life.state is OPEN:
-        life.token.append(None)
+    if lifecycle.state is OPEN:
+        lifecycle.token.append(None)
     else:
         # The caller will be refused without taking the token, so it goes on to the next one now.
-        life.pass_on()
+        lifecycle.pass_on()

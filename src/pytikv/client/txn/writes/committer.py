@@ -59,12 +59,12 @@ from pytikv.client.txn.writes.cleanup import (
     resolve_range,
     roll_back_keys,
 )
-from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
+from pytikv.client.txn.writes.heartbeat import Heartbeat, Heartbeats
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
     HEARTBEAT_BYTES,
+    CommitParams,
     CommitPlan,
-    Terms,
     choose_protocol,
     commit_bytes,
     max_commit_ts,
@@ -150,7 +150,7 @@ class Committer:
 
     backend: TxnBackend
     options: TxnOptions
-    terms: Terms
+    params: CommitParams
     """They have the primary, start_ts, for_update_ts and TTL. The rest is set here."""
     plan: CommitPlan
     """It has at least one mutation."""
@@ -158,7 +158,7 @@ class Committer:
     """When the transaction began (`rt.now()`)."""
     check: ReadCheck | None = None
     """The reads that must give the same at the commit timestamp."""
-    beat: Beat | None = None
+    beat: Heartbeat | None = None
     broken: TransactionError | None = None
     """An assertion that is known to be false. It is raised after the prewrite, unless the prewrite fails first."""
     flushed: KeyRange | None = None
@@ -172,7 +172,7 @@ class Committer:
 
     def __post_init__(self) -> None:
         self.context = self.options._write_context
-        self.prewrite = Prewrite(self.backend, self.terms, self.plan, self.context, None)
+        self.prewrite = Prewrite(self.backend, self.params, self.plan, self.context, None)
 
     async def run(self, call: Call, conditions: Collection[Condition] = ()) -> None:
         """Commit while `conditions` hold. Raises the TikvError that prevented the commit, or CommitUndetermined."""
@@ -182,10 +182,10 @@ class Committer:
         except TikvError as error:
             await self._end_failed(call if error.outcome is _NOT_APPLIED else None)
             if self.outcome is _APPLIED:
-                logger.info("transaction %d is committed, but a later step failed: %s", self.terms.start_ts, error)
+                logger.info("transaction %d is committed, but a later step failed: %s", self.params.start_ts, error)
                 return
             if self.outcome is Outcome.UNDETERMINED:
-                raise undetermined(self.terms.start_ts, error, self.terms.primary) from error
+                raise undetermined(self.params.start_ts, error, self.params.primary) from error
             error.outcome = _NOT_APPLIED
             raise
         except BaseException:
@@ -198,11 +198,11 @@ class Committer:
             del self.prewrite
 
     async def _run(self, call: Call) -> None:
-        backend, options, terms = self.backend, self.options, self.terms
+        backend, options, params = self.backend, self.options, self.params
         visibility = backend.shared.get(Visibility) or Visibility.of(backend)
         # Garbage collection may have removed a conflicting deletion.
-        if not visibility.allows(terms.start_ts):
-            await visibility.ensure(terms.start_ts, call.backoffer.deadline)
+        if not visibility.allows(params.start_ts):
+            await visibility.ensure(params.start_ts, call.backoffer.deadline)
         if self.flushed is not None:
             await self._commit_primary(await self._new_commit_ts(call), call)
             await self._resolve_flushed(int(self.commit_ts or 0))
@@ -213,19 +213,19 @@ class Committer:
         if self.conditions:
             await self._renew_conditions()
         if self.broken is None and self.check is None:
-            terms.is_async_commit, terms.is_one_pc = choose_protocol(self.plan, options)
-        if terms.is_async_commit or terms.is_one_pc:
+            params.is_async_commit, params.is_one_pc = choose_protocol(self.plan, options)
+        if params.is_async_commit or params.is_one_pc:
             if not options.causal or options.commit_wait_until is not None:
                 # Above a new timestamp, so that transactions that begin after the commit read at a later timestamp.
-                terms.min_commit_ts = await later_timestamp(backend, options, call) + 1
+                params.min_commit_ts = await later_timestamp(backend, options, call) + 1
             elif self.conditions:
                 # A condition may have been checked after start_ts, and says nothing about the time before that.
-                terms.min_commit_ts = await backend.low_resolution_timestamp(math.inf, call.backoffer.deadline) + 1
+                params.min_commit_ts = await backend.low_resolution_timestamp(math.inf, call.backoffer.deadline) + 1
             self._let_stores_commit()
         if len(self.plan.mutations) >= options.presplit_keys:
             await presplit(backend, self.plan, options, call)
-        if terms.is_pessimistic or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
-            if terms.is_one_pc:
+        if params.is_pessimistic or self.plan.size > BASE_TTL_BYTES or (self.check is not None and self.check.is_large):
+            if params.is_one_pc:
                 # A single request commits at once, or leaves locks that readers can pass.
                 self.prewrite.on_divided = self._keep_locks_alive
             else:
@@ -236,7 +236,7 @@ class Committer:
         if not self.plan.keys:
             # All mutations were successful checks.
             self.outcome = _APPLIED
-        elif terms.is_one_pc:
+        elif params.is_one_pc:
             self._on_committed(self.prewrite.one_pc_commit_ts)
         else:
             await self._commit_locks(call)
@@ -244,27 +244,27 @@ class Committer:
     async def _renew_conditions(self) -> None:
         """Renew the conditions that may run out during the prewrite."""
         soon_ms = int((self.backend.rt.now() - self.begun_s) * 1000) + _PREWRITE_MS
-        soon = self.terms.start_ts + Timestamp.compose(soon_ms)
+        soon = self.params.start_ts + Timestamp.compose(soon_ms)
         if due := [condition for condition in self.conditions if condition.holds_until() <= soon]:
-            renewals = [partial(condition.renew, self.terms.start_ts) for condition in due]
+            renewals = [partial(condition.renew, self.params.start_ts) for condition in due]
             await run_bounded(self.backend.rt, renewals, self.backend.config.batch_concurrency)
 
     def _let_stores_commit(self) -> None:
         """Complete the terms of async commit and 1PC."""
-        terms = self.terms
-        if terms.is_async_commit and len(self.plan.keys) > 1:
-            terms.secondaries = [key for key in self.plan.keys if key != terms.primary]
+        params = self.params
+        if params.is_async_commit and len(self.plan.keys) > 1:
+            params.secondaries = [key for key in self.plan.keys if key != params.primary]
         elapsed_ms = int((self.backend.rt.now() - self.begun_s) * 1000)
-        terms.max_commit_ts = max_commit_ts(terms.start_ts, elapsed_ms, self.options.async_commit_window_ms)
+        params.max_commit_ts = max_commit_ts(params.start_ts, elapsed_ms, self.options.async_commit_window_ms)
         for condition in self.conditions:
             # A limit of 0 would mean none. A limit that has passed makes the store fall back to 2PC.
-            terms.max_commit_ts = min(terms.max_commit_ts, max(terms.start_ts, condition.holds_until() - 1))
+            params.max_commit_ts = min(params.max_commit_ts, max(params.start_ts, condition.holds_until() - 1))
 
     async def _commit_locks(self, call: Call) -> None:
         """The second phase, after a prewrite that has left locks."""
         if self.prewrite.one_pc_in_doubt and (committed_at := await self._committed_at(call)):
             self._on_committed(committed_at)
-        elif self.terms.is_async_commit:
+        elif self.params.is_async_commit:
             self._on_committed(self.prewrite.min_commit_ts)
             await self._commit_others(await self._parts(call), call)
         else:
@@ -273,47 +273,47 @@ class Committer:
 
     def _keep_locks_alive(self) -> None:
         """Choose the heartbeat of a commit that is pessimistic or may take long."""
-        terms, now = self.terms, self.backend.rt.now()
-        if needs_quick_beat(terms, self.options):
-            terms.has_quick_beat = True
-            terms.lock_ttl_ms = MANAGED_TTL_MS + int((now - self.begun_s) * 1000)
+        params, now = self.params, self.backend.rt.now()
+        if needs_quick_beat(params, self.options):
+            params.has_quick_beat = True
+            params.lock_ttl_ms = MANAGED_TTL_MS + int((now - self.begun_s) * 1000)
         if self.beat is not None:
-            if terms.has_quick_beat:
+            if params.has_quick_beat:
                 self.beat.quicken(now)
-        elif terms.has_quick_beat or self.plan.size > HEARTBEAT_BYTES or self.check is not None:
+        elif params.has_quick_beat or self.plan.size > HEARTBEAT_BYTES or self.check is not None:
             self.prewrite.on_primary = partial(self._begin_beat, now)
-            self.prewrite.is_primary_urgent = terms.has_quick_beat and self.plan.size > BASE_TTL_BYTES
+            self.prewrite.is_primary_urgent = params.has_quick_beat and self.plan.size > BASE_TTL_BYTES
 
     def _begin_beat(self, ttl_set_s: float) -> None:
         """Start a heartbeat when the primary has been prewritten, because the other writes may take long."""
-        if self.beat is None and not self.terms.is_one_pc:
-            self.beat = Beat(self.terms.primary, self.terms.start_ts)
+        if self.beat is None and not self.params.is_one_pc:
+            self.beat = Heartbeat(self.params.primary, self.params.start_ts)
             Heartbeats.of(self.backend).begin(self.beat)
-            if self.terms.has_quick_beat:
+            if self.params.has_quick_beat:
                 self.beat.quicken(ttl_set_s)
 
     async def _committed_at(self, call: Call) -> int:
         """Return the commit timestamp from the primary key, or 0 if that key is locked and not committed."""
-        terms = self.terms
+        params = self.params
         request = kvrpcpb.CheckTxnStatusRequest(
-            primary_key=terms.primary, lock_ts=terms.start_ts, current_ts=terms.start_ts
+            primary_key=params.primary, lock_ts=params.start_ts, current_ts=params.start_ts
         )
-        answer = await send_to_key(self.backend, KV_CHECK_TXN_STATUS, terms.primary, request, call, self.context)
+        answer = await send_to_key(self.backend, KV_CHECK_TXN_STATUS, params.primary, request, call, self.context)
         if answer.HasField("error"):
-            raise key_error(answer.error, self.backend.codec, terms.start_ts)
+            raise key_error(answer.error, self.backend.codec, params.start_ts)
         self.prewrite.one_pc_in_doubt = bool(answer.commit_version)
         return int(answer.commit_version)
 
     # --- the primary --------------------------------------------------------------------------------------------------
 
     async def _new_commit_ts(self, call: Call, expired: kvrpcpb.CommitTsExpired | None = None) -> Timestamp:
-        terms = self.terms
+        params = self.params
         # A for_update_ts may be another commit's timestamp, which PD has not issued yet. Locks without a min_commit_ts
         # would accept it.
-        least = terms.for_update_ts + 1 if terms.makes_readers_wait else 0
-        commit_ts = await new_commit_ts(self.backend, self.options, terms.start_ts, call, expired, least)
+        least = params.for_update_ts + 1 if params.makes_readers_wait else 0
+        commit_ts = await new_commit_ts(self.backend, self.options, params.start_ts, call, expired, least)
         if self.conditions:
-            await ensure(self.conditions, commit_ts, terms.start_ts)
+            await ensure(self.conditions, commit_ts, params.start_ts)
         if self.check is not None:
             await self.check.run(commit_ts, call)
         return commit_ts
@@ -323,10 +323,10 @@ class Committer:
         return as_step(self.backend.rt.now, "phase", "commit", self._send_primary(commit_ts, call))
 
     async def _send_primary(self, commit_ts: Timestamp, call: Call) -> list[SecondaryBatch]:
-        terms = self.terms
+        params = self.params
         while True:
             parts = await self._parts(call)
-            region, keys = _take_part(parts, terms.primary)
+            region, keys = _take_part(parts, params.primary)
             request = self._committed(commit_ts).request(keys)
             self.is_in_doubt = True
             try:
@@ -343,7 +343,7 @@ class Committer:
                 return parts
             self.is_in_doubt = not any(map(response.error.HasField, _NOT_COMMITTED))
             if not response.error.HasField("commit_ts_expired"):
-                raise key_error(response.error, self.backend.codec, terms.start_ts)
+                raise key_error(response.error, self.backend.codec, params.start_ts)
             commit_ts = await self._new_commit_ts(call, response.error.commit_ts_expired)
 
     async def _parts(self, call: Call) -> list[SecondaryBatch]:
@@ -364,14 +364,14 @@ class Committer:
         self.outcome = _APPLIED
 
     def _committed(self, commit_ts: int) -> Committed:
-        terms = self.terms
-        return Committed(terms.start_ts, commit_ts, terms.primary, terms.is_async_commit, self.context)
+        params = self.params
+        return Committed(params.start_ts, commit_ts, params.primary, params.is_async_commit, self.context)
 
     async def _commit_others(self, parts: Sequence[SecondaryBatch], call: Call) -> None:
         try:
             await commit_secondaries(self.backend, parts, self._committed(int(self.commit_ts or 0)), call)
         except ClientClosed:
-            logger.info(_CLOSED, self.terms.start_ts)
+            logger.info(_CLOSED, self.params.start_ts)
 
     async def _end_failed(self, call: Call | None) -> None:
         """Determine the outcome after a failure, and remove the locks. `call`: None if there is no time to ask a
@@ -386,25 +386,25 @@ class Committer:
         if self.flushed is not None:
             await self._resolve_flushed(0)
             return
-        backend, terms, keys = self.backend, self.terms, self.plan.keys
-        leaves_locks = self.prewrite.sent > 0 and not terms.is_one_pc
+        backend, params, keys = self.backend, self.params, self.plan.keys
+        leaves_locks = self.prewrite.sent > 0 and not params.is_one_pc
         if keys and leaves_locks:
-            await self._submit(lambda: roll_back_keys(backend, keys, terms.start_ts, self.context), "rollback")
-        elif keys and terms.for_update_ts:
-            await self._submit(lambda: release_locks(backend, keys, terms.start_ts, self.context), "rollback")
+            await self._submit(lambda: roll_back_keys(backend, keys, params.start_ts, self.context), "rollback")
+        elif keys and params.for_update_ts:
+            await self._submit(lambda: release_locks(backend, keys, params.start_ts, self.context), "rollback")
 
     async def _finish_committed(self) -> None:
         """Remove the locks of a committed transaction, so that readers need not wait for them."""
         commit_ts = int(self.commit_ts or 0)
         if self.flushed is not None:
             await self._resolve_flushed(commit_ts)
-        elif self.plan.keys and not self.terms.is_one_pc:
+        elif self.plan.keys and not self.params.is_one_pc:
             await self._submit(lambda: self._resolve(commit_ts), "commit of secondaries")
 
     async def _end_in_doubt(self, call: Call | None) -> None:
         """Find out whether the transaction was committed, in `call` or later, and resolve its locks."""
         self.outcome = Outcome.UNDETERMINED
-        backend, primary, start_ts = self.backend, self.terms.primary, self.terms.start_ts
+        backend, primary, start_ts = self.backend, self.params.primary, self.params.start_ts
 
         async def finish() -> None:
             await self._resolve(await end_transaction(backend, primary, start_ts))
@@ -427,15 +427,15 @@ class Committer:
     async def _resolve(self, commit_ts: int) -> None:
         """Commit (`commit_ts` 0: roll back) all locks of the transaction."""
         if self.flushed is not None:
-            await resolve_range(self.backend, *self.flushed, self.terms.start_ts, commit_ts, self.context)
+            await resolve_range(self.backend, *self.flushed, self.params.start_ts, commit_ts, self.context)
         else:
-            await resolve_keys(self.backend, self.plan.keys, self.terms.start_ts, commit_ts, self.context)
+            await resolve_keys(self.backend, self.plan.keys, self.params.start_ts, commit_ts, self.context)
 
     async def _submit(self, work: Any, name: str) -> None:
         try:
             await Background.of(self.backend).submit(work, name)
         except ClientClosed:
-            logger.info(_CLOSED, self.terms.start_ts)
+            logger.info(_CLOSED, self.params.start_ts)
 
 
 # --- commit ts --------------------------------------------------------------------------------------------------------

@@ -52,7 +52,7 @@ _Send = Callable[[], Coroutine[Any, Any, None]]
 
 
 @dataclasses.dataclass(slots=True, eq=False)
-class Beat:
+class Heartbeat:
     """The heartbeat of one transaction. `failure`: why the heartbeat ended before its transaction, or None."""
 
     primary: bytes
@@ -77,7 +77,7 @@ class Heartbeats:
     def __init__(self, backend: TxnBackend) -> None:
         self._backend = backend
         self._lock = mutex()
-        self._beats: dict[Beat, _Send] = {}
+        self._beats: dict[Heartbeat, _Send] = {}
         self._keeper: Task[None] | None = None
         self._rounds: list[Task[None]] = []
 
@@ -86,7 +86,7 @@ class Heartbeats:
         """Return the instance that all views of this connection share."""
         return shared_service(backend, cls, cls)
 
-    def begin(self, beat: Beat) -> None:
+    def begin(self, beat: Heartbeat) -> None:
         """Start a heartbeat."""
         beat.begun_s = self._backend.rt.now()
         beat.due_s = beat.begun_s + PERIOD_S
@@ -96,7 +96,7 @@ class Heartbeats:
             if self._keeper is None:
                 self._keeper = self._backend.rt.spawn(self._keep(), name="heartbeats")
 
-    def end(self, beat: Beat) -> None:
+    def end(self, beat: Heartbeat) -> None:
         """Stop a heartbeat. May be called again. A request that was already sent does no harm."""
         with self._lock:
             self._beats.pop(beat, None)
@@ -147,7 +147,7 @@ class Heartbeats:
     async def _round(self, sends: list[_Send]) -> None:
         await self._backend.rt.gather(*(send() for send in sends))
 
-    async def _one(self, beat: Beat) -> None:
+    async def _one(self, beat: Heartbeat) -> None:
         """Send a heartbeat until a response arrives or the heartbeat has ended."""
         beat.is_sending = True
         try:
@@ -156,7 +156,7 @@ class Heartbeats:
         finally:
             beat.is_sending = False
 
-    async def _try(self, beat: Beat) -> bool:
+    async def _try(self, beat: Heartbeat) -> bool:
         try:
             await recorded_work(self._backend, "txn_heartbeat", self._send(beat))
         except TikvError as error:
@@ -167,11 +167,11 @@ class Heartbeats:
             return False
         return True
 
-    def _give_up(self, beat: Beat, error: TikvError) -> None:
+    def _give_up(self, beat: Heartbeat, error: TikvError) -> None:
         beat.failure = error
         self.end(beat)
 
-    async def _send(self, beat: Beat) -> None:
+    async def _send(self, beat: Heartbeat) -> None:
         backend = self._backend
         call = backend.call(backend.rt.now() + _CALL_S)
         call.uses_side_channel = True

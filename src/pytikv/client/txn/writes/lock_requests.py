@@ -55,7 +55,7 @@ from pytikv.client.txn.backend.key_errors import key_error, locks_met, refused_e
 from pytikv.client.txn.locks.decisions import MANAGED_TTL_MS
 from pytikv.client.txn.locks.resolver import LockResolver
 from pytikv.client.txn.options import TxnOptions
-from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
+from pytikv.client.txn.writes.heartbeat import Heartbeat, Heartbeats
 from pytikv.errors import CircuitOpen, InvalidArgument, KeyLocked, LockTimeout, Overloaded, ServerError, format_key
 from pytikv.observe.telemetry import current_record, status_of
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
@@ -73,7 +73,7 @@ _NEWER_VERSION: Final = frozenset((kvrpcpb.WriteConflict.PessimisticRetry, kvrpc
 """Conflicts after which the lock is requested again. TiKV before 6.3 gives no reason."""
 
 
-class LockWish(NamedTuple):
+class LockSpec(NamedTuple):
     """How to lock keys. `wait_s` None: wait as long as the call may take."""
 
     wait_s: float | None = None
@@ -84,7 +84,7 @@ class LockWish(NamedTuple):
     must_not_exist: bool = False
 
 
-class Found(NamedTuple):
+class LockResult(NamedTuple):
     """Whether a locked key exists, and its value if requested."""
 
     exists: bool
@@ -99,20 +99,20 @@ class _NewerVersion(Exception):
         self.key = key
 
 
-class Taking:
+class Acquisition:
     """The state of one call."""
 
-    def __init__(self, keys: Sequence[bytes], wish: LockWish, call: Call, now: float) -> None:
+    def __init__(self, keys: Sequence[bytes], spec: LockSpec, call: Call, now: float) -> None:
         self.keys = keys
-        self.wish = wish
+        self.spec = spec
         self.call = call
         # The margin leaves time to report who holds the lock.
         until = call.backoffer.deadline - min(_MARGIN_S, (call.backoffer.deadline - now) / 4)
-        self.wait_until = until if wish.wait_s is None else min(until, now + wish.wait_s)
+        self.wait_until = until if spec.wait_s is None else min(until, now + spec.wait_s)
         self.store_wait_s = _FIRST_WAIT_S
         """How long the store may queue a request."""
         self.missing = dict.fromkeys(keys)
-        self.found: dict[bytes, Found] = {}
+        self.found: dict[bytes, LockResult] = {}
         self.waits = 0
         """How often another transaction's lock was met."""
         self.contended: set[bytes] = set()
@@ -126,7 +126,7 @@ class LockRequests:
 
     def __init__(self, backend: TxnBackend, options: TxnOptions, start_ts: int, begun_s: float) -> None:
         self._backend = backend
-        self._places = LockPlaces.of(backend)
+        self._wait_slots = WaitSlots.of(backend)
         self._options = options
         self._context = options.write_context()
         self._start_ts = start_ts
@@ -146,7 +146,7 @@ class LockRequests:
         """Until then, a store may queue a request without a response."""
         self._abandoned: list[tuple[Any, SharedFuture[Any]]] = []
         """The task and the response of each request that has outlived the last call."""
-        self.beat: Beat | None = None
+        self.beat: Heartbeat | None = None
         self.gives_way_after_s = math.inf
 
     async def catch_up(self, call: Call) -> None:
@@ -163,46 +163,46 @@ class LockRequests:
         self._issued_ts = issued_ts
         self.for_update_ts = max(self.for_update_ts, issued_ts)
 
-    async def _take_all(self, taking: Taking) -> None:
-        if self._options.fair_locking and len(taking.keys) == 1:
-            self._fair_keys.add(taking.keys[0])
+    async def _take_all(self, acquisition: Acquisition) -> None:
+        if self._options.fair_locking and len(acquisition.keys) == 1:
+            self._fair_keys.add(acquisition.keys[0])
         while True:
             if self._needs_new_ts:
-                now_ts = await self._backend.timestamp(taking.call.backoffer.deadline)
+                now_ts = await self._backend.timestamp(acquisition.call.backoffer.deadline)
                 self.advance_to(now_ts)
                 self._needs_new_ts = False
             try:
-                await self._take_missing(taking)
+                await self._take_missing(acquisition)
             except _NewerVersion as met:
                 self._needs_new_ts = True
                 self._fair_keys.add(met.key)
-                if taking.wish.wait_s != 0 and self._backend.rt.now() >= taking.wait_until:
+                if acquisition.spec.wait_s != 0 and self._backend.rt.now() >= acquisition.wait_until:
                     raise LockTimeout("could not lock the keys in time, because others kept writing them") from None
                 continue
             return
 
-    async def _take_missing(self, taking: Taking) -> None:
-        if self.primary in taking.missing and self.beat is None:
+    async def _take_missing(self, acquisition: Acquisition) -> None:
+        if self.primary in acquisition.missing and self.beat is None:
             assert self.primary is not None
-            await self._take_keys([self.primary], taking)
-            self.beat = Beat(self.primary, self._start_ts)
+            await self._take_keys([self.primary], acquisition)
+            self.beat = Heartbeat(self.primary, self._start_ts)
             if self.has_heartbeat:
                 Heartbeats.of(self._backend).begin(self.beat)
         if self._fair_keys:
-            for key in [key for key in taking.missing if key in self._fair_keys]:
-                await self._take_keys([key], taking)
-        if taking.missing:
-            await self._take_keys(list(taking.missing), taking)
+            for key in [key for key in acquisition.missing if key in self._fair_keys]:
+                await self._take_keys([key], acquisition)
+        if acquisition.missing:
+            await self._take_keys(list(acquisition.missing), acquisition)
 
-    async def _take_keys(self, keys: Sequence[bytes], taking: Taking) -> None:
-        await self.catch_up(taking.call)
-        await for_each_batch(self._backend, keys, taking.call, partial(self._take_batch, taking), stops=True)
+    async def _take_keys(self, keys: Sequence[bytes], acquisition: Acquisition) -> None:
+        await self.catch_up(acquisition.call)
+        await for_each_batch(self._backend, keys, acquisition.call, partial(self._take_batch, acquisition), stops=True)
 
-    async def _take_batch(self, taking: Taking, region: Any, batch: Sequence[bytes], call: Call) -> None:
+    async def _take_batch(self, acquisition: Acquisition, region: Any, batch: Sequence[bytes], call: Call) -> None:
         """Lock keys of one region. Record a lock wait if a lock was met or the response took long."""
-        began, waited, status = self._backend.rt.now(), taking.waits, "ok"
+        began, waited, status = self._backend.rt.now(), acquisition.waits, "ok"
         try:
-            await self._send_batch(region, batch, taking, call)
+            await self._send_batch(region, batch, acquisition, call)
         except BaseException as error:
             status = status_of(error)
             raise
@@ -210,82 +210,90 @@ class LockRequests:
             record = current_record()
             if record is not None:
                 ended = self._backend.rt.now()
-                if taking.waits > waited or ended - began >= _QUICK_S:
+                if acquisition.waits > waited or ended - began >= _QUICK_S:
                     record.step("lock_wait", "pessimistic", began, ended, status)
 
-    async def _send_batch(self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call) -> None:
+    async def _send_batch(self, region: Any, batch: Sequence[bytes], acquisition: Acquisition, call: Call) -> None:
         rt, holder = self._backend.rt, object()
         polls_until = rt.now() + self.gives_way_after_s
         try:
-            place = self._find_place(holder, batch, taking)
+            channel = self._choose_channel(holder, batch, acquisition)
             while True:
                 sent_at = rt.now()
-                errors = await self._ask_within_limits(region, batch, taking, call, holder, place)
+                errors = await self._ask_within_limits(region, batch, acquisition, call, holder, channel)
                 if not errors:
                     return
-                taking.contended.update(batch)
-                last_place, place = place, self._find_place(holder, batch, taking)
-                wait_s = await self._on_errors(errors, taking, call)
+                acquisition.contended.update(batch)
+                last_channel, channel = channel, self._choose_channel(holder, batch, acquisition)
+                wait_s = await self._on_errors(errors, acquisition, call)
                 is_quick = rt.now() - sent_at < _QUICK_S
                 if wait_s and self._must_poll():
                     if sent_at >= polls_until:
-                        self._raise_locked(locks_met(errors)[0], taking.wish)
+                        self._raise_locked(locks_met(errors)[0], acquisition.spec)
                     await rt.sleep(_POLL_S)
-                elif wait_s and (place is Place.NOWHERE or (is_quick and last_place is not Place.NOWHERE)):
+                elif wait_s and (
+                    channel is WaitChannel.NOWHERE or (is_quick and last_channel is not WaitChannel.NOWHERE)
+                ):
                     # The store may not queue the request, or did not, so the client waits instead.
                     reason = f"locked by {locks_met(errors)[0].lock_version}"
                     await call.backoffer.backoff(backoff.TXN_LOCK, reason, at_most_s=wait_s)
         except InvalidArgument as error:
             raise refused_entry(error, [(key, len(key)) for key in batch], self._backend.codec) from error
         finally:
-            self._places.leave(holder)
+            self._wait_slots.leave(holder)
 
     def _must_poll(self) -> bool:
         return self.gives_way_after_s < math.inf and bool(self._locked_at)
 
-    def _find_place(self, holder: object, batch: Sequence[bytes], taking: Taking) -> Place:
-        if batch[0] in taking.contended:
-            self._places.note_contended(holder, map(self._backend.codec.decode_key, batch))
-        if self._places.pool.try_enter(holder):
-            return Place.POOL
+    def _choose_channel(self, holder: object, batch: Sequence[bytes], acquisition: Acquisition) -> WaitChannel:
+        if batch[0] in acquisition.contended:
+            self._wait_slots.note_contended(holder, map(self._backend.codec.decode_key, batch))
+        if self._wait_slots.pool.try_enter(holder):
+            return WaitChannel.POOL
         return self._step_aside(holder, batch)
 
-    def _step_aside(self, holder: object, batch: Sequence[bytes]) -> Place:
+    def _step_aside(self, holder: object, batch: Sequence[bytes]) -> WaitChannel:
         wanted = map(self._backend.codec.decode_key, batch)
-        return self._places.step_aside(holder, wanted, self._locked_at.keys())
+        return self._wait_slots.step_aside(holder, wanted, self._locked_at.keys())
 
     async def _ask_within_limits(
-        self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call, holder: object, place: Place
+        self,
+        region: Any,
+        batch: Sequence[bytes],
+        acquisition: Acquisition,
+        call: Call,
+        holder: object,
+        channel: WaitChannel,
     ) -> Sequence[kvrpcpb.KeyError]:
         """Like `_ask`. If a crowd at a contended key has filled the bulkhead, ask again on the side channel."""
         try:
-            return await self._ask(region, batch, taking, call, place)
+            return await self._ask(region, batch, acquisition, call, channel)
         except Overloaded as error:
-            if place is Place.SIDE or not self._is_crowded_out(error, call):
+            if channel is WaitChannel.SIDE or not self._is_over_limit(error, call):
                 raise
-            if self._step_aside(holder, batch) is not Place.SIDE:
+            if self._step_aside(holder, batch) is not WaitChannel.SIDE:
                 raise
-        return await self._ask(region, batch, taking, call, Place.SIDE)
+        return await self._ask(region, batch, acquisition, call, WaitChannel.SIDE)
 
-    def _is_crowded_out(self, error: Overloaded, call: Call) -> bool:
+    def _is_over_limit(self, error: Overloaded, call: Call) -> bool:
         """Return whether a request was refused for lack of room, and its call has time left."""
         return not isinstance(error, CircuitOpen) and self._backend.rt.now() < call.backoffer.deadline
 
     async def _ask(
-        self, region: Any, batch: Sequence[bytes], taking: Taking, call: Call, place: Place
+        self, region: Any, batch: Sequence[bytes], acquisition: Acquisition, call: Call, channel: WaitChannel
     ) -> Sequence[kvrpcpb.KeyError]:
         """Request the locks once. Note them if they are granted, otherwise return the store's errors."""
-        request = self._request(batch, taking, may_queue=place is not Place.NOWHERE)
+        request = self._request(batch, acquisition, may_queue=channel is not WaitChannel.NOWHERE)
         queued_until = self._backend.rt.now() + request.wait_timeout / 1000 + _MARGIN_S
         self._queued_until = max(self._queued_until, queued_until)
-        call.uses_side_channel = place is Place.SIDE
+        call.uses_side_channel = channel is WaitChannel.SIDE
         try:
             response: kvrpcpb.PessimisticLockResponse = await self._send(region, request, call)
         finally:
             call.uses_side_channel = False
         if response.errors:
             return response.errors
-        self._read(request, response, taking)
+        self._read(request, response, acquisition)
         return ()
 
     async def _send(self, region: Any, request: kvrpcpb.PessimisticLockRequest, call: Call) -> Any:
@@ -307,68 +315,73 @@ class LockRequests:
             raise call.backoffer.exhausted()
         return response.result()
 
-    def _request(self, batch: Sequence[bytes], taking: Taking, may_queue: bool) -> kvrpcpb.PessimisticLockRequest:
-        wish, now = taking.wish, self._backend.rt.now()
-        is_fair = len(batch) == 1 and batch[0] in self._fair_keys and not wish.is_shared
+    def _request(
+        self, batch: Sequence[bytes], acquisition: Acquisition, may_queue: bool
+    ) -> kvrpcpb.PessimisticLockRequest:
+        spec, now = acquisition.spec, self._backend.rt.now()
+        is_fair = len(batch) == 1 and batch[0] in self._fair_keys and not spec.is_shared
         elapsed_ms = int((now - self.begun_s) * 1000)
-        waits = wish.wait_s != 0 and not self._must_poll()
+        waits = spec.wait_s != 0 and not self._must_poll()
         request = kvrpcpb.PessimisticLockRequest(
             primary_lock=self.primary or b"",
             start_version=self._start_ts,
             lock_ttl=(self._options.lock_ttl_ms or MANAGED_TTL_MS) + elapsed_ms,
             for_update_ts=self.for_update_ts,
-            is_first_lock=len(taking.keys) == 1 and self.beat is None,
-            wait_timeout=self._store_wait_ms(taking, now, may_queue) if waits else _NO_WAIT,
-            return_values=wish.returns_values or wish.only_if_exists,
+            is_first_lock=len(acquisition.keys) == 1 and self.beat is None,
+            wait_timeout=self._store_wait_ms(acquisition, now, may_queue) if waits else _NO_WAIT,
+            return_values=spec.returns_values or spec.only_if_exists,
             # The prewrite keeps a lock's min_commit_ts, and may need it to be 0 (`Terms.makes_readers_wait`).
             min_commit_ts=0 if self._options.isolation == "serializable" else self.for_update_ts + 1,
-            check_existence=wish.checks_existence,
-            lock_only_if_exists=wish.only_if_exists,
+            check_existence=spec.checks_existence,
+            lock_only_if_exists=spec.only_if_exists,
             wake_up_mode=kvrpcpb.WakeUpModeForceLock if is_fair else kvrpcpb.WakeUpModeNormal,
         )
-        op = kvrpcpb.SharedPessimisticLock if wish.is_shared else kvrpcpb.PessimisticLock
-        assertion = kvrpcpb.NotExist if wish.must_not_exist else kvrpcpb.Assertion.Value("None")
+        op = kvrpcpb.SharedPessimisticLock if spec.is_shared else kvrpcpb.PessimisticLock
+        assertion = kvrpcpb.NotExist if spec.must_not_exist else kvrpcpb.Assertion.Value("None")
         for key in batch:
             request.mutations.add(op=op, key=key, assertion=assertion)
         return request
 
-    def _store_wait_ms(self, taking: Taking, now: float, may_queue: bool) -> int:
+    def _store_wait_ms(self, acquisition: Acquisition, now: float, may_queue: bool) -> int:
         """Return how long the store may queue the request. Its response must arrive before `rpc_timeout`."""
         # The shortest wait still lets the store look for a deadlock.
-        most_s = min(taking.store_wait_s if may_queue else 0, rpc_timeout_s(self._backend.config) / 2)
-        return max(1, int(min(taking.wait_until - now, most_s) * 1000))
+        most_s = min(acquisition.store_wait_s if may_queue else 0, rpc_timeout_s(self._backend.config) / 2)
+        return max(1, int(min(acquisition.wait_until - now, most_s) * 1000))
 
     def _read(
-        self, request: kvrpcpb.PessimisticLockRequest, response: kvrpcpb.PessimisticLockResponse, taking: Taking
+        self,
+        request: kvrpcpb.PessimisticLockRequest,
+        response: kvrpcpb.PessimisticLockResponse,
+        acquisition: Acquisition,
     ) -> None:
         keys = [mutation.key for mutation in request.mutations]
         if response.results:
             if len(response.results) != len(keys):
                 raise ServerError(f"the store returned {len(response.results)} results for {len(keys)} locks")
-            self._read_result(keys[0], request.for_update_ts, response.results[0], taking)
+            self._read_result(keys[0], request.for_update_ts, response.results[0], acquisition)
         elif request.return_values or request.check_existence:
             values = response.values if request.return_values else [b""] * len(keys)
             if not len(keys) == len(values) == len(response.not_founds):
                 raise ServerError("the store's answer to a lock request does not match its keys")
             for key, value, is_absent in zip(keys, values, response.not_founds, strict=True):
-                taking.found[key] = Found(not is_absent, value)
+                acquisition.found[key] = LockResult(not is_absent, value)
         for key in keys:
-            taking.missing.pop(key, None)
+            acquisition.missing.pop(key, None)
             user_key = self._backend.codec.decode_key(key)
             self._locked_at[user_key] = self.expected.get(user_key, request.for_update_ts)
 
     def _read_result(
-        self, key: bytes, for_update_ts: int, result: kvrpcpb.PessimisticLockKeyResult, taking: Taking
+        self, key: bytes, for_update_ts: int, result: kvrpcpb.PessimisticLockKeyResult, acquisition: Acquisition
     ) -> None:
         conflict_ts = result.locked_with_conflict_ts
         self.for_update_ts = max(self.for_update_ts, conflict_ts)
         # With `only_if_exists`, the store does not lock a missing key.
-        if result.existence or not taking.wish.only_if_exists:
+        if result.existence or not acquisition.spec.only_if_exists:
             self.expected[self._backend.codec.decode_key(key)] = conflict_ts or for_update_ts
-        if taking.wish.returns_values or taking.wish.checks_existence or conflict_ts:
-            taking.found[key] = Found(result.existence, result.value)
+        if acquisition.spec.returns_values or acquisition.spec.checks_existence or conflict_ts:
+            acquisition.found[key] = LockResult(result.existence, result.value)
 
-    async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], taking: Taking, call: Call) -> float:
+    async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], acquisition: Acquisition, call: Call) -> float:
         """Resolve the locks that were met. Return the longest time to wait for those that remain, or 0 if none does.
 
         Raises _NewerVersion, KeyLocked, LockTimeout, and the store's other errors.
@@ -379,28 +392,28 @@ class LockRequests:
             if not error.HasField("locked"):
                 raise key_error(error, self._backend.codec, self._start_ts)
         locks = locks_met(errors)
-        taking.waits += 1
+        acquisition.waits += 1
         silent = [lock for lock in locks if not 0 < lock.duration_to_last_update_ms < _ALIVE_MS]
         wait_ms = 1 if len(silent) < len(locks) else 0
         if silent:
-            wait_ms = max(wait_ms, await self._resolve(silent, taking.wish, call))
+            wait_ms = max(wait_ms, await self._resolve(silent, acquisition.spec, call))
         if wait_ms == 0:
             return 0
-        taking.store_wait_s = math.inf
+        acquisition.store_wait_s = math.inf
         now = self._backend.rt.now()
-        if now >= taking.wait_until:
-            self._raise_locked(locks[0], taking.wish)
-        return min(wait_ms / 1000, taking.wait_until - now)
+        if now >= acquisition.wait_until:
+            self._raise_locked(locks[0], acquisition.spec)
+        return min(wait_ms / 1000, acquisition.wait_until - now)
 
-    async def _resolve(self, locks: Sequence[kvrpcpb.LockInfo], wish: LockWish, call: Call) -> int:
+    async def _resolve(self, locks: Sequence[kvrpcpb.LockInfo], spec: LockSpec, call: Call) -> int:
         """Remove the locks of transactions that have ended. Return the milliseconds to wait for the others, or 0."""
         resolver = LockResolver.of(self._backend)
         # A call that does not wait closes no cycle.
-        is_held = None if wish.wait_s == 0 else self._is_held
+        is_held = None if spec.wait_s == 0 else self._is_held
         try:
             return await resolver.resolve_for_write(locks, 0, call, resolve_pessimistic_region=True, is_held=is_held)
         except Overloaded as error:
-            if not self._is_crowded_out(error, call):
+            if not self._is_over_limit(error, call):
                 raise
             # The owners count as alive until the check after the next wait.
             return _ALIVE_MS
@@ -408,10 +421,10 @@ class LockRequests:
     def _is_held(self, wire_key: bytes) -> bool:
         return user_key(wire_key, self._backend.codec) in self._locked_at
 
-    def _raise_locked(self, lock: kvrpcpb.LockInfo, wish: LockWish) -> NoReturn:
+    def _raise_locked(self, lock: kvrpcpb.LockInfo, spec: LockSpec) -> NoReturn:
         key = self._backend.codec.decode_key(lock.key)
         holder = f"key {format_key(key)} is locked by transaction {lock.lock_version}"
-        if wish.wait_s == 0:
+        if spec.wait_s == 0:
             raise KeyLocked(f"{holder}, and wait=0 was given", key=key, lock_ts=lock.lock_version)
         raise LockTimeout(f"could not lock in time: {holder}", key=key, lock_ts=lock.lock_version)
 
@@ -431,7 +444,7 @@ MAX_SIDE_REQUESTS: Final = 10_000
 _PD_STREAMS: Final = 3  # for timestamps, regions and resource groups; each may keep a connection
 
 
-class Place(enum.Enum):
+class WaitChannel(enum.Enum):
     """Where a lock request waits."""
 
     POOL = "on a connection of the pool, within the limits"
@@ -439,7 +452,7 @@ class Place(enum.Enum):
     NOWHERE = "nowhere: the store is asked to respond at once"
 
 
-def places_in_pool(config: ClientConfig) -> int:
+def max_waiters_in_pool(config: ClientConfig) -> int:
     """Return how many lock requests may wait within the limits of a client."""
     tightest = max(0, config.max_connections - _PD_STREAMS)
     if config.bulkhead is not None:
@@ -447,21 +460,21 @@ def places_in_pool(config: ClientConfig) -> int:
     return tightest // 2
 
 
-class LockPlaces:
+class WaitSlots:
     """The places and the contended user keys of one client. Thread-safe.
 
     A *holder* is any object that stands for the requests for one batch of keys. It must `leave` in the end.
     """
 
     def __init__(self, backend: TxnBackend) -> None:
-        self.pool = Bulkhead(backend.rt, places_in_pool(backend.config), max_queue=0, max_queue_s=0.0)
+        self.pool = Bulkhead(backend.rt, max_waiters_in_pool(backend.config), max_queue=0, max_queue_s=0.0)
         self.side = Bulkhead(backend.rt, MAX_SIDE_REQUESTS, max_queue=0, max_queue_s=0.0)
         self._lock = mutex()
         self._keys_of: dict[object, set[bytes]] = {}
         self._waiters_at: dict[bytes, set[object]] = {}
 
     @classmethod
-    def of(cls, backend: TxnBackend) -> LockPlaces:
+    def of(cls, backend: TxnBackend) -> WaitSlots:
         """Return the instance that all views of this connection share."""
         return shared_service(backend, cls, cls)
 
@@ -472,15 +485,15 @@ class LockPlaces:
                 self._keys_of.setdefault(holder, set()).add(key)
                 self._waiters_at.setdefault(key, set()).add(holder)
 
-    def step_aside(self, holder: object, wanted: Iterable[bytes], held: KeysView[bytes]) -> Place:
+    def step_aside(self, holder: object, wanted: Iterable[bytes], held: KeysView[bytes]) -> WaitChannel:
         """Return where a request waits if the limits are reached. Its transaction has locked the keys in `held`."""
         self.pool.leave(holder)
         with self._lock:
             contended = self._waiters_at.keys()
             is_unrelated = contended.isdisjoint(wanted) and contended.isdisjoint(held)
         if is_unrelated or not self.side.try_enter(holder):
-            return Place.NOWHERE
-        return Place.SIDE
+            return WaitChannel.NOWHERE
+        return WaitChannel.SIDE
 
     def leave(self, holder: object) -> None:
         """Free the place of `holder`, and forget its keys."""

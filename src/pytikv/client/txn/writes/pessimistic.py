@@ -33,7 +33,7 @@ from pytikv.client.txn.reads.snapshot_reader import CACHE_BYTES, SnapshotReader
 from pytikv.client.txn.state.buffer import LOCKED, LOCKED_ABSENT, LOCKED_EXISTS, LOCKED_SHARED, WriteBuffer
 from pytikv.client.txn.writes.cleanup import release_locks
 from pytikv.client.txn.writes.heartbeat import Heartbeats
-from pytikv.client.txn.writes.lock_requests import Found, LockRequests, LockWish, Taking
+from pytikv.client.txn.writes.lock_requests import Acquisition, LockRequests, LockResult, LockSpec
 from pytikv.errors import (
     ClientClosed,
     InvalidArgument,
@@ -72,68 +72,68 @@ class PessimisticLocks(LockRequests):
 
     # --- locking ------------------------------------------------------------------------------------------------------
 
-    async def lock(self, keys: Sequence[bytes], wish: LockWish, call: Call) -> dict[bytes, Found]:
+    async def lock(self, keys: Sequence[bytes], spec: LockSpec, call: Call) -> dict[bytes, LockResult]:
         """Lock distinct user keys, and return what `wish` asks for.
 
         Raises TransactionAborted, and KeyLocked, LockTimeout, KeyExists or Deadlock, after which the transaction is
         still usable.
         """
-        self._check(keys, wish)
+        self._check(keys, spec)
         # A request of an earlier call must not be repeated beside those of this call.
         while self._abandoned:
             self._abandoned.pop()[0].cancel()
-        found = await self._look_at_held(keys, wish, call)
+        found = await self._look_at_held(keys, spec, call)
         wanted = [key for key in keys if not self._buffer.flags(key) & LOCKED]
         done = 0
         # The primary must be a key that gets a lock, so keys are tried one by one until one exists.
-        while wish.only_if_exists and self.primary is None and done < len(wanted):
-            found |= await self._lock_some([wanted[done]], wish, call)
+        while spec.only_if_exists and self.primary is None and done < len(wanted):
+            found |= await self._lock_some([wanted[done]], spec, call)
             done += 1
-        return found | await self._lock_some(wanted[done:], wish, call) if done < len(wanted) else found
+        return found | await self._lock_some(wanted[done:], spec, call) if done < len(wanted) else found
 
-    def _check(self, keys: Sequence[bytes], wish: LockWish) -> None:
+    def _check(self, keys: Sequence[bytes], spec: LockSpec) -> None:
         if self.beat is not None and self.beat.failure is not None:
             raise TransactionAborted(f"the locks were lost: {self.beat.failure}") from self.beat.failure
         for key in keys:
             flags = self._buffer.flags(key)
-            if flags & LOCKED_SHARED and not wish.is_shared:
+            if flags & LOCKED_SHARED and not spec.is_shared:
                 raise InvalidArgument(
                     f"this transaction has a shared lock on key {format_key(key)}, which cannot become exclusive: "
                     "take the exclusive lock first"
                 )
-        if wish.is_shared and self.primary is None:
+        if spec.is_shared and self.primary is None:
             raise InvalidArgument("a transaction's first lock cannot be shared: lock or write another key first")
 
-    async def _look_at_held(self, keys: Sequence[bytes], wish: LockWish, call: Call) -> dict[bytes, Found]:
+    async def _look_at_held(self, keys: Sequence[bytes], spec: LockSpec, call: Call) -> dict[bytes, LockResult]:
         """Return what `wish` asks for about keys that this transaction has locked but not written."""
-        if not (wish.returns_values or wish.checks_existence or wish.must_not_exist):
+        if not (spec.returns_values or spec.checks_existence or spec.must_not_exist):
             return {}
-        found: dict[bytes, Found] = {}
+        found: dict[bytes, LockResult] = {}
         unknown: dict[int, list[bytes]] = {}
         for key in keys:
             flags = self._buffer.flags(key)
             if not flags & LOCKED or self._buffer.written(key) is not None:
                 continue
-            if flags & LOCKED_ABSENT or (flags & LOCKED_EXISTS and not wish.returns_values):
-                found[key] = Found(bool(flags & LOCKED_EXISTS))
+            if flags & LOCKED_ABSENT or (flags & LOCKED_EXISTS and not spec.returns_values):
+                found[key] = LockResult(bool(flags & LOCKED_EXISTS))
             elif key in self._values:
-                found[key] = Found(True, self._values[key])
+                found[key] = LockResult(True, self._values[key])
             else:
                 unknown.setdefault(self._locked_at[key], []).append(key)
         for ts, some in unknown.items():
             await self.catch_up(call)
             found |= await self._read_held(some, ts)
-        self._check_absent(found, wish)
+        self._check_absent(found, spec)
         return found
 
-    async def _read_held(self, keys: Sequence[bytes], locked_at: int) -> dict[bytes, Found]:
+    async def _read_held(self, keys: Sequence[bytes], locked_at: int) -> dict[bytes, LockResult]:
         """Read keys at the timestamp of their locks, and note whether they exist."""
         values = await SnapshotReader(self._backend, locked_at, self._options.read_options()).batch_get(keys)
         for key in keys:
             self._buffer.mark(key, add=LOCKED_EXISTS if key in values else LOCKED_ABSENT)
         for key, value in values.items():
             self._keep(key, value)
-        return {key: Found(key in values, values.get(key, b"")) for key in keys}
+        return {key: LockResult(key in values, values.get(key, b"")) for key in keys}
 
     def _keep(self, key: bytes, value: bytes) -> None:
         """Remember the value of a locked key, if there is room."""
@@ -141,21 +141,21 @@ class PessimisticLocks(LockRequests):
             self._cache_left -= len(value)
             self._values[key] = value
 
-    async def _lock_some(self, keys: Sequence[bytes], wish: LockWish, call: Call) -> dict[bytes, Found]:
+    async def _lock_some(self, keys: Sequence[bytes], spec: LockSpec, call: Call) -> dict[bytes, LockResult]:
         codec = self._backend.codec
-        taking = Taking([codec.encode_key(key) for key in keys], wish, call, self._backend.rt.now())
+        acquisition = Acquisition([codec.encode_key(key) for key in keys], spec, call, self._backend.rt.now())
         is_first = self.primary is None
         if is_first:
-            self.primary = min(taking.keys)
+            self.primary = min(acquisition.keys)
         try:
-            await self._take_all(taking)
-            found = {codec.decode_key(key): what for key, what in taking.found.items()}
-            self._check_absent(found, wish)
+            await self._take_all(acquisition)
+            found = {codec.decode_key(key): what for key, what in acquisition.found.items()}
+            self._check_absent(found, spec)
             if self._has_ended:
                 raise InvalidArgument("the transaction ended while it locked keys")
             # This is the order in which the stores are asked.
             for key in sorted(keys):
-                self._note(key, found.get(key), wish)
+                self._note(key, found.get(key), spec)
         except BaseException as error:
             if not isinstance(error, TransactionError):
                 self._in_doubt.update(dict.fromkeys(keys))
@@ -168,26 +168,26 @@ class PessimisticLocks(LockRequests):
             self._forget_primary()
         return found
 
-    def _check_absent(self, found: dict[bytes, Found], wish: LockWish) -> None:
-        if wish.must_not_exist:
+    def _check_absent(self, found: dict[bytes, LockResult], spec: LockSpec) -> None:
+        if spec.must_not_exist:
             for key, what in found.items():
                 if what.exists:
                     raise KeyExists(f"key {format_key(key)} exists; nothing was written", key=key)
 
-    def _note(self, key: bytes, found: Found | None, wish: LockWish) -> None:
-        flags = LOCKED | (LOCKED_SHARED if wish.is_shared else 0)
+    def _note(self, key: bytes, found: LockResult | None, spec: LockSpec) -> None:
+        flags = LOCKED | (LOCKED_SHARED if spec.is_shared else 0)
         if found is not None:
-            if wish.only_if_exists and not found.exists:
+            if spec.only_if_exists and not found.exists:
                 self._in_doubt[key] = None
                 self._locked_at.pop(key, None)
                 return
             flags |= LOCKED_EXISTS if found.exists else LOCKED_ABSENT
-            if found.exists and wish.returns_values:
+            if found.exists and spec.returns_values:
                 self._keep(key, found.value)
-        elif wish.must_not_exist:
+        elif spec.must_not_exist:
             flags |= LOCKED_ABSENT
         self._buffer.mark(key, add=flags)
-        if wish.wait_s == 0:
+        if spec.wait_s == 0:
             self._taken_at_once.add(key)
 
     def awaited(self) -> list[bytes]:
@@ -199,11 +199,11 @@ class PessimisticLocks(LockRequests):
         """Return whether a key is locked, and the store has confirmed that it has no version after `ts`."""
         return bool(self._buffer.flags(key) & LOCKED) and self._locked_at[key] <= ts
 
-    def stored(self, key: bytes) -> Found | None:
+    def stored(self, key: bytes) -> LockResult | None:
         """Return what the stores have for a key, if it is locked and that is known without a request."""
         if self._buffer.flags(key) & LOCKED_ABSENT:
-            return Found(False)
-        return Found(True, self._values[key]) if key in self._values else None
+            return LockResult(False)
+        return LockResult(True, self._values[key]) if key in self._values else None
 
     # --- release ------------------------------------------------------------------------------------------------------
 

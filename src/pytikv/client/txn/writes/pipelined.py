@@ -39,11 +39,11 @@ from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes.cleanup import resolve_range
 from pytikv.client.txn.writes.committer import Committer
-from pytikv.client.txn.writes.heartbeat import Beat, Heartbeats
+from pytikv.client.txn.writes.heartbeat import Heartbeat, Heartbeats
 from pytikv.client.txn.writes.plan import (
+    CommitParams,
     CommitPlan,
     Mutation,
-    Terms,
     add_mutations,
     choose_primary,
     mutation_key,
@@ -76,7 +76,7 @@ class Pipeline:
         self._generation = 0
         self._primary: bytes | None = None
         self._low = self._high = b""
-        self._beat: Beat | None = None
+        self._beat: Heartbeat | None = None
         self._failure: TikvError | None = None
         self._is_rolled_back = False
 
@@ -137,7 +137,7 @@ class Pipeline:
         assert self._primary is not None
         own = [mutation for mutation in mutations if mutation_key(mutation) == self._primary]
         await self._flush_all(own, call)
-        self._beat = Beat(self._primary, self._start_ts, is_pipelined=True)
+        self._beat = Heartbeat(self._primary, self._start_ts, is_pipelined=True)
         Heartbeats.of(self._backend).begin(self._beat)
 
     async def _flush_all(self, mutations: Sequence[Mutation], call: Call) -> None:
@@ -217,10 +217,10 @@ class Pipeline:
             await self.roll_back()
             raise
         assert self._primary is not None
-        terms = Terms(self._primary, self._start_ts, MANAGED_TTL_MS)
+        params = CommitParams(self._primary, self._start_ts, MANAGED_TTL_MS)
         plan = CommitPlan([put_of(self._primary)])
         flushed = KeyRange(self._low, self._high)
-        return Committer(self._backend, self._options, terms, plan, self._begun_s, beat=self._beat, flushed=flushed)
+        return Committer(self._backend, self._options, params, plan, self._begun_s, beat=self._beat, flushed=flushed)
 
     def end_beat(self) -> None:
         """Stop the heartbeat."""

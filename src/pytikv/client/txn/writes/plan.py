@@ -189,13 +189,13 @@ def taking_over(mutations: Iterable[Mutation], held: Mapping[bytes, int]) -> lis
     return found
 
 
-def late_lock_request(terms: Terms, batch: Sequence[Mutation]) -> kvrpcpb.PessimisticLockRequest:
+def late_lock_request(params: CommitParams, batch: Sequence[Mutation]) -> kvrpcpb.PessimisticLockRequest:
     """Return a request that locks the rest of such a batch at once, unless a key has changed since the reads."""
     request = kvrpcpb.PessimisticLockRequest(
-        primary_lock=terms.primary,
-        start_version=terms.start_ts,
-        for_update_ts=terms.for_update_ts,
-        lock_ttl=BASE_TTL_MS + Timestamp(terms.for_update_ts).physical_ms - Timestamp(terms.start_ts).physical_ms,
+        primary_lock=params.primary,
+        start_version=params.start_ts,
+        for_update_ts=params.for_update_ts,
+        lock_ttl=BASE_TTL_MS + Timestamp(params.for_update_ts).physical_ms - Timestamp(params.start_ts).physical_ms,
         wait_timeout=-1,
     )
     for key, _, _, intent in batch:
@@ -308,7 +308,7 @@ def choose_protocol(plan: CommitPlan, options: TxnOptions) -> tuple[bool, bool]:
 
 
 @dataclasses.dataclass(slots=True)
-class Terms:
+class CommitParams:
     """Fields that all prewrites of a transaction share. A fallback to 2PC resets `is_async_commit` and `is_one_pc`."""
 
     primary: bytes
@@ -335,38 +335,38 @@ class Terms:
         return self.for_update_ts > 0 and not self.takes_over_locks
 
 
-def needs_quick_beat(terms: Terms, options: TxnOptions) -> bool:
+def needs_quick_beat(params: CommitParams, options: TxnOptions) -> bool:
     """Return whether a commit whose locks have a long TTL could hold up readers until they expire."""
     if options.lock_ttl_ms is not None:
         return False
-    return options.isolation == "serializable" or (terms.is_async_commit and terms.is_pessimistic)
+    return options.isolation == "serializable" or (params.is_async_commit and params.is_pessimistic)
 
 
-def prewrite_request(terms: Terms, batch: Sequence[Mutation], txn_size: int) -> kvrpcpb.PrewriteRequest:
+def prewrite_request(params: CommitParams, batch: Sequence[Mutation], txn_size: int) -> kvrpcpb.PrewriteRequest:
     """Return the prewrite of one batch. `txn_size`: the number of the transaction's keys in the region."""
     # Assignments take half as long as keyword arguments, and fields that keep their default cost nothing.
     request = kvrpcpb.PrewriteRequest()
-    request.primary_lock = terms.primary
-    request.start_version = terms.start_ts
-    request.lock_ttl = terms.lock_ttl_ms
-    request.txn_size = with_mark(txn_size) if terms.has_quick_beat else txn_size
+    request.primary_lock = params.primary
+    request.start_version = params.start_ts
+    request.lock_ttl = params.lock_ttl_ms
+    request.txn_size = with_mark(txn_size) if params.has_quick_beat else txn_size
     # Readers cannot push a lock whose min_commit_ts is 0. Any other is above all timestamps that the transaction used.
-    if not terms.makes_readers_wait:
-        used = terms.for_update_ts if terms.for_update_ts > terms.start_ts else terms.start_ts
-        request.min_commit_ts = terms.min_commit_ts if terms.min_commit_ts > used else used + 1
-    if terms.max_commit_ts:
-        request.max_commit_ts = terms.max_commit_ts
-    if terms.is_async_commit:
+    if not params.makes_readers_wait:
+        used = params.for_update_ts if params.for_update_ts > params.start_ts else params.start_ts
+        request.min_commit_ts = params.min_commit_ts if params.min_commit_ts > used else used + 1
+    if params.max_commit_ts:
+        request.max_commit_ts = params.max_commit_ts
+    if params.is_async_commit:
         request.use_async_commit = True
-    if terms.is_one_pc:
+    if params.is_one_pc:
         request.try_one_pc = True
     add_mutations(request, batch)
-    if terms.assertion_level:
-        request.assertion_level = terms.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members
-    if terms.for_update_ts:
-        _add_locks(request, terms, batch)
-    if terms.secondaries and terms.is_async_commit and has_key(batch, terms.primary):
-        request.secondaries.extend(terms.secondaries)
+    if params.assertion_level:
+        request.assertion_level = params.assertion_level  # type: ignore[assignment]  # the stub knows the enum's members
+    if params.for_update_ts:
+        _add_locks(request, params, batch)
+    if params.secondaries and params.is_async_commit and has_key(batch, params.primary):
+        request.secondaries.extend(params.secondaries)
     return request
 
 
@@ -384,13 +384,13 @@ def add_mutations(request: kvrpcpb.PrewriteRequest | kvrpcpb.FlushRequest, batch
             added.assertion = intent.assertion  # type: ignore[assignment]  # as above
 
 
-def _add_locks(request: kvrpcpb.PrewriteRequest, terms: Terms, batch: Sequence[Mutation]) -> None:
+def _add_locks(request: kvrpcpb.PrewriteRequest, params: CommitParams, batch: Sequence[Mutation]) -> None:
     """Say which keys a pessimistic transaction has locked."""
-    request.for_update_ts = terms.for_update_ts
-    if terms.is_async_commit:
+    request.for_update_ts = params.for_update_ts
+    if params.is_async_commit:
         # The lock must not expire before the latest commit_ts: other clients could not see a fallback to 2PC.
-        span_ms = Timestamp(terms.max_commit_ts).physical_ms - Timestamp(terms.start_ts).physical_ms
-        request.lock_ttl = max(terms.lock_ttl_ms, span_ms + 1)
+        span_ms = Timestamp(params.max_commit_ts).physical_ms - Timestamp(params.start_ts).physical_ms
+        request.lock_ttl = max(params.lock_ttl_ms, span_ms + 1)
     request.pessimistic_actions.extend([intent.action for _, _, _, intent in batch])  # type: ignore[misc]  # the stub accepts only the enum's members
     for index, (_, _, _, intent) in enumerate(batch):
         if intent.expected_for_update_ts:

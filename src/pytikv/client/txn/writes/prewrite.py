@@ -45,9 +45,9 @@ from pytikv.client.txn.serializable.range_lock_keys import STAND_IN_SUFFIX
 from pytikv.client.txn.writes.plan import (
     BASE_TTL_BYTES,
     UNKNOWN_TXN_SIZE,
+    CommitParams,
     CommitPlan,
     Mutation,
-    Terms,
     all_locked,
     has_key,
     late_lock_request,
@@ -90,7 +90,7 @@ class Prewrite:
     """
 
     backend: TxnBackend
-    terms: Terms
+    params: CommitParams
     """A fallback changes them."""
     plan: CommitPlan
     context: RequestContext
@@ -114,7 +114,7 @@ class Prewrite:
     @property
     def may_be_committed(self) -> bool:
         """Whether the transaction may become committed without another request from this client."""
-        by_itself = self.terms.is_async_commit or self.terms.is_one_pc or self.one_pc_in_doubt
+        by_itself = self.params.is_async_commit or self.params.is_one_pc or self.one_pc_in_doubt
         return by_itself and not self.is_refused and self.sent == len(self.plan.mutations)
 
     def run(self, call: Call) -> Coroutine[Any, Any, object]:
@@ -147,7 +147,7 @@ class Prewrite:
             if self.plan.needs_one_request and not part.was_lost:
                 self.is_refused = True
                 raise TransactionAborted("the keys of the commit no longer fit into one request: retry the transaction")
-            self.terms.is_one_pc = False
+            self.params.is_one_pc = False
             self.is_divided = True
             if self.on_divided is not None:
                 self.on_divided()
@@ -158,8 +158,8 @@ class Prewrite:
     def _allow_for_large_primary(self, requests: Sequence[Sequence[Mutation]]) -> None:
         """Lengthen the TTL if the primary's batch is so large that it would hold up the side channel."""
         for batch in requests:
-            if has_key(batch, self.terms.primary) and sum(map(write_size, batch)) >= BASE_TTL_BYTES:
-                self.terms.lock_ttl_ms += lock_ttl_ms(self.plan.size, 0) - BASE_TTL_MS
+            if has_key(batch, self.params.primary) and sum(map(write_size, batch)) >= BASE_TTL_BYTES:
+                self.params.lock_ttl_ms += lock_ttl_ms(self.plan.size, 0) - BASE_TTL_MS
                 self.is_primary_urgent = False
 
     async def _send(self, region: Any, part: _Part, call: Call) -> None:
@@ -169,9 +169,9 @@ class Prewrite:
         is_answered = False
         try:
             while True:
-                request = prewrite_request(self.terms, batch, part.txn_size)
+                request = prewrite_request(self.params, batch, part.txn_size)
                 is_answered, lost = False, call.lost
-                call.uses_side_channel = self.is_primary_urgent and has_key(batch, self.terms.primary)
+                call.uses_side_channel = self.is_primary_urgent and has_key(batch, self.params.primary)
                 try:
                     response = await self.backend.send(KV_PREWRITE, region, request, call, self.context)
                 finally:
@@ -186,7 +186,7 @@ class Prewrite:
                     return
         except RegionStale:
             part.is_again = True
-            self.one_pc_in_doubt |= self.terms.is_one_pc and part.was_lost
+            self.one_pc_in_doubt |= self.params.is_one_pc and part.was_lost
             raise
         except TikvError as error:
             call.settle(error)
@@ -199,30 +199,30 @@ class Prewrite:
         self, request: kvrpcpb.PrewriteRequest, response: kvrpcpb.PrewriteResponse, batch: Sequence[Mutation]
     ) -> None:
         """Read the response to a successful prewrite."""
-        terms = self.terms
+        params = self.params
         if request.try_one_pc:
             if commit_ts := response.one_pc_commit_ts:
                 self.one_pc_commit_ts = commit_ts
                 return
-            terms.is_one_pc = terms.is_async_commit = False
+            params.is_one_pc = params.is_async_commit = False
         elif request.use_async_commit:
             if response.min_commit_ts:
                 self.min_commit_ts = max(self.min_commit_ts, response.min_commit_ts)
             else:
-                terms.is_async_commit = False
-        if self.on_primary is not None and has_key(batch, terms.primary):
+                params.is_async_commit = False
+        if self.on_primary is not None and has_key(batch, params.primary):
             self.on_primary()
 
     async def _next_batch(
         self, region: Any, batch: Sequence[Mutation], errors: Sequence[kvrpcpb.KeyError], call: Call
     ) -> Sequence[Mutation]:
         """Return what to send after a store has refused a batch. Raises the errors that end the commit."""
-        terms, first = self.terms, errors[0]
+        params, first = self.params, errors[0]
         # The program has a key of its own there, so the commit does without this range lock key.
         if first.HasField("already_exist") and first.already_exist.key in self.plan.range_locks:
             return [mutation for mutation in batch if mutation_key(mutation) != first.already_exist.key]
-        if terms.takes_over_locks and _needs_late_lock(first, terms):
-            request = late_lock_request(terms, batch)
+        if params.takes_over_locks and _needs_late_lock(first, params):
+            request = late_lock_request(params, batch)
             if request.mutations:
                 errors = (await self.backend.send(KV_PESSIMISTIC_LOCK, region, request, call, self.context)).errors
                 if not errors:
@@ -235,22 +235,22 @@ class Prewrite:
     async def _has_resolved(self, locks: Sequence[kvrpcpb.LockInfo], call: Call) -> bool:
         """Resolve the locks of transactions that have ended or died, and tell whether there were only such."""
         resolver = LockResolver.of(self.backend)
-        return bool(locks) and not await resolver.resolve_for_write(locks, self.terms.start_ts, call)
+        return bool(locks) and not await resolver.resolve_for_write(locks, self.params.start_ts, call)
 
     async def _on_errors(self, errors: Sequence[kvrpcpb.KeyError], call: Call) -> None:
         """Resolve the locks that were met, or wait for them. Raises all other errors."""
-        terms = self.terms
+        params = self.params
         if any(error.HasField("commit_ts_too_large") for error in errors):
-            terms.is_one_pc = terms.is_async_commit = False
+            params.is_one_pc = params.is_async_commit = False
             return
-        if terms.takes_over_locks:
-            raise _refused_takeover(self.backend, errors[0], terms)
-        is_pessimistic = terms.is_pessimistic
+        if params.takes_over_locks:
+            raise _refused_takeover(self.backend, errors[0], params)
+        is_pessimistic = params.is_pessimistic
         may_withdraw = self.is_divided and not is_pessimistic
         await settle_locks(
             self.backend,
             errors,
-            terms.start_ts,
+            params.start_ts,
             call,
             may_wait_for_younger=is_pessimistic,
             may_withdraw=may_withdraw,
@@ -258,26 +258,26 @@ class Prewrite:
         )
 
 
-def _needs_late_lock(error: kvrpcpb.KeyError, terms: Terms) -> bool:
+def _needs_late_lock(error: kvrpcpb.KeyError, params: CommitParams) -> bool:
     """Tell whether a request for locks may get past an error of a prewrite that takes over locks."""
     if error.HasField("locked"):
         # An old lock may have expired, and only the response to that request has its real TTL.
-        age_ms = Timestamp(terms.for_update_ts).physical_ms - Timestamp(error.locked.lock_version).physical_ms
+        age_ms = Timestamp(params.for_update_ts).physical_ms - Timestamp(error.locked.lock_version).physical_ms
         return age_ms > BASE_TTL_MS
     # The store compares a key without a lock with the id, but the retry has read what was written during its wait.
-    return terms.start_ts < error.conflict.conflict_commit_ts <= terms.for_update_ts
+    return params.start_ts < error.conflict.conflict_commit_ts <= params.for_update_ts
 
 
-def _refused_takeover(backend: TxnBackend, error: kvrpcpb.KeyError, terms: Terms) -> TikvError:
+def _refused_takeover(backend: TxnBackend, error: kvrpcpb.KeyError, params: CommitParams) -> TikvError:
     """Return the error that an optimistic transaction would know, for a prewrite that takes over locks."""
-    start_ts, found = terms.start_ts, key_error(error, backend.codec, terms.start_ts)
+    start_ts, found = params.start_ts, key_error(error, backend.codec, params.start_ts)
     # The store gives such a prewrite a TTL of 0 for each lock, so resolving one would end a live transaction.
     if isinstance(found, KeyLocked):
         text = f"{found}, and transaction {start_ts} does not wait while it has locks: retry the transaction"
         return WriteConflict(text, key=found.key, start_ts=start_ts, conflict_start_ts=found.lock_ts)
     # The store does not say in a field which lock is gone.
     if isinstance(found, TransactionAborted):
-        key = backend.codec.decode_key(terms.primary)
+        key = backend.codec.decode_key(params.primary)
         text = f"transaction {start_ts} has lost the locks of its turn at key {format_key(key)}: retry the transaction"
         return WriteConflict(text, key=key, start_ts=start_ts)
     return found

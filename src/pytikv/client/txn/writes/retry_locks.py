@@ -41,7 +41,7 @@ from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.range_lock_keys import stand_in_for
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes.cleanup import release_locks
-from pytikv.client.txn.writes.lock_requests import LockWish
+from pytikv.client.txn.writes.lock_requests import LockSpec
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.errors import ClientClosed, KeyLocked, LockTimeout, TikvError, TransactionAborted
 from pytikv.rt.shared import SharedFuture
@@ -194,7 +194,7 @@ class HeldKeys(PessimisticLocks):
         try:
             if self._has_ended:
                 raise ClientClosed("the client was closed")
-            found = await self.lock(keys, LockWish(wait_s, checks_existence=True), self._backend.call(until))
+            found = await self.lock(keys, LockSpec(wait_s, checks_existence=True), self._backend.call(until))
             self.existing.update(key for key in keys if found[key].exists)
         finally:
             self._taking = None

@@ -20,7 +20,7 @@ SHORT_S = 0.07
 
 
 async def remote_holder(sim, seconds):
-    """Return a client in the process `remote`, and its call that has locked its seat and their anchor."""
+    """Return a client in the process `remote`, and its call that has locked its seat and their range lock key."""
     rt = sim.world.process("remote")
     opening = Call(rt, sim.connect(rt))
     await until_async(lambda: opening.ended, rt=sim.rt)
@@ -123,7 +123,7 @@ async def test_closing_a_client_releases_the_lock_of_its_last_turn(sim):
 
 
 @in_simulation
-async def test_an_anchor_gets_no_value(sim):
+async def test_a_range_lock_key_gets_no_value(sim):
     clients = [await sim.connect(watched=True) for _ in range(3)]
     await sim.rt.gather(*crowd_of(clients))
     assert sim.requests()["KvPessimisticLock"]

@@ -1,4 +1,4 @@
-"""The prewrites that take over the locks of a retry, and those that check an anchor. They also run on real TiKV."""
+"""The prewrites that take over the locks of a retry or check a range lock key. They also run on real TiKV."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.places import EMBEDDED
 from tests.support.rivals import as_rival
 from tests.support.waiting import until
 
-ANCHOR = range_lock_key(b"seat/", b"seat0")
+RANGE_LOCK_KEY = range_lock_key(b"seat/", b"seat0")
 PROTOCOLS = pytest.mark.parametrize(
     "protocol", [{}, {"one_pc": False}, {"one_pc": False, "async_commit": False}], ids=["1PC", "async", "2PC"]
 )
@@ -89,7 +89,7 @@ class Scene:
     def assert_stored(self, pairs):
         """Check all data, and that no lock is left."""
         assert dict(self.rival.snapshot().scan()) == pairs
-        until(lambda: not any(map(self.is_locked, [b"a", b"b", b"c", ANCHOR])), 10)
+        until(lambda: not any(map(self.is_locked, [b"a", b"b", b"c", RANGE_LOCK_KEY])), 10)
 
 
 @pytest.fixture
@@ -294,23 +294,23 @@ def test_a_lost_lock_is_a_conflict_only_if_its_key_was_written(scene, key, is_wr
     scene.assert_stored({key: b"rival"} if is_written else {b"a": b"new", b"b": b"new"})
 
 
-# --- anchors ----------------------------------------------------------------------------------------------------------
+# --- range lock keys ----------------------------------------------------------------------------------------------
 
 
 def book(txn, prefix=b"seat/"):
     txn.put(prefix + b"%d" % len(list(txn.scan_prefix(prefix))), b"")
 
 
-def test_a_commit_without_a_conflict_only_checks_its_anchor(scene):
+def test_a_commit_without_a_conflict_only_checks_its_range_lock_key(scene):
     scene.db.run(book, isolation="serializable")
     [prewrite] = scene.prewrites
     operations = [(mutation.key, mutation.op) for mutation in prewrite.mutations]
-    assert operations == [(scene.wire(ANCHOR), kvrpcpb.CheckNotExists), (scene.wire(b"seat/0"), kvrpcpb.Put)]
+    assert operations == [(scene.wire(RANGE_LOCK_KEY), kvrpcpb.CheckNotExists), (scene.wire(b"seat/0"), kvrpcpb.Put)]
     assert not scene.locks
 
 
 @BOTH_STORES
-def test_commits_that_share_only_an_anchor_do_not_conflict(scene):
+def test_commits_that_share_only_a_range_lock_key_do_not_conflict(scene):
     def narrow(txn):
         assert not list(txn.scan(b"seat/", b"seat/5"))
         txn.put(b"seat/1", b"")
@@ -329,10 +329,10 @@ def test_commits_that_share_only_an_anchor_do_not_conflict(scene):
 
 
 @BOTH_STORES
-def test_a_retry_locks_its_anchor_and_an_older_booking_then_fails_at_its_prewrite(scene, monkeypatch):
+def test_a_retry_locks_its_range_lock_key_and_an_older_booking_then_fails_at_its_prewrite(scene, monkeypatch):
     def locking(txn):
         book(txn)
-        has_locked.append(scene.is_locked(ANCHOR))
+        has_locked.append(scene.is_locked(RANGE_LOCK_KEY))
         if len(has_locked) < 3:
             scene.write(b"seat/rival %d" % len(has_locked))
 
@@ -358,31 +358,31 @@ def test_a_retry_locks_its_anchor_and_an_older_booking_then_fails_at_its_prewrit
 @BOTH_STORES
 @pytest.mark.parametrize("use", ["stored", "stored in another region", "written", "deleted"])
 @pytest.mark.parametrize("losses", [0, 2])
-def test_a_key_of_the_program_at_an_anchor_fails_no_commit(scene, use, losses):
+def test_a_key_of_the_program_at_a_range_lock_key_fails_no_commit(scene, use, losses):
     def work(txn):
         assert not list(txn.scan(b"seat/5", b"seat0"))
         txn.put(b"seat/7", b"new")
         if use == "written":
-            txn.put(ANCHOR, b"new")
+            txn.put(RANGE_LOCK_KEY, b"new")
         if use == "deleted":
-            txn.delete(ANCHOR)
+            txn.delete(RANGE_LOCK_KEY)
         attempts.append(txn)
         if len(attempts) <= losses:
             raise ReadConflict("planted", key_range=(b"seat/5", b"seat0"))
 
     attempts = []
-    scene.write(ANCHOR)
+    scene.write(RANGE_LOCK_KEY)
     if use == "stored in another region" and scene.place.has_regions:
         scene.place.split(b"seat/5")
     scene.db.run(work, isolation="serializable")
     assert len(attempts) == losses + 1
-    left = {"written": {ANCHOR: b"new"}, "deleted": {}}.get(use, {ANCHOR: b"rival"})
+    left = {"written": {RANGE_LOCK_KEY: b"new"}, "deleted": {}}.get(use, {RANGE_LOCK_KEY: b"rival"})
     scene.assert_stored({b"seat/7": b"new"} | left)
 
 
 @BOTH_STORES
 @pytest.mark.parametrize("losses", [0, 2])
-def test_a_range_of_the_longest_keys_has_an_anchor_too(scene, losses):
+def test_a_range_of_the_longest_keys_has_a_range_lock_key_too(scene, losses):
     # A store accepts 8,192 bytes, of which each ninth is a marker. API v2 has a prefix of four.
     prefix, attempts = b"k" * (8192 // 9 * 8 - 6), []
 

@@ -13,7 +13,7 @@ from pytikv.client.txn.retries import attempts, history, queue_wait, retrying_ca
 from pytikv.client.txn.retries.plan import Plan
 from pytikv.client.txn.retries.wait_queues import Waiter, WaitQueues
 from pytikv.client.txn.serializable.range_lock_keys import changed_ranges, range_lock_key
-from pytikv.client.txn.serializable.stretches import Kind, Stretch
+from pytikv.client.txn.serializable.read_ranges import ReadRange, ScanKind
 from pytikv.client.txn.state.buffer import WriteBuffer
 from pytikv.client.txn.writes import retry_locks
 from pytikv.rt.shared import SharedFuture
@@ -92,13 +92,13 @@ def test_a_range_is_changed_if_a_scan_would_differ_however_it_was_divided(stored
     def scan(state, start, end):
         return [(key, b"" if keys_only else state[key]) for key in sorted(state) if start <= key < end]
 
-    stretches = [
-        Stretch(Kind(keys_only, False), start, end, pairs := scan(before, start, end), len(pairs), frozenset())
+    read_ranges = [
+        ReadRange(ScanKind(keys_only, False), start, end, pairs := scan(before, start, end), len(pairs), frozenset())
         for start, end in itertools.pairwise(borders)
     ]
     whole = borders[0], borders[-1]
     is_changed = scan(before, *whole) != scan(after, *whole)
-    assert list(changed_ranges(stretches[::-1], buffer)) == [whole] * is_changed
+    assert list(changed_ranges(read_ranges[::-1], buffer)) == [whole] * is_changed
 
 
 def test_ranges_with_a_common_border_share_their_lock_key():

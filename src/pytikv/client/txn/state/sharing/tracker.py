@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
-from pytikv.client.txn.state.sharing.ledger import Caller, Change, Fields, Ledger
+from pytikv.client.txn.state.sharing.access_log import AccessLog, Caller, Change, Fields
 from pytikv.errors import InvalidArgument, format_key
 from pytikv.introspection.tasks import runs_one_call
 from pytikv.rt.running_task import running_task
@@ -55,20 +55,20 @@ table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", defau
 class Tracker:
     """Follows the callers of one transaction."""
 
-    __slots__ = ("_first", "_has_warned", "_is_shared", "_ledger")
+    __slots__ = ("_access_log", "_first", "_has_warned", "_is_shared")
 
     def __init__(self) -> None:
-        self._ledger: Ledger | None = None
+        self._access_log: AccessLog | None = None
         self._first: object = None
         self._is_shared = False
         self._has_warned = False
 
     @property
-    def ledger(self) -> Ledger:
+    def access_log(self) -> AccessLog:
         """The reads and writes so far. A transaction that only writes never creates it."""
-        if self._ledger is None:
-            self._ledger = Ledger()
-        return self._ledger
+        if self._access_log is None:
+            self._access_log = AccessLog()
+        return self._access_log
 
     def _call(self) -> tuple[Caller, Intent]:
         """Return the caller and the intent of the running operation."""
@@ -90,31 +90,31 @@ class Tracker:
     def moment(self) -> int:
         """Return the present, for later reads that see the transaction as it is now."""
         self._call()
-        return self.ledger.now
+        return self.access_log.now
 
     def read(self, keys: Iterable[bytes], moment: int | None = None) -> None:
         """Note a read of keys as they are now, or were at a moment."""
         caller, intent = self._call()
         if not intent.writes:
-            ledger = self.ledger
-            ledger.note_keys(caller, keys, ledger.now if moment is None else moment)
+            access_log = self.access_log
+            access_log.note_keys(caller, keys, access_log.now if moment is None else moment)
 
     def read_range(self, start: bytes, end: bytes, moment: int) -> None:
         """Note a scan of `[start, end)`."""
         caller, intent = self._call()
         if not intent.writes:
-            self.ledger.note_range(caller, start, end, moment)
+            self.access_log.note_range(caller, start, end, moment)
 
     def check(self, writes: Mapping[bytes, bytes | None]) -> None:
         """Raise InvalidArgument if one of the writes is stale."""
         if not self._is_shared:
             return
-        if self.ledger.has_forgotten and not self._has_warned:
+        if self.access_log.has_forgotten and not self._has_warned:
             self._has_warned = True
             logger.warning(_FORGOTTEN)
         caller, intent = self._call()
         for key, value in writes.items():
-            if self.ledger.is_stale(caller, key, value, intent.fields) and not intent.is_derived(key):
+            if self.access_log.is_stale(caller, key, value, intent.fields) and not intent.is_derived(key):
                 raise InvalidArgument(
                     f"another task of this transaction changed key {format_key(key)} after this task had read it, and "
                     f"this write would lose that change: {_ADVICE}"
@@ -127,11 +127,11 @@ class Tracker:
         if not self._is_shared and not may_be_undone:
             return ()
         fields = None if intent.fields is None else intent.fields | intent.computed
-        return self.ledger.note_write(caller, writes, fields)
+        return self.access_log.note_write(caller, writes, fields)
 
     def undid(self, changes: Iterable[Change]) -> None:
         """Note a rollback of changes."""
-        self.ledger.note_undo(current_caller(), changes)
+        self.access_log.note_undo(current_caller(), changes)
 
 
 # --- callers ----------------------------------------------------------------------------------------------------------

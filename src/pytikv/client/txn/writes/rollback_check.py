@@ -12,7 +12,7 @@ from typing import Final
 from pytikv.calls.outcome import may_retry
 from pytikv.client.txn.options import TxnOptions
 from pytikv.client.txn.serializable.check import check_now
-from pytikv.client.txn.writes.ending import Writes, check_of
+from pytikv.client.txn.writes.coordinator import Writes, check_of
 from pytikv.errors import ClientClosed, ConnectionFailed, DeadlineExceeded, ReadConflict, TikvError
 
 logger: Final = logging.getLogger("pytikv")
@@ -20,7 +20,9 @@ logger: Final = logging.getLogger("pytikv")
 _NOT_FROM_DATA: Final = (ClientClosed, ConnectionFailed, DeadlineExceeded)
 
 
-async def refuse_mixed_state(writes: Writes, options: TxnOptions, own_id: int, reason: BaseException | None) -> None:
+async def check_reads_at_rollback(
+    writes: Writes, options: TxnOptions, own_id: int, reason: BaseException | None
+) -> None:
     """Raise ReadConflict from `reason` unless the transaction has seen one state. It must still hold its locks."""
     backend, log, locks = writes.backend, writes.log, writes.locks
     if log is None or locks is None or not _may_come_from_data(reason):

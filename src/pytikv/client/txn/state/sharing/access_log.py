@@ -69,7 +69,7 @@ class Change:
         return fields is None or self.fields is None or not fields.isdisjoint(self.fields)
 
 
-class Ledger:
+class AccessLog:
     """The reads and writes of one transaction."""
 
     __slots__ = ("_changes", "_keys", "_only_writer", "_ranges", "has_forgotten", "now")

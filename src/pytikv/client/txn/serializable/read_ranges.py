@@ -105,7 +105,7 @@ def _hash_of(pairs: list[Pair]) -> bytes:
     return _sha256(marshal.dumps(pairs, _NO_REFERENCES))
 
 
-class Kind(NamedTuple):
+class ScanKind(NamedTuple):
     """How a range was scanned. `hides_records`: see `client.txn.reads.restores`."""
 
     keys_only: bool
@@ -114,10 +114,10 @@ class Kind(NamedTuple):
     """What was used of each value. None: all of it. Pairs that have become a digest are compared whole anyway."""
 
 
-class Stretch(NamedTuple):
+class ReadRange(NamedTuple):
     """The range `[start, end)`, which is not empty, and the stored pairs in it."""
 
-    kind: Kind
+    kind: ScanKind
     start: bytes
     end: bytes
     pairs: list[Pair] | Digest
@@ -132,7 +132,7 @@ class Stretch(NamedTuple):
         """The memory that a new read of the pairs takes."""
         return self.pairs.size if isinstance(self.pairs, Digest) else size_of_pairs(self.pairs)
 
-    def folded(self) -> Stretch:
+    def folded(self) -> ReadRange:
         """Return the stretch with a digest in place of its pairs."""
         if isinstance(self.pairs, Digest) or not self.pairs:
             return self
@@ -194,21 +194,21 @@ def is_in(key: bytes, ranges: Sequence[Range]) -> bool:
     return at > 0 and key < ranges[at - 1][1]
 
 
-def joined(stretches: Iterable[Stretch]) -> list[Stretch]:
+def joined(read_ranges: Iterable[ReadRange]) -> list[ReadRange]:
     """Return fewer stretches that say the same. All must have been read at one timestamp."""
-    result: list[Stretch] = []
+    result: list[ReadRange] = []
     # Parts have no order, so the kinds are numbered as they come.
-    numbers: dict[Kind, int] = {}
-    for stretch in sorted(stretches, key=lambda one: (numbers.setdefault(one.kind, len(numbers)), one.start)):
-        longer = _join(result[-1], stretch) if result else None
+    numbers: dict[ScanKind, int] = {}
+    for read_range in sorted(read_ranges, key=lambda one: (numbers.setdefault(one.kind, len(numbers)), one.start)):
+        longer = _join(result[-1], read_range) if result else None
         if longer is None:
-            result.append(stretch)
+            result.append(read_range)
         else:
             result[-1] = longer
     return result
 
 
-def _join(first: Stretch, second: Stretch) -> Stretch | None:
+def _join(first: ReadRange, second: ReadRange) -> ReadRange | None:
     """Return one stretch for two, of which `second` does not begin earlier. None if there is no such stretch."""
     if first == second:
         return first
@@ -224,7 +224,7 @@ def _join(first: Stretch, second: Stretch) -> Stretch | None:
     if first.length + second.length + len(first.own) + len(second.own) > _JOINED_PAIRS:
         return None
     pairs = first.pairs + second.pairs[bisect_left(second.pairs, first.end, key=_key_of) :]
-    return Stretch(first.kind, first.start, second.end, pairs, len(pairs), first.own | second.own)
+    return ReadRange(first.kind, first.start, second.end, pairs, len(pairs), first.own | second.own)
 
 
 # --- parts ------------------------------------------------------------------------------------------------------------

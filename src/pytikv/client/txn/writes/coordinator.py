@@ -18,11 +18,11 @@ from pytikv.client.txn.options import ASSERTION_LEVELS, TxnOptions, at_leaders
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.serializable.check import ReadCheck, check_now
 from pytikv.client.txn.serializable.conflicts import must_wait
-from pytikv.client.txn.serializable.decisions import Guard, unguarded, waves
+from pytikv.client.txn.serializable.decisions import Guard, read_batches, unguarded
 from pytikv.client.txn.serializable.expiring import NotExpired
 from pytikv.client.txn.serializable.range_lock_keys import RangesByLockKey
 from pytikv.client.txn.serializable.read_log import ReadLog
-from pytikv.client.txn.serializable.stretches import Seen, Stretch, is_as_seen
+from pytikv.client.txn.serializable.read_ranges import ReadRange, Seen, is_as_seen
 from pytikv.client.txn.state.buffer import ASSERT_EXIST, MUST_NOT_EXIST, UNCHANGED, UNWRITTEN, WriteBuffer
 from pytikv.client.txn.state.conditions import Condition
 from pytikv.client.txn.state.savepoint import Savepoints
@@ -31,9 +31,9 @@ from pytikv.client.txn.writes.committer import Committer, DirectCommit
 from pytikv.client.txn.writes.pessimistic import PessimisticLocks
 from pytikv.client.txn.writes.pipelined import Pipeline
 from pytikv.client.txn.writes.plan import (
+    CommitParams,
     CommitPlan,
     Mutation,
-    Terms,
     add_missing,
     broken_assertion,
     choose_primary,
@@ -77,7 +77,7 @@ class Writes(Protocol):
     def nest(self) -> object:
         """None unless the transaction has an outer or an inner one."""
 
-    def check_commit(self, stretches: Sequence[Stretch], start_ts: int) -> None:
+    def check_commit(self, read_ranges: Sequence[ReadRange], start_ts: int) -> None:
         """Raise an error if the commit must not go on."""
 
     def can_avoid(self, key: bytes) -> bool:
@@ -86,7 +86,7 @@ class Writes(Protocol):
 
 
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
-class Ending:
+class CommitCoordinator:
     """Call `commit` once; then `outcome` and `commit_ts` are valid, even if it raised."""
 
     options: TxnOptions
@@ -118,7 +118,7 @@ class Ending:
                 if writes.log.first_expiry is not None:
                     conditions = [*conditions, NotExpired(backend, writes.log)]
             if writes.retry is not None or writes.nest is not None:
-                writes.check_commit(() if check is None else check.stretches, self.read_ts)
+                writes.check_commit(() if check is None else check.read_ranges, self.read_ts)
             if writes.held is not None:
                 await self._refuse_existing(writes.held)
             directly: DirectCommit | None = backend.shared.get(DirectCommit)
@@ -213,22 +213,22 @@ class Ending:
         plan, elapsed_ms = self._plan(mutations), int((backend.rt.now() - self.begun_s) * 1000)
         holder = locks or writes.held
         primary = choose_primary(plan.mutations, None if holder is None else holder.primary)
-        terms = Terms(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
-        terms.assertion_level = ASSERTION_LEVELS[options.assertions]
+        params = CommitParams(primary, self.own_id, lock_ttl_ms(plan.size, elapsed_ms, options.lock_ttl_ms))
+        params.assertion_level = ASSERTION_LEVELS[options.assertions]
         if check is not None:
-            terms.makes_readers_wait = True
+            params.makes_readers_wait = True
         if writes.held is not None:
-            terms.for_update_ts, terms.takes_over_locks = self.read_ts, True
+            params.for_update_ts, params.takes_over_locks = self.read_ts, True
             # At a lower level, a store skips the assertions of locked keys.
-            if terms.assertion_level:
-                terms.assertion_level = ASSERTION_LEVELS["strict"]
+            if params.assertion_level:
+                params.assertion_level = ASSERTION_LEVELS["strict"]
         if locks is None:
             plan.can_avoid = writes.can_avoid
             plan.needs_one_request = writes.needs_one_request
-            return Committer(backend, options, terms, plan, self.begun_s, check)
-        terms.for_update_ts = locks.for_update_ts
+            return Committer(backend, options, params, plan, self.begun_s, check)
+        params.for_update_ts = locks.for_update_ts
         broken = _broken_assertion(buffer, self.own_id)
-        return Committer(backend, options, terms, plan, self.begun_s, check, locks.beat, broken)
+        return Committer(backend, options, params, plan, self.begun_s, check, locks.beat, broken)
 
     def _plan(self, mutations: list[Mutation]) -> CommitPlan:
         """Return the plan for the mutations of the buffer, with those that a turn adds."""
@@ -400,16 +400,16 @@ def check_of(
     own_id: int,
 ) -> ReadCheck | None:
     """Return the check that a commit needs, or None if its locks guard all its reads. Raises ReadConflict."""
-    keys, stretches = log.used()
-    if not (keys or stretches or buffer.flagged()):
+    keys, read_ranges = log.used()
+    if not (keys or read_ranges or buffer.flagged()):
         return None
     if locks is None:
         keys = _left_by_prewrite(keys, buffer, log.owners or {})
     else:
         keys = unguarded(keys, buffer, partial(_guard_of_lock, locks, log.read_ts), log.read_ts)
-    if not keys and not stretches:
+    if not keys and not read_ranges:
         return None
-    return ReadCheck(backend, options, waves(keys, stretches), stretches, log.read_ts, own_id)
+    return ReadCheck(backend, options, read_batches(keys, read_ranges), read_ranges, log.read_ts, own_id)
 
 
 def _left_by_prewrite(
