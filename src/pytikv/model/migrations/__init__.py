@@ -1,4 +1,33 @@
-"""What migration files import: the steps, and the means to write types and rules without the application's classes."""
+"""Migrations: Python files that change the stored schemas of tables while the application is running.
+
+Migrations import their steps from this package, and also `Field`, `Record`, `Reference` and `c`, with which they
+describe types and constraints without the application's classes.
+
+- A *folder* holds a linear sequence of migrations. Each migration is one file with two lists of *steps*.
+- `apply` runs the steps in `before`, ahead of a deployment. `finish` runs those in `after`, when the *old release* of
+  the application has stopped. In between, the old and the *new release* both use the tables.
+- A *stopped run* is `apply --stopped`, which runs both lists while no process uses the tables.
+- A *data migration* is a step that calls a function: `Backfill` or `Run`. A *destructive step* deletes data.
+- A *rule* is an index, a check or a reference. A *stored default* (`missing=`) is the value of a field in the rows that
+  lack it.
+- A step in `after` is *pending* from `apply` until `finish`. Meanwhile the schema *announces* it, so that the new
+  release's classes are accepted. A later step can *cancel* a pending one, as `DropCheck` cancels `AddCheck`.
+- An *adoption* is a `CreateTable` for a table that already exists, but has no migrations yet.
+- A *squashed* migration replaces the first migrations of a folder.
+
+For example, the class `User` gains a field and loses another:
+
+    parent = "0001_initial"
+    before = [AddField("user", "email", str | None)]
+    after = [DropField("user", "fax")]
+
+1. `make` writes this file. `drafting` finds its `steps` by comparing the classes with the folder's schemas.
+2. `files` loads the folder, and replays all steps in memory to validate them.
+3. For `apply`, `runner` reads the database's progress, adds `email` to the stored schema, and announces the drop.
+4. For `finish`, `runner` waits until no process can still use `fax`, and drops it.
+
+`api` has the public class `Migrations`, and `principles` the reasons for which a migration is refused.
+"""
 
 from pytikv.codec.tuples import Desc
 from pytikv.model.migrations.definitions import Field, Limits, Record, Reference

@@ -40,20 +40,20 @@ def Field(
     older_stored_names: Sequence[str] = (),
     retired_names: Sequence[str] = (),
 ) -> fields.Field:
-    """A field of a table or of a nested record.
+    """Define a field of a table or of a nested record.
 
     Args:
-        name: Its name in classes.
+        name: The field's name in classes.
         type: A type hint, with `Record` in place of the application's classes.
-        missing: The value of the rows that lack the field. Default: None if the type allows that. A field without
-            such a value is required.
-        number: The number of a protobuf field. Its missing value is protobuf's own default.
-        oneof: The name of the protobuf oneof that it belongs to.
-        group: The group in which it is stored.
+        missing: The stored default, which is the value in rows that lack the field. It is None if the type allows
+            None. A field without a stored default is required.
+        number: The number of a protobuf field. Its stored default is protobuf's own default.
+        oneof: The name of the protobuf oneof that the field belongs to.
+        group: The field group in which the field is stored.
         may_be_absent: Whether a record may have no value at all, as with `NotRequired` or `msgspec.UNSET`.
-        stored_name: Its name in stored values, if that differs.
-        older_stored_names: The names that an adopted table had for it in `renamed`.
-        retired_names: Its names before finished renames, as `squash` writes them.
+        stored_name: The field's name in stored values, if that differs from `name`.
+        older_stored_names: The names that an adopted table listed for the field in `renamed`.
+        retired_names: The field's names before finished renames, as `squash` writes them.
     """
     if not isinstance(name, str) or not name or "." in name:
         raise SchemaError(f"{name!r} is not a valid name for a field")
@@ -81,11 +81,11 @@ def _numbered(field: fields.Field, number: int) -> fields.Field:
 
 
 def Record(name: str, *members: fields.Field, dropped: Sequence[Sequence[str]] = ()) -> Any:
-    """The type of a nested record: `Record("Address", Field("city", str))`.
+    """Define the type of a nested record: `Record("Address", Field("city", str))`.
 
-    Without fields, it stands for the record of this name that encloses it, or that an altered field has already.
-    It can also name a well-known type of protobuf, as in `Record("google.protobuf.Timestamp")`. `dropped` is as in
-    `CreateTable`.
+    Without `members`, it refers to an existing record called `name`: an enclosing one, or the one in the field that
+    `AlterField` changes. It can also name a well-known type of protobuf, as in `Record("google.protobuf.Timestamp")`.
+    `dropped` is as in `CreateTable`.
     """
     if not isinstance(name, str) or not (name.isidentifier() or (is_well_known(name) and not members)):
         raise SchemaError(f"{name!r} is not a valid name for a record")
@@ -97,7 +97,7 @@ def Record(name: str, *members: fields.Field, dropped: Sequence[Sequence[str]] =
 def Reference(
     fields: str | tuple[str, ...], parent: str, *, on_delete: str = "restrict", parent_prefix: bytes | None = None
 ) -> schema.Reference:
-    """A reference of `CreateTable`; see `Ref`. `parent_prefix` is for a parent that has another prefix."""
+    """Define a reference for `CreateTable`; see `Ref`. Give `parent_prefix` if the parent has another prefix."""
     check_name(parent)
     if on_delete not in ("restrict", "cascade", "set_null"):
         raise SchemaError(f"on_delete must be 'restrict', 'cascade' or 'set_null', not {on_delete!r}")
@@ -110,7 +110,7 @@ def field_names(given: str | Sequence[str]) -> tuple[str, ...]:
 
 
 def checked_type(hint: object) -> Type:
-    """Return the type of a hint in a file. `make` passes the type itself. Raises SchemaError."""
+    """Convert a type hint to a schema type, or raise SchemaError. A schema type is returned unchanged."""
     if isinstance(hint, Mapping):
         return hint
     found = type_of(hint)
@@ -120,7 +120,7 @@ def checked_type(hint: object) -> Type:
 
 
 def checked_value(field: fields.Field, option: str, value: object) -> tuple[Any, ...]:
-    """Return a tuple with a value for a field as JSON has it, or an empty one for `...`. Raises SchemaError."""
+    """Validate the argument `option=value` for `field`. Return `(value as JSON,)`, or `()` if `value` is `...`."""
     if value is ...:
         return ()
     try:
@@ -137,7 +137,7 @@ def checked_value(field: fields.Field, option: str, value: object) -> tuple[Any,
 
 
 def checked_fields(given: Sequence[object]) -> dict[str, fields.Field]:
-    """Return the fields of a table or a record by their names. Raises SchemaError."""
+    """Return the `Field` objects in `given` by name. Raises SchemaError for duplicates and other objects."""
     found: dict[str, fields.Field] = {}
     for field in given:
         if not isinstance(field, fields.Field):
@@ -151,7 +151,7 @@ def checked_fields(given: Sequence[object]) -> dict[str, fields.Field]:
 
 
 def checked_record(name: str, members: Sequence[object], dropped: Sequence[Sequence[str]]) -> fields.Record:
-    """Return a record with some fields, and the names of those that it once had. Raises SchemaError."""
+    """Validate and build a record type from its fields, `members`, and its `dropped` fields."""
     record = fields.Record(name, checked_fields(members))
     taken = {stored for field in record.fields.values() for stored in field.stored_names}
     for one in dropped:
@@ -162,7 +162,11 @@ def checked_record(name: str, members: Sequence[object], dropped: Sequence[Seque
 
 
 def with_records(type_: Type, known: Mapping[str, Type], around: Sequence[str]) -> Type:
-    """Resolve each `Record` without fields. It means one `around` it, one that is `known`, or else an empty one."""
+    """Resolve each `Record("Name")` without fields in `type_`.
+
+    If the name is in `around`, the enclosing records, it stays a recursive reference. Otherwise it becomes the record
+    in `known`, or an empty record.
+    """
 
     def resolve(arm: Type) -> Type:
         name = record_name(arm)

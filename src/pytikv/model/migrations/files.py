@@ -1,4 +1,4 @@
-"""Read a folder of migration files, and replay their steps without a store."""
+"""Load a folder of migrations, and validate it by replaying the steps in memory."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ SQUASHED: Final = "_squashed"
 """`squash` names its migration like the last one that it replaces, with this suffix."""
 
 _last_places: Final[dict[tuple[Path, ...], list[list[TableLocation]]]] = {}
-"""For the files of a folder that compute them, the tables with which its modules have last run."""
+"""The table locations that migrations with computed prefixes produced when they were last executed."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Migration:
-    """One file. `before` has the steps of `apply`, and `after` those of `finish`."""
+    """A loaded migration. `before` has the steps of `apply`, and `after` those of `finish`."""
 
     name: str
     parent: str | None
@@ -47,11 +47,11 @@ class Migration:
     after: tuple[MigrationStep, ...]
     is_stopped: bool = False
     replaced: tuple[str, ...] = ()
-    """The files for which it stands, if `squash` has written it. Later files name the last as their parent."""
+    """For a squashed migration, the names of those that it replaces. The next migration has the last as `parent`."""
     warnings: tuple[str, ...] = ()
-    """What the file sets without any effect."""
+    """Warnings about variables in the file that have no effect."""
     has_fixed_prefixes: bool = False
-    """Whether its text shows where its tables are, so that each run of it gives the same ones."""
+    """Whether the names and prefixes of its tables are literals, and so the same each time it is executed."""
 
     @property
     def steps(self) -> tuple[MigrationStep, ...]:
@@ -60,16 +60,16 @@ class Migration:
 
     @property
     def is_empty(self) -> bool:
-        """Whether it has no steps. Such a file marks a release that no store may skip."""
+        """Whether the migration has no steps. It then marks a release that needs all earlier data migrations."""
         return not self.steps
 
     @property
     def late_functions(self) -> list[MigrationStep]:
-        """The data steps that only `finish` runs, so that the file's own release cannot rely on their results."""
+        """The data migrations that only `finish` runs. The migration's own release cannot rely on their results."""
         return [step for step in self.after if step.is_data and step not in self.before]
 
     def loss_of(self, step: MigrationStep) -> str:
-        """Name what later functions no longer find in the table because of one of its steps, if anything."""
+        """Describe the data that `step` makes unavailable to later data migrations, or return an empty string."""
         if isinstance(step, FieldStep) and step.is_drop:
             return f"the values of the field {step.name!r}"
         if not isinstance(step, AlterTable) or not (field := step.options.get("expires")):
@@ -91,7 +91,7 @@ def load(folder: str | os.PathLike[str]) -> tuple[Migration, ...]:
 
 
 def unsquashed(migrations: Sequence[Migration]) -> tuple[Migration, ...] | None:
-    """Return a sequence with the files that its first one replaces, or None unless the folder still has them all."""
+    """Expand the squashed first migration into the originals. Return None if one of their files is gone."""
     first, *later = migrations
     paths = [first.path.with_name(f"{name}.py") for name in first.replaced]
     if not all(path.is_file() for path in paths):
@@ -101,7 +101,7 @@ def unsquashed(migrations: Sequence[Migration]) -> tuple[Migration, ...] | None:
 
 
 def split_at(migrations: Sequence[Migration], target: str) -> tuple[Sequence[Migration], Sequence[Migration]]:
-    """Return the migrations up to a named one, which a squash may have replaced, and the rest. Raises SchemaError."""
+    """Return the migrations up to and including `target`, and the rest. A squash may have replaced `target`."""
     names = [one.name for one in migrations]
     if target in names:
         count = names.index(target) + 1
@@ -120,7 +120,7 @@ def split_at(migrations: Sequence[Migration], target: str) -> tuple[Sequence[Mig
 
 
 def lost_replaces(migration: Migration, known: Collection[str | None]) -> SchemaError | None:
-    """Return an error if a squashed migration no longer says that it replaces one of the `known` migrations."""
+    """Return an error if `migration` is named like a squash of a migration in `known`, but lacks `replaces`."""
     last = migration.name.removesuffix(SQUASHED)
     if migration.replaced or migration.parent is not None or last == migration.name or last not in known:
         return None
@@ -131,7 +131,7 @@ def lost_replaces(migration: Migration, known: Collection[str | None]) -> Schema
 
 
 def replay(migrations: Iterable[Migration], start: Mapping[str, StoredSchema] | None = None) -> dict[str, StoredSchema]:
-    """Return the schemas of the tables after all steps. `start` has those that earlier files have made."""
+    """Return the schemas of the tables after all steps of `migrations`, beginning with the schemas in `start`."""
     history = History(start or {})
     for migration in migrations:
         history.add(migration)
@@ -139,14 +139,14 @@ def replay(migrations: Iterable[Migration], start: Mapping[str, StoredSchema] | 
 
 
 def log_warnings(migrations: Iterable[Migration]) -> None:
-    """Log what the files set without any effect."""
+    """Log a warning for each variable in the migrations that has no effect."""
     for migration in migrations:
         for text in migration.warnings:
             logger.warning("%s", text)
 
 
 def read_text(path: Path, text: str) -> Migration:
-    """Return the migration that a file would be with this text. Raises SchemaError."""
+    """Load a migration from the source `text`, as if it were saved at `path`. Raises SchemaError."""
     return _read(path, ModuleSource(str(path), text.encode()))
 
 
@@ -158,7 +158,7 @@ def save(path: Path, text: str) -> None:
 
 
 def _read_all(paths: Sequence[Path]) -> list[Migration]:
-    """A file runs once in a process. But all run again when one computes another prefix, as for the next tenant."""
+    """Load the files. Each is executed once per process, unless a computed prefix changes, as for another tenant."""
     sources = {path: ModuleSource(str(path), path.read_bytes()) for path in paths}
     with loading_lock():
         found = [_read(path, source) for path, source in sources.items()]
@@ -166,7 +166,7 @@ def _read_all(paths: Sequence[Path]) -> list[Migration]:
         if not computed:
             return found
         places = [_present_places(one.path, sources[one.path]) for one in computed]
-        # A file that is new to this process has the present prefix, but the others may still have the last one.
+        # A file that was just executed has the current prefix, but the cached ones may still have the previous prefix.
         key = tuple(one.path for one in computed)
         is_same = _last_places.setdefault(key, places) == places == list(map(_places, computed))
         if not is_same:
@@ -223,7 +223,7 @@ def _replaced(path: Path, names: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def _without_effect(names: Mapping[str, object], listed: Sequence[MigrationStep]) -> Iterator[str]:
-    """Describe the likely mistakes among the variables of a file. It may use any name, so they are no errors."""
+    """Yield a warning for each likely mistake among a migration's global variables, `names`."""
     stopped = names.get("stopped", False)
     if not isinstance(stopped, bool) and not callable(stopped):
         yield "`stopped` has no effect unless it is True"
@@ -243,7 +243,7 @@ def _steps(path: Path, names: Mapping[str, object], name: str) -> Sequence[Migra
 def migration_of(
     path: Path, parent: str | None, before: Sequence[MigrationStep], after: Sequence[MigrationStep]
 ) -> Migration:
-    """Return a migration with the steps that a file lists, and those that they imply."""
+    """Build a migration, and add the `DropName` step that each `RenameField` implies to `after`."""
     finishing: list[MigrationStep] = [DropName(step) for step in before if isinstance(step, RenameField)]
     for step in after:
         finishing.append(step)
@@ -290,9 +290,9 @@ def _present_parent(migration: Migration, squashes: Mapping[str, Migration]) -> 
 
 
 def _check_pair(migration: Migration, earlier: MigrationStep, step: MigrationStep) -> None:
-    """Raise SchemaError if a data step must not follow another step of its file and table."""
+    """Raise SchemaError if the data migration `step` must not follow `earlier`, a step on the same table."""
     if loss := migration.loss_of(earlier):
-        # On an empty test store, nothing would show that the function needs them.
+        # On an empty test database, nothing would show that the data migration needs the dropped data.
         raise Principle.DROP_LAST.refusal(
             f"the migration first drops {loss}, so the data migration would not get them",
             f"List the data migration before the step `{earlier}`",
@@ -304,7 +304,7 @@ def _check_pair(migration: Migration, earlier: MigrationStep, step: MigrationSte
 
 
 def _with_nested_steps(steps: Iterable[MigrationStep], old: Iterable[str], new: Iterable[str]) -> list[str]:
-    """Return the tables, among both the old and the new ones, in which the steps change a nested field."""
+    """Return the tables in which `steps` change a nested field, if they are in both `old` and `new`."""
     changed = {step.table for step in steps if isinstance(step, FieldStep) and len(step.path) > 1}
     return sorted(changed.intersection(old, new))
 
@@ -312,7 +312,7 @@ def _with_nested_steps(steps: Iterable[MigrationStep], old: Iterable[str], new: 
 def _check_kept_rules(
     steps: Sequence[MigrationStep], old: Mapping[str, StoredSchema], new: Mapping[str, StoredSchema]
 ) -> None:
-    """Raise SchemaError if the steps change what an index or a check reads, and do not replace that rule."""
+    """Raise SchemaError if `steps` change a nested field under an index or a check that they keep."""
     touched = {subject for step in steps for subject in step.touches}
     for table in _with_nested_steps(steps, old, new):
         schema = old[table]
@@ -324,7 +324,7 @@ def _check_kept_rules(
 def check_applied(
     steps: Sequence[MigrationStep], old: Mapping[str, StoredSchema], new: Mapping[str, StoredSchema]
 ) -> None:
-    """Raise SchemaError unless programs can use the schemas that some steps of `before` have made of others."""
+    """Raise SchemaError if the schemas `new`, which `steps` have produced from `old`, are not usable."""
     check_parents(new)
     _check_unions(steps, old, new)
     _check_kept_rules(steps, old, new)
@@ -338,14 +338,14 @@ def _check_unions(
 
 
 class History:
-    """Follows the schemas of a folder's tables from file to file."""
+    """Replays migrations one at a time, and keeps the resulting schema of each table."""
 
     def __init__(self, schemas: Mapping[str, StoredSchema]) -> None:
         self.schemas = dict(schemas)
         self._steps: list[MigrationStep] = []
 
     def add(self, migration: Migration) -> Migration:
-        """Replay a file, and return it with steps that know their place. Raises SchemaError."""
+        """Validate and replay `migration`, and return a copy whose steps are `placed`. Raises SchemaError."""
         start = dict(self.schemas)
         before = tuple(self._add(migration, step, waits=False) for step in migration.before)
         applied = dict(self.schemas)

@@ -1,4 +1,4 @@
-"""Compare declared tables with a folder of migrations, and write the next file. Only `from_store` needs a store."""
+"""Compare declared tables with a folder, and write the next migration. Only `from_store` needs a database."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def make(
 
 
 def require_no_changes(draft: Draft) -> None:
-    """Raise SchemaError if a file would have steps. Only an empty one marks a release that no store may skip."""
+    """Raise SchemaError if `draft` has steps, although an empty migration was requested."""
     if draft.entries:
         raise SchemaError(
             "the classes have changes, so the migration would not be empty: first make one without --empty"
@@ -60,13 +60,13 @@ def require_no_changes(draft: Draft) -> None:
 
 
 def check_migration_name(name: object) -> None:
-    """Raise SchemaError unless the name can follow the number of a file."""
+    """Raise SchemaError unless `name` is valid as the part of a migration's name after its number."""
     if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_-]{1,100}", name):
         raise SchemaError(f"{name!r} is not a valid name for a migration: use up to 100 letters, digits, '_' and '-'")
 
 
 def _check_part_names(schema: StoredSchema) -> None:
-    """A stored schema marks a descending part by a minus before its name."""
+    """Refuse indexed fields whose names begin with "-", which marks descending order in a stored schema."""
     for part in (*schema.key, *(part for index in schema.indexes.values() for part in index.parts)):
         if part.field.startswith("-") and not part.is_descending:
             raise schema.error(f"a key or an index cannot have {part.field!r}: give the field a name without the '-'")
@@ -79,7 +79,7 @@ def _declared_table(table: object) -> Table[Any]:
 
 
 def _as_stored(db: TransactionClient, tables: list[Table[Any]]) -> list[StoredSchema]:
-    """Return the automatic schemas of some tables, and the declared schemas of those that have none."""
+    """Return each table's automatic schema, which its first write has stored, or else its declared schema."""
     if not isinstance(db, TransactionClient):
         raise WrongType(f"from_store must be a blocking TransactionClient, not {type(db).__name__}")
     stored = in_transaction(db, automatic_schemas, [table.schema.place for table in tables])
@@ -90,10 +90,10 @@ def _as_stored(db: TransactionClient, tables: list[Table[Any]]) -> list[StoredSc
 
 
 class Maker:
-    """Makes the next migration of a folder, which need not exist yet.
+    """Drafts and writes the next migration of a folder, which need not exist yet.
 
-    With `from_store`, the migration only creates the tables that the folder lacks. Those that have an automatic schema
-    in that store get this schema, and not that of their classes.
+    With `from_store`, the migration only creates the tables that the folder lacks. If that database has an automatic
+    schema for a table, the migration uses it instead of the schema of the table's class.
     """
 
     def __init__(
@@ -122,21 +122,24 @@ class Maker:
 
     @property
     def reminder(self) -> str:
-        """Why a release may need a file although nothing has changed, or an empty text."""
+        """A hint to write an empty migration if the last one has a data migration in `after`, or an empty string."""
         steps = [step for last in self._migrations[-1:] for step in last.late_functions]
         return f"the last migration has `{steps[0]}` in `after`. {OWN_FILE}" if steps else ""
 
     def draft(self, answers: Answers) -> Draft:
-        """Return the steps that the folder lacks. Raises SchemaError, which may ask for a further answer."""
+        """Return the steps that lead from the folder's schemas to the declared ones.
+
+        Raises SchemaError for an impossible change, and `Question` if `answers` lacks a rename, a drop or a value.
+        """
         history = [step for migration in self._migrations for step in migration.steps]
         draft = differences(self._schemas, self._declared, answers, history)
         before, after = ([entry.step for entry in entries] for entries in (draft.before, draft.after))
-        # What `apply` or a program would refuse must not get into a file.
+        # Do not write a migration that `apply` or the application would refuse.
         self._check_fit(migration_of(Path("the next migration"), None, before, after))
         return draft
 
     def write(self, name: str, draft: Draft) -> Path:
-        """Write a draft as the next file. Raises SchemaError if that could not be loaded, or would not fit."""
+        """Save `draft` as the next migration. Raises SchemaError if its source would not load or match the classes."""
         names = [file for one in self._migrations for file in (*one.replaced, one.name)]
         number = max((int(file.partition("_")[0]) for file in names), default=0) + 1
         path = self._folder / f"{number:04}_{name}.py"
@@ -153,7 +156,7 @@ class Maker:
         if not self._migrations:
             return None
         last = self._migrations[-1]
-        # With this name, the file also follows the replaced ones.
+        # Naming the last replaced migration works both with the squashed migration and with the originals.
         return last.replaced[-1] if last.replaced else last.name
 
     def _check_fit(self, migration: Migration) -> None:

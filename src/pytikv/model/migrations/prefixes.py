@@ -1,4 +1,4 @@
-"""Tell the files that spell out where their tables are from those that compute it, as from the environment. No I/O."""
+"""Detect whether a migration has literal table names and prefixes, or computes them at run time. No I/O."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ _calls_in = functools.lru_cache(256)(calls_in)
 
 
 def has_fixed_prefixes(source: bytes, names: Mapping[str, object], steps: Sequence[MigrationStep]) -> bool:
-    """Tell whether the tables and parents of a file have the names and prefixes that its text shows. In doubt, not.
+    """Return True if `source` gives the names and prefixes of all its tables as literals. If unsure, return False.
 
-    `names` are the variables of the file after it has run.
+    `names` are the migration's global variables, and `steps` its steps.
     """
     schemas = [step.schema for step in steps if isinstance(step, CreateTable)]
     refs = [ref for schema in schemas for ref in schema.refs]
@@ -39,7 +39,7 @@ def _table_in(call: CallSyntax) -> tuple[str | None, str | None]:
 
 
 def _value_of(dotted: str, names: Mapping[str, object]) -> object:
-    """Look a name up in a file and in the modules that it has imported."""
+    """Resolve a dotted name in a migration's global variables, `names`, following only modules."""
     first, _, rest = dotted.partition(".")
     value = names.get(first)
     return _value_of(rest, vars(value) if isinstance(value, types.ModuleType) else {}) if rest else value

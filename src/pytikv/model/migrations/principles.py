@@ -29,7 +29,7 @@ class Principle(enum.Enum):
         return f'{message.rstrip(".")}.\nPrinciple "{name}": {statement}.'
 
     def explain(self, problem: str, action: str, exemption: str = "") -> str:
-        """Return three lines: what has happened, what to do, and this principle with its `exemption`."""
+        """Return a message of three lines: the problem, the action, and this principle with its `exemption`."""
         return " ".join(filter(None, [self.cite(f"{problem}.\n{action}"), exemption]))
 
     def refusal(self, problem: str, action: str, exemption: str = "") -> SchemaError:

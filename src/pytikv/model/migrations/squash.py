@@ -1,4 +1,4 @@
-"""Write one file that stands for the first files of a folder. It needs no store."""
+"""Write one migration that replaces the first migrations of a folder. No database is needed."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def _refuse_computed_prefix(migration: Migration) -> None:
 
 
 def _of_new_store(folder: Folder) -> tuple[dict[str, StoredSchema], list[Run]]:
-    """Return the schemas that a new store gets, and the `Run` steps on its way. It skips what later files undo."""
+    """Simulate `apply` on a new database. Return the resulting schemas, and the `Run` steps that would run."""
     state = State(FolderRecord(initial=len(folder.names)), {}, {})
     tasks = plan(folder, state, "apply")
     for task in tasks:
@@ -91,7 +91,10 @@ def _left_out(path: Path, run: Run) -> str:
 
 
 def _steps(folder: Folder, schemas: Mapping[str, StoredSchema]) -> list[SchemaStep]:
-    """The first table stays the first, even if it is gone, because stores know the folder by it."""
+    """Return the steps that create `schemas`. The folder's first table stays first, even if it was dropped.
+
+    Databases identify a folder by its first table.
+    """
     first = folder.places[0]
     steps: list[SchemaStep] = [CreateTable.of(one) for one in sorted(schemas.values(), key=lambda s: s.place != first)]
     if any(schema.place == first for schema in schemas.values()):

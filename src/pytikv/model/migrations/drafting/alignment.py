@@ -1,4 +1,4 @@
-"""Give the records of a class the names that a schema has for them, so that renaming a class changes nothing."""
+"""Match a class's nested records with those of a schema, so that renaming a nested class needs no migration."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from pytikv.model.schema.definition.values import Scope
 
 
 def aligned(declared: Type, stored: Type, scope: Scope) -> Type | None:
-    """Return a declared type with the names of the stored one. The enclosing records in `scope` are aligned already.
+    """Return `declared` with each nested record renamed to its counterpart in `stored`.
 
-    Returns None if the records do not correspond one to one, as when only one of the types is recursive.
+    `scope` has the enclosing records, which are aligned already. Returns None if the records do not correspond one to
+    one, as when only one of the types is recursive.
     """
     pairs = {(record_name(own), record_name(other)) for own, other in paired_records(declared, stored, (scope, scope))}
     pairs |= {(name, name) for name in scope}

@@ -1,4 +1,4 @@
-"""What `make` cannot tell from the classes, and must be told. No I/O."""
+"""The renames, drops and values that the user must give `make`, because the classes do not show them. No I/O."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ class Question(SchemaError):
 
 
 class FieldGone(Question):
-    """No class has the field any more. `candidates` are the new fields beside it."""
+    """No class has the field any more. `candidates` are the new fields to which it may have been renamed."""
 
     candidates: Sequence[str] = ()
 
     @classmethod
     def at(cls, path: str, candidates: Sequence[str]) -> FieldGone:
-        """Return the error with its advice."""
+        """Return the error that asks whether the field at `path` was renamed or dropped."""
         new = candidates[0] if len(candidates) == 1 else "NEW"
 
         def text(rename: str, drop: str) -> str:
@@ -52,13 +52,13 @@ class FieldGone(Question):
 
 
 class ValueNeeded(Question):
-    """The field needs a value for the rows that do not bring one. `need` says why."""
+    """`make` needs a value for the rows that lack a field. `need` says why."""
 
     need = ""
 
     @classmethod
     def at(cls, path: str, need: str, example: str = "VALUE") -> ValueNeeded:
-        """Return the error with its advice."""
+        """Return the error that asks for a value for the field at `path`."""
         error = cls(f"{need}.\nPass values={{{path!r}: ...}}", path=path)
         error.for_command = f"{need}.\nAdd --value {path}={example}"
         error.need = need
@@ -72,7 +72,7 @@ class ValueText(NamedTuple):
 
 
 class Answers:
-    """The arguments of `make`, by paths such as `user.address.zip`. Each is taken once."""
+    """The renames, drops and values given to `make`, by paths such as `user.address.zip`. Used ones are removed."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class Answers:
         """The answers that were needed, and not given."""
 
     def take_value(self, path: str, type_: Type, default: object = ...) -> object:
-        """Return the value for a field of some type, or else the default. Raises ValueNeeded for an ambiguous time."""
+        """Remove and return the value for `path`, or `default`. Raises ValueNeeded for a datetime without a zone."""
         value = self.values.pop(path, default)
         if not isinstance(value, ValueText):
             return value
@@ -103,7 +103,7 @@ class Answers:
         return value_of(value.text, type_)
 
     def check_none_missing(self) -> None:
-        """Raise the first question, with a message that has them all."""
+        """If any answers are missing, raise the first `Question`, with a message that lists all of them."""
         if len(self.questions) > 1:
             first = self.questions[0]
             first.args = (_listed([str(one) for one in self.questions]),)
@@ -130,9 +130,9 @@ def _listed(questions: Sequence[str]) -> str:
 
 
 def value_of(text: str, type_: Type) -> Any:
-    """Return `null` and JSON that fits the type as they are. Read any other text like the cell of a file.
+    """Parse a value from the command line: as JSON if that is `null` or fits `type_`, and otherwise like a CSV cell.
 
-    A text that fits in neither way is left for the step to refuse.
+    Invalid input is returned for the step to refuse.
 
     >>> value_of("10115", {"type": "string"}), value_of("10115", {"type": "integer"})
     ('10115', 10115)
@@ -149,7 +149,10 @@ def value_of(text: str, type_: Type) -> Any:
 
 
 def _time_without_zone(text: str, type_: Type) -> datetime.datetime | None:
-    """Return the datetime without a zone that a text stands for, unless its type or JSON's quotes say that is meant."""
+    """Return the naive datetime that `text` stands for, if the user has probably forgotten the zone, or None.
+
+    It counts as intended if `text` is a quoted JSON string, or if `type_` allows no zone.
+    """
     if text.lstrip().startswith('"'):
         return None
     value = value_of(text, type_)
@@ -161,7 +164,7 @@ def _time_without_zone(text: str, type_: Type) -> datetime.datetime | None:
 
 
 def _with_exact_digits(shown: Any, parsed: Any, exact: Any) -> Any:
-    """Take a number from `exact` wherever `shown`, which has the field's types, has a Decimal."""
+    """Return `parsed`, with the unrounded number from `exact` wherever the typed value `shown` has a Decimal."""
     if isinstance(shown, decimal.Decimal):
         return exact
     if isinstance(shown, list):
@@ -182,7 +185,7 @@ def _of_cell(text: str, type_: Type, otherwise: Any) -> Any:
 
 
 def _of_arm(text: str, arm: Type) -> Any:
-    """Raises ValueError unless the text is a value of one alternative."""
+    """Parse `text` as a value of `arm`, one member of a union type. Raises ValueError."""
     names = {name.casefold(): value for name, value in arm.get(MEMBERS, {}).items()}
     if "prefixItems" not in arm and text.strip().casefold() in names:
         return names[text.strip().casefold()]

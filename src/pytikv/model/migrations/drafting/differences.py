@@ -33,9 +33,9 @@ def differences(
     answers: Answers,
     history: Sequence[MigrationStep],
 ) -> Draft:
-    """Return the steps that follow those of `history`.
+    """Return a draft that leads from the `stored` schemas to `declarations`. `history` has all earlier steps.
 
-    A table without a declaration stays as it is, unless it is among the drops.
+    A table without a declaration stays as it is, unless `answers` drops it.
     """
     declared: dict[str, StoredSchema] = {}
     for one in declarations:
@@ -117,7 +117,7 @@ _NO_EFFECT: Final = (
 
 
 class RuleChanges:
-    """Adds the steps for the rules of one table to a draft. `schema` has the new fields, and still the dropped ones."""
+    """Adds the steps for one table's rules and options to a draft. `schema` has both added and dropped fields."""
 
     def __init__(
         self, schema: StoredSchema, draft: Draft, added: Sequence[AddField], dropped: Sequence[DropField]
@@ -131,10 +131,10 @@ class RuleChanges:
         self._added_empty = [step for step in added if not _is_value(step.field.missing)]
         fields = {step: step.field_in(step.announce(schema)) for step in dropped}
         self._dropped_constants = [step for step, field in fields.items() if _is_value(field.fill or field.missing)]
-        """The dropped fields that have such a value in all rows of the new release."""
+        """The dropped fields that have the same value, other than None, in all rows that the new release inserts."""
 
     def compare(self, declared: StoredSchema, history: Sequence[MigrationStep]) -> None:
-        """Add the steps, for a declaration that has the schema's names. Raises SchemaError."""
+        """Add the steps that lead to the rules of `declared`, which must use the schema's field names."""
         self._indexes(declared, history)
         self._checks(declared)
         self._references(declared)
@@ -150,14 +150,15 @@ class RuleChanges:
                     note = "Until finish, it also refuses the duplicates of the new release."
                     self._check_droppable(f"the unique index {index.name!r}", rules.part_paths(index))
                 self._draft.add(Stage.DROP_INDEX, DropIndex(table, index.name), note)
-        # A store may not have finished the drop that frees a name. Other programs know text keys by their names.
+        # A database may not have finished the drop that frees a name. But with text keys, other clients rely on the
+        # name.
         former = _dropped_indexes(history, table) if self._schema.keys != "text" else {}
         for index in declared.indexes.values():
             if rules.same_index(index, indexes):
                 continue
             self._check_buildable(index)
             self._check_indexable(index, self._added_constants)
-            # Only an index with the same name calls off a drop that a store has not finished.
+            # Only an index with the same name cancels a pending drop.
             dropped = _dropped_index(history, table, index)
             named = dropped if dropped and dropped.name not in indexes else with_free_name(index, indexes | former)
             indexes[named.name] = named
@@ -185,7 +186,7 @@ class RuleChanges:
         return self._schema.error(Principle.BOTH_RELEASES.cite(message))
 
     def _check_indexable(self, index: IndexSchema, steps: Sequence[FieldStep]) -> None:
-        """Raise SchemaError if an index would refuse the value that the rows of a release without some field get."""
+        """Raise SchemaError if `index` cannot encode the default or `fill` of a field that `steps` add or drop."""
         # A condition may leave these rows out.
         for step in steps if index.condition is None else ():
             field = step.field_in(step.announce(self._schema))
@@ -253,7 +254,7 @@ class RuleChanges:
                 self._draft.add(Stage.TIGHTEN, step, _WAITS)
 
     def _read_by(self, paths: Iterable[Path], steps: Sequence[FieldStep]) -> str:
-        """Return the name of a step's field that one of the paths leads to or through, or an empty text."""
+        """Return the first field of `steps` that one of `paths` reads, or an empty string."""
         columns = list(paths)
         return next((step.name for step in steps if is_read(self._schema.record, step.path, columns)), "")
 

@@ -14,7 +14,7 @@ from pytikv.model.schema.definition.source import INDENT, QUOTED, WIDTH, call, l
 
 
 class Stage(enum.IntEnum):
-    """A step may depend on those of earlier stages. What deletes data comes last, after all that can fail."""
+    """The order of steps in a migration. Destructive steps come last, after everything that can fail."""
 
     CREATE = enum.auto()
     EXPAND = enum.auto()
@@ -27,7 +27,7 @@ class Stage(enum.IntEnum):
 
 
 class Entry(NamedTuple):
-    """A step, with what its reviewer must know."""
+    """A step of a draft. `note` becomes a comment above it."""
 
     stage: Stage
     step: SchemaStep
@@ -40,7 +40,7 @@ class Draft:
     def __init__(self) -> None:
         self.entries: list[Entry] = []
         self.is_stopped = False
-        """Whether the new release cannot read all rows that the old one may have stored."""
+        """Whether the new release may be unable to read rows that the old release has stored."""
 
     def add(self, stage: Stage, step: SchemaStep, note: str = "") -> None:
         """Add a step."""
@@ -74,7 +74,7 @@ stopped = True
 
 
 def file_text(parent: str | None, draft: Draft) -> str:
-    """Return a file with the steps of a draft. It imports only from the standard library and from pytikv."""
+    """Return the source of a migration for `draft`. It imports only from the standard library and from pytikv."""
     sections = [
         *_head(draft.entries),
         f"parent = {one_line(literal(parent))}\n",
@@ -86,7 +86,7 @@ def file_text(parent: str | None, draft: Draft) -> str:
 
 
 def squash_text(replaced: Sequence[str], steps: Sequence[SchemaStep], notes: Sequence[str]) -> str:
-    """Return a file that replaces others with some steps. The notes stand above its empty `after`."""
+    """Return the source of a squashed migration with `steps`. The `notes` become comments above `after`."""
     entries = [Entry(Stage.CREATE, step) for step in steps]
     sections = [
         *_head(entries),

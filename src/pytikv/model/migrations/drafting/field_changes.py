@@ -61,7 +61,7 @@ class FieldChanges:
 
     def __init__(self, schema: StoredSchema, draft: Draft, answers: Answers, views: Sequence[StoredSchema]) -> None:
         self.schema = schema
-        """What the steps of `before` have made so far."""
+        """The schema after the `before` steps that have been drafted so far."""
         self.added: list[AddField] = []
         self.dropped: list[DropField] = []
         self._draft = draft
@@ -70,13 +70,16 @@ class FieldChanges:
         self._may_be_renamed: set[Path] = set()
 
     def compare(self, declared: StoredSchema) -> None:
-        """Add the steps. Raises SchemaError for what needs several releases, and collects the questions."""
+        """Add the steps that lead to the fields of `declared`, and record missing answers as questions.
+
+        Raises SchemaError for a change that needs several releases.
+        """
         if declared.codec != self.schema.codec and "protobuf" in (declared.codec, self.schema.codec):
             codecs = f"it has codec={self.schema.codec!r}, but is declared with codec={declared.codec!r}"
             raise self._refusal(f"{codecs}. {NEW_TABLE}")
         self._rename_and_drop(declared.record, ())
         difference = layout_difference(in_names_of(declared, self.schema), self.schema)
-        # The key may only have a field whose rename is not confirmed yet.
+        # The key may differ only by a field whose rename is not confirmed yet.
         if difference and not self._may_be_renamed:
             raise self._refusal(f"{difference}. {NEW_TABLE}")
         self._add_and_alter(declared.record, ())
@@ -150,7 +153,7 @@ class FieldChanges:
             fill = _NEVER
         if fill is ... and field.is_required:
             fill = next((value for value in _EMPTY_VALUES if fault_of(field.type, value) is None), ...)
-            # The schema does not tell a text from a URL or an email address, which cannot be empty.
+            # The schema does not distinguish a string from a URL or an email address, which cannot be empty.
             if fill in (..., ""):
                 need = (
                     f"the old release needs {full_name} ({type_text(field.type)}) in the rows that the new one adds, "
@@ -273,7 +276,7 @@ class FieldChanges:
         return type_
 
     def _keep_optional(self, field: Field, own: Field, path: Path) -> None:
-        """Make a field's default its missing value, if other classes could not add rows without one."""
+        """Draft a `SetMissing` with the class's default, if classes without the field could not insert otherwise."""
         if not own.missing or is_nullable(own.type) or records_in(own.type):
             return
         step = SetMissing(self.schema.name, ".".join(path), file_value(own.type, own.missing[0]))
@@ -317,7 +320,7 @@ class FieldChanges:
 
 
 def _in_stored_oneof(new: Field, pairs: Sequence[tuple[Field, Field]]) -> Field:
-    """Give a new protobuf field the name that its oneof has in the schema. `pairs` has the class's other fields."""
+    """Return the protobuf field `new` with the schema's name for its oneof. `pairs` has (declared, stored) fields."""
     if new.oneof is None:
         return new
     name = next((field.oneof for own, field in pairs if own.oneof == new.oneof), None)
@@ -329,7 +332,7 @@ def _in_stored_oneof(new: Field, pairs: Sequence[tuple[Field, Field]]) -> Field:
 
 
 def _lists_without_id(type_: Type, record: Record, containers: tuple[str, ...] = ()) -> bool:
-    """Tell whether a type has a record within a list element that no `id` identifies."""
+    """Return True if `type_` has `record` inside a list element that no `id` field identifies."""
     for arm in arms_of(type_):
         # An id identifies only the record itself, and no container around it.
         unidentified = containers[:-1] if "id" in record.fields else containers
@@ -341,7 +344,7 @@ def _lists_without_id(type_: Type, record: Record, containers: tuple[str, ...] =
 
 
 def _gained(old: Type, new: Type) -> str:
-    """Name the values that only the new type allows."""
+    """Describe the values that `new` allows and `old` does not."""
     known = _listed_values(old)
     gained = [one_line(literal(value)) for value in _listed_values(new) if value not in known]
     return " or ".join(gained) or f"a value outside {type_text(old)}"

@@ -1,4 +1,4 @@
-"""Join the declarations that several programs have for one table. No I/O."""
+"""Merge the declarations that several services have for one table. No I/O."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def union_of(first: StoredSchema, second: StoredSchema) -> StoredSchema:
 
 
 def with_free_name(index: IndexSchema, taken: Collection[str]) -> IndexSchema:
-    """Return an index whose name is not taken, such as `email-2`."""
+    """Return `index`, with a suffix as in `email-2` if its name is in `taken`."""
     # Text keys could not tell `email_2` from `email`.
     numbered = (f"{index.name:.60}-{number}" for number in itertools.count(2))
     name = next(name for name in itertools.chain([index.name], numbered) if name not in taken)

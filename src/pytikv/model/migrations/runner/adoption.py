@@ -1,8 +1,8 @@
-"""Refuse to adopt a table with a schema that would lose or misread something of it. Nothing here writes.
+"""Refuse to adopt a table if the migration's schema would lose or misread its data. Nothing here writes.
 
-The catalog row and the description say what the table has. Earlier versions did not always keep them complete, so the
-rows are read too. They must fit before the schema binds any writer. `finish` tests them again, after the last writer of
-an earlier version.
+The catalog row and the stored description of the class say what the table contains. Earlier versions of pytikv did not
+always keep them complete, so the rows are read too, before the schema is enforced for any writer. `finish` checks the
+rows again, after the last writer with an earlier version has stopped.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ from pytikv.model.upkeep.table_job import TableJob
 logger: Final = logging.getLogger("pytikv")
 
 Demand = Literal["nothing", "readable", "types", "rules"]
-"""How well values must fit a schema: not at all, so that a Backfill can read them, its types, or also its checks."""
+"""What stored values must satisfy: nothing, being decodable for a Backfill, the types, or types and checks."""
 
 Functions = Mapping[int, UpgradeFunction]
 """The `upgrade` of a `CreateTable`."""
@@ -82,7 +82,7 @@ async def read_past(reader: Reader, schema: StoredSchema) -> LegacyMetadata:
 
 
 def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
-    """Return the first planned step that may make the rows fit before `finish` checks them, if there is one."""
+    """Return the first step in `before` of the adopting migration that may correct invalid rows, or None."""
     for task in tasks:
         is_in_time = task.kind is Kind.STEP and task.file == adoption.file and not task.is_after
         if is_in_time and adoption.place in task.places and isinstance(task.step, _REPAIRS):
@@ -93,9 +93,10 @@ def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
 async def check_adoption(
     db: AsyncTransactionClient, step: CreateTable, repair: MigrationStep | None, pace: Pace, *, is_last: bool
 ) -> bool:
-    """Raise SchemaError unless a step can take over the stored table of its name. `is_last`: no file follows.
+    """Raise SchemaError unless `step` can adopt the existing table. Return True if rows need its `upgrade` first.
 
-    Return True if some rows first need its `upgrade`. The checks then apply to the converted rows.
+    In that case the checks apply to the converted rows. `repair` is the result of `first_repair`, and `is_last` says
+    that no migration follows.
     """
     schema = step.schema
     past = await read_past(await db.snapshot(), schema)
@@ -144,7 +145,7 @@ def _is_not_due(schema: StoredSchema, functions: Functions, past: LegacyMetadata
 def _after_upgrade(
     schema: StoredSchema, functions: Functions, past: LegacyMetadata, make_test: Callable[[LegacyMetadata], RowTest]
 ) -> RowTest:
-    """Return a test of the rows as some functions would store them."""
+    """Return a row test that converts each row with the upgrade `functions`, and tests the result."""
     if not functions:
         return make_test(past)
     upgrade = RowUpgrade(schema, functions, past)
@@ -165,12 +166,12 @@ async def _unconverted_rows(
 
 
 def _of_writers(past: LegacyMetadata) -> Description | None:
-    """Describe the fields that the running programs write."""
+    """Return the description of the fields that the running application writes, if one is stored."""
     return past.description if past.schema is None else description_of(past.schema)
 
 
 def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> None:
-    """Warn of required fields that no writer has had. A table without rows gives no other sign of them."""
+    """Warn of required fields that the table's class has lacked so far. A scan of an empty table would miss them."""
     if described is None:
         return
     known = {field.name for field in fields_for(schema, described).values()}
@@ -231,7 +232,7 @@ def _fits_running_release(schema: StoredSchema, past: LegacyMetadata) -> bool:
     if written_by is None:
         return False
     described = dict(described_fields(written_by))
-    # An automatic schema has bound every class since it was stored.
+    # An automatic schema has been enforced for every class since it was stored.
     newer = [] if past.schema else past.newer_classes
     newest = described | dict(pair for one in newer for pair in described_fields(one))
     nested = [Record.of(arm) for field in schema.fields.values() for arm in definitions_in(field.type).values()]
@@ -248,7 +249,7 @@ def _fits_running_release(schema: StoredSchema, past: LegacyMetadata) -> bool:
 
 
 def _matches(known: Mapping[tuple[str, str], FieldDescription], record: str, field: Field) -> list[FieldDescription]:
-    """Return the results of `described_fields` that may stand for a field of a record."""
+    """Return the descriptions in `known` that may refer to `field` of the record called `record`."""
     names = {name for name, _ in known}
     # A nested class may have been renamed, so that only the names of its fields are left to compare.
     records = {record} if record in names else names - {TOP}
@@ -320,7 +321,7 @@ def _of_description(schema: StoredSchema, row: CatalogRow, described: Descriptio
 
 
 def _of_automatic_schema(schema: StoredSchema, stored: StoredSchema) -> Iterator[str]:
-    """Every class that fits the stored schema must also fit the one that takes it over."""
+    """Yield what `schema` omits or contradicts of the automatic schema `stored`, whose classes must go on working."""
     if omitted := [name for name, field in stored.fields.items() if field.stored_name not in names_in(schema.record)]:
         yield from (f"it leaves out the field {name!r}" for name in omitted)
         return
@@ -352,9 +353,9 @@ def _of_automatic_schema(schema: StoredSchema, stored: StoredSchema) -> Iterator
 
 
 class EarlierRows:
-    """A `RowTest`: the schema knows all that a row stores, and reads it as before.
+    """A `RowTest` for adoption: the schema must declare every field of a row, and read it as before.
 
-    The values must also meet the `demand`, unless the row has expired by `now`. Nobody could correct such a row.
+    The values must also meet `demand`, unless the row has expired by `now`, because nobody could correct such a row.
     """
 
     def __init__(
@@ -422,10 +423,10 @@ class EarlierRows:
 
 
 class _CodedIndexes(TableJob):
-    """The catalog does not know the function or property of an index. So its entries are compared with the rows."""
+    """Compares partial and computed indexes with the rows, because the catalog lacks their Python functions."""
 
     async def difference(self, row: CatalogRow) -> str:
-        """Describe an entry on which the stored index and the schema disagree, or return an empty text."""
+        """Describe an entry on which a stored index and the schema disagree, or return an empty string."""
         found: list[str] = []
 
         def add(texts: Sequence[str]) -> None:

@@ -62,7 +62,7 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
 
 
 def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> Iterator[str]:
-    """Name the steps without which a release gets no error, but may get wrong results."""
+    """Warn of each step left to `finish` whose absence could silently give the new release wrong results."""
     keys = {task.key for task in planned}
     for task in folder.tasks:
         if task.file < state.folder.position.finished or task.key in keys or not state.is_pending(task):
@@ -88,7 +88,7 @@ def _functions_behind_drops(folder: Folder, state: State, pending: Sequence[Task
 
 
 def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Task]) -> Iterator[str]:
-    """The store does not know whether the programs were rolled back together with the table."""
+    """Warn if `apply` repeats a data migration after a restore, since an old release may have been restored too."""
     for task in planned:
         is_repeated = task.is_after and state.is_finished(folder, task.file) and task.place in state.existing
         if task.kind is Kind.STEP and task.is_data and is_repeated:
@@ -101,7 +101,7 @@ def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Tas
 
 
 def _interrupted_stops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
-    """Warn after a failed `finish`. A refusal would keep the replicas of the deployed release from starting."""
+    """Warn of an interrupted migration with `stopped = True`. A refusal would keep replicas from starting."""
     for file in sorted({task.file for task in pending if task.step and task.step.narrowed_field}):
         steps = [task for task in folder.tasks if task.file == file and task.is_after and task.places]
         has_begun = any(state.is_running(one) or state.error_of(one) or not state.is_pending(one) for one in steps)
@@ -113,7 +113,7 @@ def _interrupted_stops(folder: Folder, state: State, pending: Sequence[Task]) ->
 
 
 def _repeated_backfills(folder: Folder, state: State) -> Iterator[str]:
-    """Warn if one file cancels a backfill and adds another, which would convert the changed rows a second time."""
+    """Warn if one migration cancels a backfill and adds another, which would convert some rows a second time."""
     backfills = [task for task in folder.tasks if task.job and task.place in state.records]
     for new, old in itertools.product(filter(state.is_pending, backfills), backfills):
         has_run = state.has_run(old, old.place) or _has_changed_rows(state, old)
@@ -159,7 +159,7 @@ def refuse_past_expiry(folder: Folder, state: State, now: datetime.datetime) -> 
 
 
 def within_step(error: str) -> str:
-    """Replace the advice that is meant for programs. The function of a step is itself a part of `apply`."""
+    """Adapt a message raised inside a data migration, where the usual advice to run `apply` makes no sense."""
     own_table = (
         "a data migration gets the schema of its own step, so declare its Table in the migration, with only the "
         "fields that it needs, and do not import that of the application"
@@ -168,7 +168,7 @@ def within_step(error: str) -> str:
 
 
 def after_failure(folder: Folder, state: State, task: Task) -> str:
-    """Return what to do about a step that has failed and was taken back."""
+    """Return the advice for the user after `task` has failed and was withdrawn."""
     advice = _how_to_correct(folder, state, task)
     if converted := [one for place in task.places for one in conversions(folder, state, place)]:
         advice += (
@@ -178,7 +178,10 @@ def after_failure(folder: Folder, state: State, task: Task) -> str:
 
 
 def _usable_declaration(folder: Folder, state: State, task: Task) -> str:
-    """The newest declaration cannot use a table until all its steps in `before` have succeeded."""
+    """Return a phrase that says which release's classes can be used to correct the rows, or an empty string.
+
+    The newest classes cannot use a table until all its steps in `before` have succeeded.
+    """
     name = folder.names[task.file]
     if not task.is_after:
         return f" with the tables as they were declared before {name}, as in the running release"

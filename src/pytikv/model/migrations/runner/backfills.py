@@ -1,7 +1,7 @@
-"""Run a `Backfill` as a job with `once`, whose positions are among the keys of its table.
+"""Run a `Backfill` step as a resumable job that changes each row once. Its checkpoints are stored with the table.
 
-The job is named after the function, and not after its code. So a corrected function continues with the rows that the
-failed one has not reached.
+The job is identified by the function's name, and not by its code. So a corrected function continues with the rows that
+the failed one has not reached.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def _has_fills(type_: Type) -> bool:
 
 
 def _with_fills(type_: Type, value: Any) -> Any:
-    """Complete the records of a function that does not know a nested field, whose drop has yet to run."""
+    """Add the `fill` of nested fields with a pending drop to `value`, because the function does not know them."""
     arms = [arm for arm in arms_of(type_) if is_record(arm) or inner_types(arm)]
     # A fill could make one record of a union pass for another.
     if len(arms) != 1:
@@ -80,7 +80,7 @@ def _with_fills(type_: Type, value: Any) -> Any:
 
 
 class _OnDicts:
-    """Gives the generated structs or messages of a table to a function that takes dicts, without `hidden` fields."""
+    """Adapts a backfill function that takes dicts to the table's structs or messages. It omits the `hidden` fields."""
 
     def __init__(self, function: Function, schema: StoredSchema, hidden: Collection[str]) -> None:
         self._hidden = hidden
@@ -138,7 +138,7 @@ def _job_name(job: str) -> str:
 
 
 async def is_of_migration(db: AsyncTransactionClient, name: str, directory: Directory) -> bool:
-    """Tell whether a job is an unfinished `Backfill`, which needs its positions to change each row once."""
+    """Return True if the job `name` belongs to an unfinished `Backfill` step, which still needs its checkpoints."""
     place = place_of(directory)
     value = None if place is None else await db.snapshot().get(place.migrations_key)
     if value is None:
@@ -148,7 +148,7 @@ async def is_of_migration(db: AsyncTransactionClient, name: str, directory: Dire
 
 
 class BackfillJob:
-    """The job of one step."""
+    """Runs, inspects or cancels the job of one `Backfill` step."""
 
     def __init__(self, db: AsyncTransactionClient, task: Task, checksums: Checksums | None = None) -> None:
         self._db = db
@@ -188,12 +188,12 @@ class BackfillJob:
         return sorted((max(start, low), min(end, high)) for start, end in passed)
 
     async def cancel(self) -> None:
-        """End the job, if it is unfinished."""
+        """Cancel the job, if it is unfinished."""
         with contextlib.suppress(InvalidArgument):
             await cancel_job(self._db, self._name, self._directory, "its migration no longer needs it")
 
     async def forget_if_unused(self) -> bool:
-        """Remove a failed job that has changed no row, so that the corrected function sees all. Return whether."""
+        """Delete the job if it has changed no row, so that a retry starts over. Return True if it is gone."""
 
         async def forget(txn: AsyncTransaction) -> bool:
             record = await directory.read_record(txn, self._name)
@@ -202,7 +202,7 @@ class BackfillJob:
             parts = await directory.read_parts(txn, record.run)
             if record.state != "unfinished" or totals(parts)["changed"]:
                 return False
-            # This conflicts with a step that another program commits meanwhile.
+            # This conflicts with a batch that another process commits meanwhile.
             checkpoints = [Checkpoint(self._name, record.run, part.number, directory) for part in parts]
             await txn.batch_delete([directory.record_key(self._name), *(checkpoint.key for checkpoint in checkpoints)])
             return True
@@ -212,11 +212,10 @@ class BackfillJob:
 
 
 # --- backfill steps ---------------------------------------------------------------------------------------------------
-# The steps of a `Backfill`. Unlike those of `Select.backfill`, they change only the rows that get other values.
+# The batches of a `Backfill`. Unlike those of `Select.backfill`, they change only the rows that get other values.
 #
-# A row may keep its values and still need another stored form: it lacks a returned field and shows the missing value,
-# or the table's compression has changed. Such a row is rewritten as maintenance, which keeps its revision and
-# `updated`.
+# A row may keep its values and still need another encoding: it lacks a returned field and shows the stored default, or
+# the table's compression has changed. Such a row is rewritten as maintenance, which keeps its revision and `updated`.
 
 Changes = Mapping[str, object]
 
@@ -225,10 +224,10 @@ _SCALARS: Final = frozenset({type(None), bool, int, str, bytes})
 
 
 class BackfillSteps(StepwiseChange[Any]):
-    """The job on the generated structs of a schema."""
+    """Applies a backfill function to batches of rows, which it reads as structs generated from the stored schema."""
 
     checksums: Checksums | None = None
-    """Where each step records the rows that it has passed, in its own transaction."""
+    """In a stopped run, where each batch stores the checksums of its rows, in the same transaction."""
 
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], position: bytes | None) -> int:
         count = await super()._step(txn, pairs, position)
@@ -253,7 +252,7 @@ class BackfillSteps(StepwiseChange[Any]):
 
 
 def _changes_values(rows: Rows[Any], old: Any, changes: Changes) -> bool:
-    """Tell whether changes give a record other values. Those that the writer will refuse count as other values."""
+    """Return True if `changes` would alter the record `old`. Invalid changes count, so that the writer refuses them."""
     others = {}
     for name, value in changes.items():
         if name not in rows.records.fields:
@@ -276,7 +275,10 @@ def _is_stored_alike(rows: Rows[Any], old: Any, changes: Changes) -> bool:
 
 
 async def _rewrite(rows: Rows[Any], txn: AsyncTransaction, returned: Mapping[bytes, Collection[str]]) -> int:
-    """Rewrite the unchanged rows that need it, and count them. `returned` has field names by encoded keys."""
+    """Rewrite the rows whose values are unchanged but whose encoding is outdated, and return their number.
+
+    `returned` maps each row's encoded key to the names of the fields that the function has returned.
+    """
     if not returned:
         return 0
     found = rows.stored.all_at(await txn.batch_get(rows.layout.row_keys(returned)))
@@ -287,7 +289,7 @@ async def _rewrite(rows: Rows[Any], txn: AsyncTransaction, returned: Mapping[byt
 
 
 def _has_old_form(rows: Rows[Any], row: StoredRow, names: Collection[str]) -> bool:
-    """Tell whether a write would store these fields in another way, or change the compression of the row."""
+    """Return True if rewriting `row` would change its compression, or how the fields `names` are stored."""
     codec = rows.codec
     encoded = codec.encode(rows.stored.record_of(row))
     if encoded == row.values[0]:

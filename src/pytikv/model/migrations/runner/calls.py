@@ -1,7 +1,7 @@
 """Drive a `Runner` for a blocking or an asyncio client, and call the functions of its `Run` steps.
 
-A file must work with both kinds of caller. So a plain function always gets a blocking client, and an `async` function
-an asyncio client. Both are views of the caller's client, so that closing them has no effect.
+A migration must work with both kinds of client. So a plain function always gets a blocking client, and an `async`
+function an asyncio client. Both are views of the caller's client, so that closing them has no effect.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from pytikv.model.schema.catalog.leases import Leases
 
 
 def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> list[StepStatus]:
-    """Return the steps that were done. Functions run in the calling thread, so Ctrl-C reaches them."""
+    """Run the command, and return the completed steps. Plain functions run in this thread, so Ctrl-C reaches them."""
     if not folder.places:
         return []
     runner, run = Runner(core_of(db), folder, options), runtime_of(db).run
@@ -78,7 +78,10 @@ async def run_async(db: AsyncTransactionClient, folder: Folder, options: Options
 
 @contextlib.contextmanager
 def _refusing_cascades(db: AsyncTransactionClient, call: FunctionCall) -> Iterator[None]:
-    """Mark the connection and not the calling task, because the function may use threads."""
+    """While a `Run` function executes, refuse the cascading deletes that an earlier migration is about to remove.
+
+    The mark is on the connection and not on the calling task, because the function may use threads.
+    """
     with contextlib.ExitStack() as stack:
         for place, references in call.ending_cascades.items():
             ending = Leases.of(backend_of(db), place.catalog_key).ending_cascades

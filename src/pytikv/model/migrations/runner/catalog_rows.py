@@ -1,7 +1,7 @@
-"""Keep the catalog rows of tables with migrations in line with their schemas.
+"""Keep the catalog rows of owned tables consistent with their schemas.
 
-The schema says what the indexes and references are, and the catalog row has their states. A new table gets them ready.
-Those of a table in use go through their transitions; see `work`.
+The schema defines the indexes and references, and the catalog row has their states. In a new table they are ready at
+once. In an existing table, `work` builds or validates them first.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from pytikv.model.storage.location import TableLocation
 
 
 def parent_of(schema: StoredSchema, ref: Reference) -> TableLocation:
-    """Return the table that a reference leads to. It may belong to another folder, or to none."""
+    """Return the location of the parent table of `ref`, which may belong to another folder or have no migrations."""
     return TableLocation(ref.parent, schema.prefix if ref.parent_prefix is None else ref.parent_prefix, is_text=False)
 
 
 def link_of(schema: StoredSchema, ref: Reference, parent: CatalogRow | None = None) -> Link:
-    """Return a reference as the catalog has it. Without the parent's row, it only serves to find the stored link."""
+    """Convert `ref` to a link. Without `parent`, the parent's catalog row, the result is only good for lookups."""
     key = parent.rows if parent else {}
     descending = tuple(part.startswith("-") for part in key.get("fields", ()))
     names = tuple(tuple(sorted(schema.fields[field].stored_names)) for field in ref.fields)
@@ -39,7 +39,7 @@ def link_of(schema: StoredSchema, ref: Reference, parent: CatalogRow | None = No
 
 
 def is_complete(schema: StoredSchema, record: TableRecord, rows: Mapping[TableLocation, CatalogRow]) -> bool:
-    """Tell whether the catalog has exactly the indexes and references of a schema, and all are ready."""
+    """Return True if the catalog `rows` have exactly the indexes and references of `schema`, and all are ready."""
     row = rows[schema.place]
     if row.closed:
         return True
@@ -52,12 +52,12 @@ def is_complete(schema: StoredSchema, record: TableRecord, rows: Mapping[TableLo
             return False
     if any(row.indexes.get(name) != READY for name in schema.indexes):
         return False
-    # Until they are shut out, earlier versions would list their own indexes again.
+    # During an adoption, earlier versions of pytikv may list their own indexes again, so extra ones are tolerated.
     return bool(record.adoption) or (len(row.index_states), len(links)) == (len(schema.indexes), len(schema.refs))
 
 
 class CatalogEdit:
-    """The changes that one transaction makes to catalog rows."""
+    """Collects the changes that one transaction makes to catalog rows. `write` stores them."""
 
     def __init__(self, txn: AsyncTransaction) -> None:
         self._txn = txn
@@ -68,7 +68,10 @@ class CatalogEdit:
         return self._rows.get(place) or CatalogRow.decode(await self._txn.get(place.catalog_key))
 
     async def update(self, old: State, new: State, place: TableLocation) -> None:
-        """Store the new schema of a table, and shut earlier versions out if that is due."""
+        """Store the schema that `new` has for the table at `place`, and update the table's catalog row.
+
+        Unless an adoption is still pending, this also locks out the versions of pytikv that know no schemas.
+        """
         schema, record, before = new.schemas[place], new.records[place], old.records.get(place)
         has_same_state = before is not None and not before.adoption and before.is_closed == record.is_closed
         if has_same_state and schema == old.schemas[place]:
@@ -79,7 +82,7 @@ class CatalogEdit:
         if place not in old.existing:
             row = await self._create(schema, declaration, is_closed=record.is_closed)
         elif place.is_text and await self._txn.get(place.catalog_key) is None:
-            # Programs that wrote text keys without pytikv's tables have kept their indexes.
+            # Other clients that wrote this table with text keys have maintained its indexes themselves.
             row.indexes = dict.fromkeys(schema.indexes, READY)
         elif place in old.schemas:
             added = schema.indexes.keys() - old.schemas[place].indexes.keys()
@@ -97,7 +100,7 @@ class CatalogEdit:
         await write_schema(self._txn, row, schema)
 
     async def _create(self, schema: StoredSchema, declaration: Declaration, *, is_closed: bool) -> CatalogRow:
-        """Start a new row. The table may have one from a query, or from before the steps that it was closed for."""
+        """Start a new catalog row for a new table, replacing any left by a query or by earlier steps of this run."""
         await claim_index_keys(self._txn, declaration.schema, schema.indexes)
         children = self._rows[schema.place].children
         row = self._rows[schema.place] = CatalogRow(dict.fromkeys(schema.indexes, READY), {}, children=children)
@@ -122,7 +125,7 @@ class CatalogEdit:
             notes.clear()
 
     async def write(self) -> None:
-        """Link the new tables with their parents, and write all rows."""
+        """Link the new tables with their parents, and write all changed catalog rows."""
         for schema in self._created.values():
             for ref in schema.refs:
                 await self._link(schema, ref)
@@ -135,7 +138,7 @@ class CatalogEdit:
             # A later step may create the parent. The table is incomplete until then.
             return
         link = link_of(schema, ref, parent)
-        # The writers of an older parent need a lease to learn of the link.
+        # The writers of an existing parent learn of the link only when their schema leases end.
         is_unwritten = place in self._created or parent.closed == CREATING
         link = link._replace(since=now) if is_unwritten else link.unchecked(now, is_new=True)
         self._rows[schema.place].links.append(link)
@@ -144,7 +147,7 @@ class CatalogEdit:
 
 
 def _share_forms(row: CatalogRow, declaration: Declaration) -> None:
-    """Earlier versions still compare the forms with their classes, so an adoption only adds to them."""
+    """Add key and index definitions during an adoption. Earlier versions of pytikv still read the existing ones."""
     row.rows = widened(row.rows, declaration.rows) if row.rows else declaration.rows
     if declaration.groups:
         row.rows = groups.settled(groups.announced(row.rows, declaration.groups), declaration.groups)

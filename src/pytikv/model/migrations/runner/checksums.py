@@ -1,8 +1,8 @@
-"""Checksums of the rows that a stopped run has converted. They show whether a program has written these rows since.
+"""Checksums of the rows that a stopped run has converted. They show whether a process has written these rows since.
 
 Unlike old versions of the rows, they survive garbage collection and a restore, and writers need not cooperate.
 
-A data step stores one value for each batch of rows, with 8 bytes for each row. Its key is `checksums/`, the step's
+A data migration stores one value for each batch of rows, with 8 bytes for each row. Its key is `checksums/`, the step's
 timestamp from `StoppedRun.steps` in 16 hex digits, and the key of the batch's last row, among the table's job keys.
 """
 
@@ -24,14 +24,14 @@ _SIZE: Final = 8
 
 
 class Checksums(NamedTuple):
-    """The checksums of one data step, which began at the timestamp `since`."""
+    """The stored row checksums of one data migration, which began at the timestamp `since`."""
 
     place: TableLocation
     since: int
 
     @property
     def head(self) -> bytes:
-        """The prefix of their keys."""
+        """The key prefix of these checksums."""
         return all_checksums(self.place) + b"%016x" % self.since
 
     def _key(self, row: StoredRow) -> bytes:
@@ -44,7 +44,7 @@ class Checksums(NamedTuple):
             await write_all(txn, {self._key(last): b"".join(map(checksum_of, rows))})
 
     async def read(self, reader: Reader, rows: Sequence[StoredRow]) -> set[bytes]:
-        """Return the checksums of the batches that overlap some rows, which are in the order of their keys."""
+        """Return the stored checksums of all batches that overlap `rows`, which must be sorted by key."""
         first, last = self._key(rows[0]), self._key(rows[-1])
         values = [value async for _, value in reader.scan(first, last)] if first < last else []
         values += [value for _, value in await read_batch(reader, [(last, prefix_range(self.head)[1])], None, 1)]
@@ -72,7 +72,7 @@ def all_checksums(place: TableLocation) -> bytes:
 
 
 async def delete_checksums(db: AsyncTransactionClient, head: bytes) -> None:
-    """Delete the checksums with a prefix."""
+    """Delete all checksums whose keys begin with `head`."""
     async for _, found in batches(db, [prefix_range(head)], BATCH):
         if found:
             await repeatable(for_deleting(db), _delete, [key for key, _ in found])

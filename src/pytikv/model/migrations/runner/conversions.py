@@ -1,4 +1,4 @@
-"""Find the rows of a table without migrations that still await an upgrade function or `migrate(convert=)`. No I/O.
+"""Find the rows of a table to be adopted that still await an upgrade function or `migrate(convert=)`. No I/O.
 
 A stored schema ignores the versions of its rows, so after an adoption nothing would convert these rows any more.
 """
@@ -19,7 +19,7 @@ _PUT_CONVERTED: Final = "The table has migrations by now, so convert each such r
 
 
 class PendingConversions:
-    """A `RowTest`: a row has had all conversions that the catalog row or the description records.
+    """A `RowTest` that fails for a row which has missed an upgrade function or a `migrate` of an earlier pytikv.
 
     The catalog does not record whether a `migrate` had `convert`, so each unfinished one counts as a conversion.
     """
@@ -43,7 +43,7 @@ class PendingConversions:
 
     @property
     def are_expected(self) -> bool:
-        """Whether the catalog row leaves open that a row awaits a conversion."""
+        """Whether unconverted rows may exist according to the catalog row, so that a scan is needed."""
         return self._position is not None or max(self._upgraded, self._migrated) > self._complete
 
     def __call__(self, row: StoredRow) -> None:

@@ -1,9 +1,11 @@
-"""Decide whether a file needs the `finish` of a step in an earlier file. No I/O.
+"""Decide whether a migration can be applied before the steps of earlier migrations are finished. No I/O.
 
-A file is no release. A deployment runs `before` of all its files and then `after` of all, as if they were one file. So
-this order is tried on the schemas. It must give the same result as one deployment for each file, and no further fault.
-Only functions, adoptions, expiry and reused numbers of an enumeration need rules of their own, because no schema shows
-what they do.
+One deployment may include several migrations. It runs all their `before` lists and then all their `after` lists. This
+module simulates that order on the schemas. It must give the same result as one deployment for each migration, and no
+additional error.
+
+Only data migrations, adoptions, expiry and reused numbers of an enum need special cases, because no schema shows their
+effects.
 """
 
 from __future__ import annotations
@@ -28,22 +30,25 @@ from pytikv.model.storage.location import TableLocation
 
 
 def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collection[int]) -> Iterator[tuple[Task, int]]:
-    """Yield steps that wait for `finish`, each with a file among `opening` that `apply` must not bring meanwhile."""
+    """Yield (task, file) for each `after` task in `due` that must finish before the migration `file` is applied.
+
+    `opening` has the indexes of the migrations that this `apply` would bring into force.
+    """
     waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
     narrowings = _pending_narrowings(folder, state) if waiting else []
     functions = [task for task in due if task.is_data]
     for task in waiting:
         candidates = due if task.step is None or task.is_data or task.loss else functions
         files = [later.file for later in candidates if later.file > task.file and _needs(state, later, task)]
-        # A task checks the rows in place of the narrower types that it replaces.
+        # A task also stands for the type narrowings that it cancels, because it checks the rows in their place.
         replaced = [one for one in narrowings if folder.canceller_of(one) == task]
         for one in (task, *replaced):
             files += [file for file in folder.files_that_await(one) if file > task.file]
         if task.is_data:
-            # The function may yet write values that the release with a narrower type cannot read.
+            # The data migration may still write values that the release with a narrower type cannot read.
             files += [one.file for one in narrowings if one.file > task.file and one.place in task.places]
         if task.is_data or task.kind is Kind.END_ADOPTION:
-            # An empty file marks a release that relies on all before it.
+            # An empty migration marks a release that relies on all earlier ones.
             files += [file for file in range(task.file + 1, len(folder.names)) if folder.migrations[file].is_empty]
         if blocked := [file for file in files if file in opening]:
             yield task, min(blocked)
@@ -52,12 +57,15 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
 
 
 def schemas_after(state: State, due: Sequence[Task]) -> dict[str, StoredSchema]:
-    """Return the schemas, by the names of their tables, when some tasks have run in the order of their files."""
+    """Return the schemas by table name, as they would be after the tasks `due`, run one migration at a time."""
     return _Trial(_schemas_in(state), _by_file(_steps_among(due))).schemas
 
 
 def may_reorder(state: State, due: Sequence[Task], reordered: Sequence[Task]) -> bool:
-    """Return True if one deployment of the `reordered` tasks is as good as one deployment for each file."""
+    """Return True if one deployment of `reordered` gives the same schemas as `due`, and no additional error.
+
+    `due` has the same tasks in the folder's order, and is simulated with one deployment for each migration.
+    """
     schemas = _schemas_in(state)
     return _Trial(schemas, [_steps_among(reordered)]).is_as_good_as(_Trial(schemas, _by_file(_steps_among(due))))
 
@@ -71,7 +79,10 @@ def _steps_among(tasks: Iterable[Task]) -> list[Task]:
 
 
 def checks_in_the_way(folder: Folder, state: State, pending: Sequence[Task]) -> set[str]:
-    """Return the keys of the `DropCheck` steps whose field a new file drops. In one file, they stand in `before`."""
+    """Return the keys of the pending `DropCheck` tasks on a field that a later, unapplied migration drops.
+
+    `apply` runs them, since the new release lacks the field. Within one migration, `make` puts them into `before`.
+    """
     drops = [task for task in pending if task.is_drop and not state.is_applied(folder, task.file)]
     last_drops = {subject: drop.file for drop in drops if drop.step for subject in drop.step.touches}
 
@@ -83,7 +94,7 @@ def checks_in_the_way(folder: Folder, state: State, pending: Sequence[Task]) -> 
     return {task.key for task in pending if is_in_the_way(task)}
 
 
-# --- functions, adoptions and expiry ----------------------------------------------------------------------------------
+# --- data migrations, adoptions and expiry ----------------------------------------------------------------------------
 
 
 def _needs(state: State, later: Task, waiting: Task) -> bool:
@@ -97,7 +108,7 @@ def _needs(state: State, later: Task, waiting: Task) -> bool:
         return False
     if waiting.is_data:
         return later.is_drop or not (later.is_after or later.is_early or is_hidden_from(waiting.step, later.step))
-    # One file would go straight to the later option, and delete no rows on the way.
+    # Run together, the steps would go straight to the later option, and not delete the rows that expire in between.
     if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True
     # A reference that has failed on orphans cannot be finished until a data migration has deleted them.
@@ -107,9 +118,10 @@ def _needs(state: State, later: Task, waiting: Task) -> bool:
 
 
 def ending_cascades(folder: Folder, state: State, function: Task) -> dict[TableLocation, set[tuple[str, ...]]]:
-    """Return the `cascade` and `set_null` references that a `Run` must not follow, as their fields in each child table.
+    """Return the `cascade` and `set_null` references that the `Run` task `function` must not follow.
 
-    An earlier migration ends them, but its `finish` has yet to run. So only this database would change the children.
+    An earlier migration removes them, but its `finish` has yet to run, so the function would change children that it
+    leaves alone in other databases. The result maps each child table to the fields of these references.
     """
     found: dict[TableLocation, set[tuple[str, ...]]] = {}
     for task in folder.tasks:
@@ -140,7 +152,7 @@ def _parents_of(step: MigrationStep) -> list[str]:
 
 
 def has_release(folder: Folder, state: State, task: Task) -> bool:
-    """Tell whether the store has applied a whole folder with a step. An interrupted `apply` does not count."""
+    """Return True if an `apply` has completed for some version of the folder that includes `task`."""
     counts = range(task.file + 1, state.folder.position.applied + 1)
     return any(Folder(folder.migrations[:count]).version in state.folder.versions for count in counts)
 
@@ -151,7 +163,7 @@ def has_release(folder: Folder, state: State, task: Task) -> bool:
 def _blockers_in_schemas(
     schemas: Mapping[str, StoredSchema], due: Sequence[Task], opening: Collection[int]
 ) -> Iterator[tuple[Task, int]]:
-    """Yield the steps that block the first file for which the order matters."""
+    """Yield the blocking tasks of the first migration whose simulated result depends on the order of steps."""
     steps = _steps_among(due)
     if _Trial(schemas, [steps]).is_as_good_as(_Trial(schemas, _by_file(steps))):
         return
@@ -162,7 +174,7 @@ def _blockers_in_schemas(
 
 
 def _needed_by(schemas: Mapping[str, StoredSchema], steps: Sequence[Task], file: int) -> list[Task]:
-    """Return the last step that must be finished before a file is applied, after any drops that it needs too."""
+    """Return the last task that must finish before the migration `file` is applied, preceded by any needed drops."""
     wanted = _Trial(schemas, _by_file(steps))
 
     def fails(first: Iterable[Task], rest: Sequence[Task]) -> bool:
@@ -183,9 +195,10 @@ def _by_file(tasks: Iterable[Task]) -> list[list[Task]]:
 
 
 class _Trial:
-    """The schemas after some deployments, and the faults on the way.
+    """Simulates `deployments` on `schemas`, and collects the resulting schemas and errors.
 
-    A store that skips steps may have faults in any order, so they only count in a comparison.
+    A database that skips cancelled steps may give errors in any order. So errors matter only when two simulations are
+    compared.
     """
 
     def __init__(self, schemas: Mapping[str, StoredSchema], deployments: Iterable[Sequence[Task]]) -> None:
@@ -216,7 +229,7 @@ class _Trial:
             check_applied([task.step for task in tasks if task.step], start, self.schemas)
 
     def _serve(self, waiting: Sequence[Task]) -> None:
-        """Try the release that runs between `apply` and `finish`."""
+        """Check that the new release could work between `apply` and `finish`, while the tasks `waiting` are pending."""
         schemas = dict(self.schemas)
         known = [(task, task.place.name) for task in waiting if task.place.name in schemas]
         for task, table in known:

@@ -18,7 +18,7 @@ _EARLIER_DEFAULT: Final = "that field needs its earlier default as missing="
 
 
 class EarlierDefaults:
-    """Compares the missing values of a schema with the defaults of the classes that have written the table."""
+    """Compares the stored defaults of an adopting schema with the defaults of the classes that wrote the table."""
 
     def __init__(self, schema: StoredSchema, past: LegacyMetadata) -> None:
         # A message has protobuf's own defaults.
@@ -30,7 +30,7 @@ class EarlierDefaults:
         self._nested = nested if self._nested_remedies else []
 
     def _remedy(self, record: str, field: Field) -> str:
-        """Return what a field needs if its missing value is not its earlier default. Otherwise an empty text."""
+        """Return advice if the stored default of `field` differs from its earlier default, or an empty string."""
         old = next(filter(None, (self._earlier.get((record, name)) for name in field.stored_names)), None)
         if old is None or old.is_required:
             return ""
@@ -41,7 +41,7 @@ class EarlierDefaults:
         return ""
 
     def _strict(self, arm: Type) -> Type:
-        """Return a nested record that requires the fields which need a remedy."""
+        """Return the record type `arm` with each field whose default has changed made required, to find its absence."""
         if not is_record(arm):
             return arm
         record, fields = Record.of(arm), []
@@ -55,7 +55,7 @@ class EarlierDefaults:
         return dataclasses.replace(record, fields=by_name(fields)).type
 
     def check(self, members: Mapping[str, Any]) -> None:
-        """Raise RowError for the decoded members of such a row."""
+        """Raise RowError if a row, given as its decoded `members`, lacks a field whose default would change."""
         for field, remedy in self._remedies:
             if members.keys().isdisjoint(field.stored_names):
                 raise RowError(f"it lacks the field {field.name!r}, so {remedy}")
@@ -64,7 +64,7 @@ class EarlierDefaults:
             if (fault := fault_of(strict, value)) is None:
                 continue
             path = (field.name, *fault.path)
-            # A file requires the tags in a union, although the classes have defaults for them.
+            # A migration requires the tags in a union, although the classes have defaults for them.
             if (fault.reason == REQUIRED and path[-1] in self._nested_remedies) or not fault_of(field.type, value):
                 remedy = self._nested_remedies.get(path[-1], _EARLIER_DEFAULT)
                 raise RowError(f"it lacks the field {'.'.join(path)!r}, so {remedy}")

@@ -34,7 +34,7 @@ from pytikv.model.storage.location import TableLocation
 
 
 def early_keys(folder: Folder, state: State, pending: Sequence[Task]) -> set[str]:
-    """Return the keys of the early steps among the pending tasks of `apply`."""
+    """Return the keys of those `pending` tasks of `after` that `apply` can run at once."""
     due = {task.key: task for task in pending if task.step is not None}
     deployment = _Deployment(folder, state, pending)
     found = set()
@@ -64,21 +64,24 @@ def _is_skipped(state: State, task: Task, pending: Task | None) -> bool:
 
 
 def new_tables(folder: Folder, state: State) -> set[TableLocation]:
-    """Return the tables that this deployment has created before the present plan."""
+    """Return the tables that the current deployment has already created, which no old release can be using."""
     created = [task for task in folder.tasks if isinstance(task.step, CreateTable) and not state.is_pending(task)]
     new = {task.place for task in created if _is_new(folder, state, task)}
     return {place for place in new if place in state.records and not state.records[place].adoption}
 
 
 def _is_new(folder: Folder, state: State, task: Task) -> bool:
-    """A table that was restored from another database may be ahead of the folder's record."""
+    """Return True if the migration of `task` is applied neither to the folder nor to the task's table.
+
+    A table that was restored from another database may be ahead of the folder's record.
+    """
     record = state.records.get(task.place)
     return not state.is_applied(folder, task.file) and (record is None or record.position.applied <= task.file)
 
 
 @dataclasses.dataclass
 class _Table:
-    """What the steps so far have done to one table. Paths and names follow its renames."""
+    """What the deployment's steps have done to one table so far. Paths and names follow its renames."""
 
     new_paths: set[Path] = dataclasses.field(default_factory=set)
     """The new fields. The empty path stands for the whole table."""
@@ -87,7 +90,7 @@ class _Table:
     """The checks on new fields. None stands for one that was skipped."""
     skipped_types: list[AlterField] = dataclasses.field(default_factory=list)
     held: set[tuple[str, str]] = dataclasses.field(default_factory=set)
-    """What the steps that wait for `finish` need as it is; see `_needs_of`."""
+    """What early steps must not change, because a step left to `finish` depends on it; see `_needs_of`."""
     has_function: bool = False
     has_run: bool = False
 
@@ -113,7 +116,7 @@ def _renamed(rename: RenameField, step: AlterField) -> AlterField:
 
 
 class _Deployment:
-    """Follows the steps of one deployment in the order of the folder."""
+    """Tracks what is new in one deployment, step by step in the folder's order, to decide which steps can run early."""
 
     def __init__(self, folder: Folder, state: State, pending: Sequence[Task]) -> None:
         self._folder = folder
@@ -127,7 +130,7 @@ class _Deployment:
                 self._with_extras.add(task.step.table)
 
     def run(self, task: Task, step: MigrationStep) -> None:
-        """Note a step that `apply` runs, or has run before an interruption."""
+        """Record a step that `apply` runs, or has run before an interruption."""
         table = self._tables[step.tables[0]]
         is_new = _is_new(self._folder, self._state, task) and task.place not in self._adopted
         self._note_function(step)
@@ -156,7 +159,7 @@ class _Deployment:
                 pass
 
     def skip(self, step: MigrationStep) -> None:
-        """Note a step that a later one cancels. That one then meets another schema than its migration describes."""
+        """Record a cancelled step. The step that cancels it then meets another schema than its migration assumes."""
         table = self._tables[step.tables[0]]
         if isinstance(step, AlterField):
             table.skipped_types.append(step)
@@ -168,7 +171,7 @@ class _Deployment:
                 table.new_checks.setdefault(step.name, None)
 
     def postpone(self, step: MigrationStep) -> None:
-        """Note a step that waits for `finish`."""
+        """Record a step that is left to `finish`."""
         self._note_function(step)
         for name, need in _needs_of(step):
             self._tables[name].held.add(need)
@@ -181,7 +184,7 @@ class _Deployment:
             self._tables[name].has_run |= isinstance(step, Run)
 
     def may_run(self, step: MigrationStep) -> bool:
-        """Return True if a step of `after` loosens or drops something new, and no waiting step has to precede it."""
+        """Return True if `step` only loosens or drops something new, and no postponed step has to precede it."""
         table = self._tables[step.tables[0]]
         if isinstance(step, FieldStep):
             return _may_change_field(table, step)
@@ -235,9 +238,9 @@ def _may_change_field(table: _Table, step: FieldStep) -> bool:
 
 
 def _may_replace_check(table: _Table, old: Expression, new: Expression) -> bool:
-    """A condition that is not known to be tighter may allow rows that the new release writes.
+    """Return True if the check `old` can be replaced early by `new`, which may allow rows that the new release writes.
 
-    Only a new table is sure to have no rows that break it, and no writer that does not know it.
+    This is safe only in a new table, which has no rows that break `new`, and no writer that does not know it.
     """
     is_held = any(("changed", name) in table.held or ("around", name) in table.held for name in new.fields)
     return table.is_new(()) and not table.has_function and not is_held and not implies(new, old)
@@ -252,10 +255,11 @@ def _may_change_options(table: _Table, step: AlterTable) -> bool:
 
 
 def _needs_of(step: MigrationStep) -> list[tuple[str, tuple[str, str]]]:
-    """Return what no early step may change ahead of a waiting one, each with its table.
+    """Return (table, (kind, name)) for everything that early steps must not change while `step` is pending.
 
-    Besides the kinds of a `Subject`, there are the field that it has `changed`, those `around` that field, and the
-    fields of its `reference`. Nested fields count by their last name.
+    The kinds are those of `Subject`, and three more: `changed` for the field that the step changes, `around` for that
+    field and those that enclose it, and `reference` for the fields of its reference. Nested fields count by their last
+    name.
     """
     if isinstance(step, FieldStep):
         needs = [("changed", step.path[-1]), *(("around", name) for name in step.path)]

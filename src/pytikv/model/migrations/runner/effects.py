@@ -1,10 +1,10 @@
-"""What tasks do to the records and schemas. No I/O.
+"""Pure functions that return the state after a task has begun, completed or failed. No I/O.
 
     pending --begun--> running --completed--> done
        ^                  |
        +----withdrawn-----+     it has failed or was edited, or another step must come first
 
-A step without work on the rows is completed at once. All such steps in a row share one transaction.
+A step that needs no work on the rows is completed at once. Consecutive steps of that kind share one transaction.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _CATALOG_WORK: Final = (RowWork.LINK, RowWork.REMOVE, RowWork.DROP)
 
 
 def has_work(state: State, task: Task) -> bool:
-    """Tell whether a task needs more than a change of the state."""
+    """Return True if `task` needs more than a commit of the new state, such as a scan, a wait or a function call."""
     step = task.step
     if task.kind is not Kind.STEP or step is None:
         return task.kind not in (Kind.SKIP, Kind.ADOPT, Kind.ANNOUNCE, Kind.MARK_APPLIED, Kind.MARK_FINISHED)
@@ -51,28 +51,28 @@ def has_work(state: State, task: Task) -> bool:
 
 
 def is_being_created(folder: Folder, state: State) -> bool:
-    """Tell whether this is the first `apply` of a store, and a `Run` opens some of its tables early.
+    """Return True during the first `apply` on a new database, if a `Run` step needs its tables before the end.
 
-    Other programs have no use for them yet, so no step waits for these. In case one has written all the same, the call
-    ends with one wait and a check of the rows.
+    No other process should be using these tables yet, so the steps do not wait for schema leases. In case one has
+    written all the same, the call ends with one wait and a check of the rows.
     """
     return folder.first_run < state.folder.initial <= len(folder.names)
 
 
 def work_of(state: State, task: Task) -> RowWork:
-    """Return what a step needs on the rows of its table."""
+    """Return the work that the step of `task` needs on its table."""
     schema = schema_before(state, task.place)
     return step_for(schema, task).work(schema)
 
 
 def step_for(schema: StoredSchema, task: Task) -> MigrationStep:
-    """Return the step of a task, with the names that its fields have in a schema."""
+    """Return the step of `task`, with the names that its fields have in `schema`."""
     assert task.step is not None
     return task.step.in_names_of(schema)
 
 
 def begun(folder: Folder, state: State, task: Task, now: int) -> State:
-    """Return the state in which a step is running, and writers must keep its rule."""
+    """Return the state in which `task` has run since the timestamp `now`, and its rule is enforced for writes."""
     state = _advanced(folder, state, task.file)
     for place in task.places:
         schema, record = state.schemas[place], state.records[place]
@@ -81,7 +81,7 @@ def begun(folder: Folder, state: State, task: Task, now: int) -> State:
         if task.job and task.job not in record.backfills:
             state = state.with_record(place, backfills=(*record.backfills, task.job))
         if task.step is None:
-            # Earlier versions are shut out, which they notice within a lease.
+            # The end of an adoption locks out earlier versions of pytikv, which notice that within a schema lease.
             state = state.with_record(place, needs_wait=True)
         else:
             state = state.with_schema(step_for(schema, task).enforce(schema))
@@ -89,35 +89,35 @@ def begun(folder: Folder, state: State, task: Task, now: int) -> State:
 
 
 def schema_before(state: State, place: TableLocation) -> StoredSchema:
-    """Return the schema of a table without its running step."""
+    """Return the schema of the table at `place`, as it was before its running step, if any, began."""
     running = state.records[place].running
     return state.schemas[place] if running is None else stored_form.decode(running.schema_before.encode(), place)
 
 
 def withdrawn(state: State, task: Task) -> State:
-    """Return the state in which no step is running on the tables of a task."""
+    """Return the state in which the running step on the tables of `task` is undone, and their schemas are restored."""
     for place in task.places:
         state = state.with_schema(schema_before(state, place)).with_record(place, running=None)
     files, applied, _ = state.folder.position
     if state.files_with_effect().isdisjoint(files[applied:]):
-        # The store is no longer ahead of the release before, and the file may be replaced.
+        # The unapplied migrations have left no trace, so forget them. The user may then replace them.
         return _moved(state, lambda position: position._replace(files=position.files[: max(applied, position.applied)]))
     return state
 
 
 def failed(state: State, task: Task, error: str) -> State:
-    """Like `withdrawn`, with the reason."""
+    """Like `withdrawn`, and record `error` as the reason why `task` has failed."""
     return withdrawn(state, task).with_record(task.place, failed={task.key: error})
 
 
 def without_backfill(state: State, task: Task) -> State:
-    """Return the state after the job of a backfill has ended."""
+    """Return the state in which the backfill job of `task` is no longer listed as unfinished."""
     jobs = state.records[task.place].backfills
     return state.with_record(task.place, backfills=tuple(job for job in jobs if job != task.job))
 
 
 def completed(folder: Folder, state: State, task: Task) -> State:
-    """Return the state after a task. Raises SchemaError."""
+    """Return the state after `task` has succeeded. Raises SchemaError if its step gives an invalid schema."""
     match task.kind:
         case Kind.STEP | Kind.ADOPT | Kind.SKIP:
             return _after_step(folder, _advanced(folder, state, task.file), task)
@@ -156,7 +156,7 @@ def _finished(folder: Folder, state: State, file: int) -> State:
         state = announced(folder, state)
     for place, record in state.records.items():
         if record.withdrawn in folder.names[:file] and record.position.applied == file + 1:
-            # The release that declared the rule has stopped, and no later one waits for anything.
+            # The release that declared the withdrawn rule has stopped, so the rule need not be announced any more.
             state = state.with_schema(state.schemas[place].without_announcements()).with_record(place, withdrawn="")
         # A step that has failed may have been removed since.
         later = {key: error for key, error in record.failed.items() if file_of(key) in folder.names[file + 1 :]}
@@ -171,7 +171,7 @@ def _moved(state: State, moved: Callable[[Position], Position]) -> State:
 
 
 def _no_longer_new(folder: Folder, state: State) -> State:
-    """A store counts as new until its first `apply` has done everything."""
+    """Clear `initial`, which marks a new database, once its first `apply` has done everything."""
     is_done = state.folder.position.finished >= state.folder.initial and not is_being_created(folder, state)
     if is_done and not any(record.needs_purge for record in state.records.values()):
         return state.with_folder(initial=0)
@@ -230,7 +230,7 @@ def _dropped(state: State, place: TableLocation) -> State:
 def announced(folder: Folder, state: State) -> State:
     """Return the state in which each schema announces the steps that wait for `finish`.
 
-    The tables of a new store are opened when they have all steps.
+    This also opens the tables of a new database for use, once all their steps are done.
     """
     applied = max((record.position.applied for record in state.records.values()), default=0)
     waiting_keys = {key for record in state.records.values() for key in record.waiting}
@@ -247,7 +247,7 @@ def announced(folder: Folder, state: State) -> State:
             waiting = {key: text for key, text in record.waiting.items() if not record.has_passed(key)}
             state = state.with_record(place, waiting=waiting)
             continue
-        # After a merge, a table goes back to the file that it lacks, while the release of the later one may run.
+        # After a merge, a table's position returns to the migration that it lacks, while a later one may be deployed.
         due = [task for task in pending[place] if task.file < record.position.applied or task.key in record.waiting]
         steps = {task.key: task.step for task in due if task.step is not None}
         for key in record.waiting:
@@ -264,7 +264,11 @@ def announced(folder: Folder, state: State) -> State:
 
 
 def _is_announced(folder: Folder, state: State, task: Task) -> bool:
-    """A step that a later migration cancels stays announced until that is applied, because its release may run."""
+    """Return True if the schema must announce `task`.
+
+    A cancelled step stays announced until the cancelling migration is applied, because the step's release may still be
+    running.
+    """
     if state.is_pending(task):
         return True
     record = state.records.get(task.place) if task.places else None
@@ -277,7 +281,7 @@ def _is_announced(folder: Folder, state: State, task: Task) -> bool:
 
 
 def with_version(folder: Folder, state: State) -> State:
-    """Return the state that remembers this version of the files, if they are all applied."""
+    """Return the state with `folder.version` added to the applied versions, if all migrations are applied."""
     if state.folder.position.applied != len(folder.names):
         return state
     others = [version for version in state.folder.versions if version != folder.version]

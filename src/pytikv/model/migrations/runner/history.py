@@ -1,4 +1,4 @@
-"""Refuse a folder whose files contradict what the store has recorded. No I/O."""
+"""Refuse a folder whose migrations contradict what the database has recorded. No I/O."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ _UNDO_EDIT = "Undo the edit, and put the change into a new migration"
 
 
 def is_ahead(folder: Folder, position: Position) -> bool:
-    """Tell whether a later release has begun files that the folder does not have."""
+    """Return True if `position` has all migrations of `folder`, followed by those of a later release."""
     return len(position.files) > len(folder.names) and position.files[: len(folder.names)] == folder.names
 
 
 def is_superseded(folder: Folder, state: State) -> bool:
-    """Tell whether these very files were applied, and the store has gone on with a corrected copy of them.
+    """Return True if exactly this folder was applied, and the database has since applied a corrected version of it.
 
-    The replicas of the deployed release still have the earlier copy, and must be able to start.
+    The replicas of the deployed release still have the earlier version, and must be able to start.
     """
     if folder.version not in state.folder.versions[:-1]:
         return False
@@ -42,15 +42,16 @@ def is_superseded(folder: Folder, state: State) -> bool:
 
 
 def _is_needed(task: Task, state: State) -> bool:
-    """Tell whether a step is pending, and no corrected form of its function has run in its place."""
+    """Return True if `task` is pending, and no corrected version of its function has run in its place."""
     is_replaced = task.is_data and all(state.finished_uses(task, place) for place in task.places)
     return state.is_pending(task) and not is_replaced
 
 
 def check_history(folder: Folder, state: State, skip: Collection[str] = ()) -> None:
-    """Raise SchemaError if another folder owns a table, or if a finished part of this one was edited.
+    """Raise SchemaError if another folder owns a table, or if a step that the database has finished was edited.
 
-    A function may fail only for the rows of another store. This one accepts the correction if it is to `skip` it.
+    An edited data migration is accepted if it is named in `skip`. It may have been corrected because it failed in
+    another database.
     """
     for place, record in state.records.items():
         _check_owner(folder, place, record)
@@ -84,7 +85,7 @@ def _check_owner(folder: Folder, place: TableLocation, record: TableRecord) -> N
 
 def _check_files(folder: Folder, state: State) -> None:
     records = state.records.values()
-    # A file that has left no trace may be replaced.
+    # A migration that has left no trace may be replaced.
     used = state.files_with_effect()
     for position in (state.folder.position, *(record.position for record in records)):
         for number, (stored, own) in enumerate(zip(position.files, folder.names, strict=False)):
@@ -110,7 +111,7 @@ def _other_file(folder: Folder, stored: str, own: str) -> SchemaError:
 
 
 def _unless_changed(folder: Folder) -> str:
-    """Two folders with the same first table share a record, so each takes the other's migrations for edits."""
+    """Return a hint for an ambiguous error: two folders with the same first table look like edits of each other."""
     return f"If you have not changed that migration, table {folder.name!r} belongs to another folder of migrations"
 
 
@@ -122,7 +123,10 @@ def _check_created(folder: Folder, state: State) -> None:
 
 
 def _edited_steps(folder: Folder, tasks: list[Task], record: TableRecord) -> Iterator[tuple[Task, str]]:
-    """Yield each data step that replaces a finished one, with that edit. Raises SchemaError for any other edit."""
+    """Yield (task, description of the edit) for each finished data migration that was edited.
+
+    Raises SchemaError if any other finished step was edited or removed.
+    """
     if record.adoption and record.failed and len(record.done) == 1:
         # The rows do not fit the adoption, so its step may be corrected.
         return
@@ -149,14 +153,14 @@ def _edited(folder: Folder, file: str, step: str) -> SchemaError:
 
 
 def _before_drop(tasks: list[Task], record: TableRecord) -> list[Task]:
-    """Return the steps of a dropped table, without those of a later table of its name."""
+    """Return those `tasks` that precede the drop of the table, and so not those of a later table of the same name."""
     return tasks[: max((at for at, task in enumerate(tasks) if task.key in record.done), default=0)]
 
 
 def _new_steps(
     folder: Folder, tasks: list[Task], record: TableRecord, position: Position
 ) -> Iterator[tuple[Task, str]]:
-    """Yield each step that was added too late to run in its place, with that edit."""
+    """Yield (task, description of the edit) for each step that was added to a migration the table has passed."""
     _, applied, finished = position
     for task in tasks:
         is_overtaken = task.file < finished or (not task.is_after and task.file < applied - 1)
@@ -165,9 +169,12 @@ def _new_steps(
 
 
 def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Collection[str]) -> None:
-    """Raise SchemaError unless an edited or new step is a data step in `skip` whose place the store has passed."""
+    """Raise SchemaError for the edited or added `task`, unless it is a data migration that `skip` may leave out.
+
+    That is allowed only if the database has already passed the step's position.
+    """
     name = skip_name(task)
-    # The name covers each use of the function in its file, and the store may still need one of them.
+    # The name covers each use of the function in its migration, and the database may still need one of them.
     uses = [one for one in folder.tasks if skip_name(one) == name and not is_later_use(folder, state, one)]
     if not name or not all(_is_behind(state, one) for one in uses):
         raise Principle.ONE_HISTORY.refusal(edit, _UNDO_EDIT, UNLESS_RESET)
@@ -177,7 +184,7 @@ def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Co
 
 
 def is_later_use(folder: Folder, state: State, task: Task) -> bool:
-    """Tell whether a step in `after` has never run, but its function was corrected since it ran in `before`."""
+    """Return True if `task` is a pending `after` use of a function that was corrected since it ran in `before`."""
     if not (task.is_data and task.is_after) or _is_behind(state, task):
         return False
     uses = [one for one in folder.tasks if task.is_recorded_as(one.key, str(one))]
@@ -186,7 +193,7 @@ def is_later_use(folder: Folder, state: State, task: Task) -> bool:
 
 
 def _is_behind(state: State, task: Task) -> bool:
-    """Tell whether all tables of a step have passed its place in the files."""
+    """Return True if all tables of `task` have completed the list, `before` or `after`, in which it stands."""
     positions = [_position_of(state, place) for place in task.places]
     return all(task.file < (one.finished if task.is_after else one.applied) for one in positions)
 
@@ -211,7 +218,7 @@ def _applied_rename(folder: Folder, state: State, task: Task) -> Task | None:
 
 
 def _check_names(folder: Folder, state: State, tasks: list[Task], skip: Collection[str]) -> None:
-    """Raise SchemaError for a function that was added too late to get the names of its own step."""
+    """Raise SchemaError for a data migration that was inserted before a rename that has already been applied."""
     for task in tasks:
         is_due = task.is_data and state.is_pending(task) and skip_name(task) not in skip
         if is_due and not _is_cancelled(folder, task) and (rename := _applied_rename(folder, state, task)):

@@ -1,7 +1,7 @@
-"""Let one program at a time run the steps of a folder, while the others wait.
+"""Let one process at a time run the steps of a folder, while the others wait.
 
 The lock only saves work. A runner that has lost it, for example while it was suspended, does no harm: each of its
-changes commits only in the state that it was computed from.
+changes commits only if the database still has the state from which the change was computed.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Task
 
 _LIFE_IN_LEASES: Final = 5
-"""The holder renews the lock after each lease of the catalog. It expires after this many."""
+"""The lock expires after this many schema leases. Its holder renews it after each one."""
 
 _in_process: Final[set[tuple[object, int]]] = set()
-"""The store and the token of each holder in this process. Any other holder in an embedded store has died."""
+"""(database, token) for each holder in this process. In an embedded database, any other holder has died."""
 
 
 class FolderLock:
-    """The lock of one call. Its key is among those of jobs, which backups leave out."""
+    """One runner's handle on the lock of a folder. Its key is among the keys of jobs, which backups leave out."""
 
     def __init__(self, db: AsyncTransactionClient, folder_key: bytes) -> None:
         self._backend = backend_of(db)
@@ -41,7 +41,7 @@ class FolderLock:
         self.is_held = False
 
     async def acquire(self) -> bool:
-        """Take or renew the lock. Return False if another program has it."""
+        """Take or renew the lock. Return False if another runner holds it."""
         self.is_held = await uncounted(until_determined(lambda: run_alone(self._backend, self._take)))
         if self.is_held and self._renewals is None:
             self._renewals = self._backend.rt.spawn(self._renew(), name="renew the lock of migrations")
@@ -75,7 +75,7 @@ class FolderLock:
             except ClientClosed:
                 return
             except TikvError:
-                # The work itself reports a store that stays unavailable.
+                # If the database stays unavailable, the runner's own requests report that.
                 continue
 
     async def _extend(self, txn: AsyncTransaction) -> None:
@@ -85,7 +85,7 @@ class FolderLock:
             self.is_held = False
 
     async def release(self) -> None:
-        """Give up the lock. If the store does not respond, it expires."""
+        """Release the lock. If the database does not respond, the lock expires by itself."""
         if self._renewals is not None:
             self._renewals.cancel()
         _in_process.discard((self._store, self._token))

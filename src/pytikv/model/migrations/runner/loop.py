@@ -70,24 +70,24 @@ class Options(NamedTuple):
 
 
 class FunctionCall(NamedTuple):
-    """A `Run` that has begun. The runner's caller calls its function, because that may need a blocking client."""
+    """A `Run` step that has begun. The runner's caller executes `function`, which may need a blocking client."""
 
     function: Callable[..., object]
     state: State
     task: Task
     later: Sequence[Task]
-    """The tasks that are planned behind it."""
+    """The tasks that follow `task` in the plan."""
     ending_cascades: Mapping[TableLocation, Collection[tuple[str, ...]]]
-    """The references that its deletes must not follow; see `dependence.ending_cascades`."""
+    """The references that the function's deletes must not follow; see `dependence.ending_cascades`."""
 
 
 def _basis_of(folder: Folder, state: State) -> object:
-    """Return the part of a state that a verdict depends on. The schemas change only together with the records."""
+    """Return the inputs on which a `Verdict` depends. Schemas are left out, as they change only with the records."""
     return folder, state.folder, state.records, state.stopped_runs, state.existing.difference(state.records)
 
 
 class Runner:
-    """Call `start`, then `proceed` until it returns None, and in any case `close`."""
+    """Executes one `apply` or `finish`. Call `start`, then `proceed` until it returns None, and always `close`."""
 
     _state: State
     """The state that was read last."""
@@ -103,12 +103,12 @@ class Runner:
         self._repairs = Counter[Task]()
         self._verdict: Verdict | None = None
         self._judged: object = None
-        """The `_basis_of` the state for which the verdict holds."""
+        """The result of `_basis_of` for the state on which `_verdict` was computed."""
         self._tasks: list[Task] = []
         """The last plan."""
         self.close = self._lock.release
         self.steps: list[StepStatus] = []
-        """What this call has done, or would do."""
+        """The steps that this call has done, or would do in a dry run."""
 
     async def _plan(self) -> tuple[State, list[Task]]:
         self._folder, state = await folder_and_state(self._db, self._folder)
@@ -129,14 +129,14 @@ class Runner:
         return state, self._tasks
 
     def _keep_verdict(self, old: State, new: State) -> None:
-        """Carry the verdict over a commit of this call, so that a long plan is not checked again after each step."""
+        """Keep the verdict across this runner's own commit, so that a long plan is not validated after each step."""
         is_lasting = self._verdict is not None and self._verdict.is_lasting
         has_failed = any(record.failed for record in new.records.values())
         if is_lasting and not has_failed and self._judged == _basis_of(self._folder, old):
             self._judged = _basis_of(self._folder, new)
 
     async def start(self) -> bool:
-        """Raise what can be known before the first change. Return whether there is work to do."""
+        """Plan and validate the command, and log warnings, without any change. Return True if there is work to do."""
         options, (state, tasks) = self._options, await self._plan()
         steps = steps_of(self._folder, state, tasks)
         if tasks and options.command == "apply":
@@ -164,7 +164,10 @@ class Runner:
         return bool(tasks)
 
     async def proceed(self) -> FunctionCall | None:
-        """Do the tasks up to the next `Run`, and return its call. Pass that to `end_call` afterwards."""
+        """Run tasks up to the next `Run` step, and return its call, or None at the end of the plan.
+
+        The caller executes the function, and then calls `end_call`.
+        """
         pause_s = _FIRST_POLL_S
         while True:
             state, tasks = await self._plan()
@@ -192,7 +195,7 @@ class Runner:
 
     @contextlib.contextmanager
     def _reporting_waits(self) -> Iterator[None]:
-        """Builds and drops wait for leases too, so the leases report the waits themselves."""
+        """Report all waits for schema leases to `on_wait`, including those inside index builds and drops."""
         places = self._folder.places if self._options.on_wait else ()
         own = [leases.Leases.of(backend_of(self._db), place.catalog_key) for place in places]
         for one in own:
@@ -204,7 +207,7 @@ class Runner:
                 one.around_wait = contextlib.nullcontext
 
     async def try_classes(self) -> None:
-        """Warn if the program's classes misread the first rows of their tables."""
+        """Warn if the classes declared in this process misread the first rows of their tables."""
         narrowed = [task.place for task in due_narrowings(self._folder, self._state, range(len(self._folder.names)))]
         await warn_of_classes(self._db, self._folder.places, narrowed)
 
@@ -232,14 +235,14 @@ class Runner:
         return None
 
     def _has_work(self, state: State, task: Task) -> bool:
-        """A store that is being created postpones the build of an index, unless its rows may refuse that index."""
+        """Like `effects.has_work`, but a new database postpones building non-unique indexes, which cannot fail."""
         if not effects.has_work(state, task):
             return False
         is_plain = isinstance(task.step, AddIndex) and not task.step.index.is_unique and not state.is_running(task)
         return not (is_plain and self._skips_waits(state, task) and self._folder.canceller_of(task) is None)
 
     async def _build_postponed(self, state: State) -> bool:
-        """Build these indexes, since any work may read them. Return whether there were some."""
+        """Build the indexes that `_has_work` has postponed, for the next task. Return True if there were any."""
         for place in state.incomplete if effects.is_being_created(self._folder, state) else ():
             task = Task(Kind.REPAIR, 0, (place,))
             work = Work(self._db, state, task, self._options.pace, None)
@@ -274,7 +277,10 @@ class Runner:
                 await upgrade_rows(self._db, step.schema, upgrade, self._options.pace)
 
     async def _check_conversions(self, state: State) -> None:
-        """Compare the rows before this call's first change, since a further data step would give them new checksums."""
+        """Refuse to resume a stopped run whose converted rows have changed since.
+
+        This must precede the call's first change, because another data migration would give the rows new checksums.
+        """
         if self._has_checked_conversions or self._options.command == "apply":
             return
         try:
@@ -303,7 +309,7 @@ class Runner:
         self._report(state, done, NO_ROWS)
 
     def _up_to_work(self, state: State, tasks: Sequence[Task]) -> tuple[State, list[Task]]:
-        """Return the state after the first tasks that have no work, and these tasks."""
+        """Complete the leading `tasks` that need no work, in memory. Return the new state and these tasks."""
         done = []
         for task in tasks:
             if self._has_work(state, task):
@@ -318,7 +324,7 @@ class Runner:
         await self._commit(state, effects.begun(self._folder, state, task, int(await self._db.current_timestamp())))
 
     def _skips_waits(self, state: State, task: Task) -> bool:
-        """Tell whether a task leaves its waits to the end of the store's creation."""
+        """Return True if `task` need not wait for schema leases, because a new database waits once at the end."""
         if not effects.is_being_created(self._folder, state) or task.file >= state.folder.initial or not task.places:
             return False
         schemas = [*state.schemas.values(), *effects.completed(self._folder, state, task).schemas.values()]
@@ -362,7 +368,7 @@ class Runner:
         await self._commit(state, effects.completed(self._folder, state, task))
 
     async def _require(self, state: State) -> None:
-        """Raise StateChanged if an error may only show that another runner has gone further."""
+        """Raise StateChanged if `state` is outdated, since an error may then stem from another runner's progress."""
         if await read_state(await self._db.snapshot(), self._folder) != state:
             raise StateChanged
 
@@ -392,7 +398,7 @@ class Runner:
             raise SchemaError(f"cannot {task}, because another process keeps changing them: stop it, and run again")
 
     async def end_call(self, call: FunctionCall, error: Exception | None) -> None:
-        """Record that the function of a `Run` has returned, or has raised an error. That is raised again."""
+        """Record the outcome of a `Run` function, and raise its `error` unless a later step cancels the `Run`."""
         with contextlib.suppress(StateChanged):
             if error is not None:
                 await self._record_unfinished_call(call, error)
@@ -409,7 +415,7 @@ class Runner:
             self._report(call.state, done, NO_ROWS)
 
     async def interrupt_call(self, call: FunctionCall, interrupt: KeyboardInterrupt) -> None:
-        """Record that the function of a `Run` has got Ctrl-C."""
+        """Record that the function of a `Run` was interrupted by Ctrl-C."""
         with contextlib.suppress(StateChanged):
             await self._record_unfinished_call(call, interrupt)
 
@@ -417,7 +423,7 @@ class Runner:
         return any(checksums_for(call.state, call.task, place) for place in call.task.places)
 
     async def _record_unfinished_call(self, call: FunctionCall, error: BaseException) -> None:
-        """Keep the next run from taking the function's writes for those of another program."""
+        """In a stopped run, store checksums, so that the failed function's writes do not count as foreign ones."""
         if not self._has_checksums(call):
             return
         logger.warning(
@@ -431,7 +437,10 @@ class Runner:
             await record_rows(self._db, self._folder, call.state, call.task, self._options.pace)
 
     async def _fail(self, state: State, task: Task, error: Exception) -> None:
-        """Take a failed step back. Then raise its error, unless a later file cancels the step."""
+        """Withdraw the failed `task`, and raise `error` with advice, unless a later migration cancels the task.
+
+        After an error that is only an interruption, such as a timeout, the task stays running for the next call.
+        """
         is_refusal, name = isinstance(error, _REFUSALS), self._folder.names[task.file]
         if not is_refusal and (not task.is_data or isinstance(error, TikvError)):
             raise error

@@ -1,8 +1,9 @@
-"""Keep the steps that delete data away from the functions and releases that may still need it. No I/O.
+"""Keep destructive steps from deleting data that a data migration or a running release may still need. No I/O.
 
-Nothing declares what a function reads, so the functions on a table run before anything is deleted from it. That saves
-the stored values, but not what programs write during a deployment. So `apply` also refuses what looks like a
-conversion in fewer than three releases.
+Nothing declares what a data migration reads, so all data migrations on a table run before anything is deleted from it.
+That protects the stored values, but not what is written during a deployment. A safe conversion of a field takes three
+releases: the first writes both fields and backfills, the second reads the new field, and the third drops the old one.
+`apply` refuses what looks like a conversion in fewer releases.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from pytikv.model.storage.location import TableLocation
 
 
 def with_losses_last(state: State, tasks: Sequence[Task]) -> list[Task]:
-    """Move each step of `after` that deletes data behind the functions on its table, as far as other steps allow."""
+    """Return `tasks` with each destructive `after` step moved behind its table's data migrations, where possible."""
     ordered, with_function = list(tasks), set[TableLocation]()
     for task in reversed(tasks):
         if task.is_data:
@@ -39,7 +40,7 @@ def _postponed(loss: Task, later: Sequence[Task]) -> list[Task]:
     ordered, ahead, held, steps = [loss, *later], list[Task](), [loss], [loss]
     for at, task in enumerate(later):
         must_follow = any(_must_follow(task, one) for one in steps)
-        # The index of the earlier `expires` can wait too. Any other step may be one that the function needs.
+        # The drop of the old expiry index can wait too. Any other step may be one that the data migration needs.
         if must_follow and not (task.is_after and isinstance(task.step, (DropIndex, DropField))):
             break
         if must_follow:
@@ -65,13 +66,13 @@ def _must_follow(later: Task, earlier: Task) -> bool:
 
 
 def _needs_field_gone(step: FieldStep, drop: DropField) -> bool:
-    """Tell whether a step takes the name of a dropped field, or changes a field around it."""
+    """Return True if `step` reuses the name of the field that `drop` removes, or changes a field that encloses it."""
     name = step.new_name if isinstance(step, RenameField) else step.path[-1]
     return not step.touches.isdisjoint(drop.touches) and (name in drop.path or step.path[-1] in drop.path)
 
 
 def refuse_losses(folder: Folder, state: State, due: Sequence[Task]) -> None:
-    """Raise SchemaError if a rolling deployment of these pending tasks could lose data."""
+    """Raise SchemaError if a rolling deployment of the pending tasks `due` could lose data."""
     functions = [(at, task) for at, task in enumerate(due) if task.is_data and not state.is_applied(folder, task.file)]
     for at, task in enumerate(due):
         if not (task.is_drop or task.loss) or state.is_finished(folder, task.file) or task.place not in state.existing:
@@ -86,7 +87,10 @@ def refuse_losses(folder: Folder, state: State, due: Sequence[Task]) -> None:
 
 
 def _needs_own_release(folder: Folder, earlier: Task, function: Task) -> bool:
-    """Tell whether a loss cannot wait for a function, or drops a field while the function gets a new one to fill."""
+    """Return True if the destructive step `earlier` and the later data migration must be deployed separately.
+
+    That is so if the step is in `before`, or drops a field while the data migration gets a new field or table to fill.
+    """
     if not earlier.is_after:
         return bool(earlier.loss)
     added = [task for task in folder.tasks if task.step and task.step.adds_storage]
@@ -95,7 +99,7 @@ def _needs_own_release(folder: Folder, earlier: Task, function: Task) -> bool:
 
 
 def _drop_behind_function(folder: Folder, function: Task, drop: Task) -> SchemaError:
-    """No release would write both the source and the result of a function, so its result could be out of date."""
+    """Return the error for a deployment that both runs the data migration `function` and the later `drop`."""
     return Principle.DROP_LAST.refusal(
         f"one deployment would {function} ({folder.names[function.file]}) and {drop} ({folder.names[drop.file]}). "
         "If the data migration reads the dropped values, it misses what is written during the deployment",
@@ -114,7 +118,7 @@ def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Ta
 
 
 class _Release(NamedTuple):
-    """A file that may stand for the release which begins to read the result of a function."""
+    """A migration whose release may be the first to read the result of a data migration; the second of a conversion."""
 
     file: int
     is_likely: bool
@@ -131,7 +135,7 @@ def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
 
 
 def doubted_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
-    """Describe the new drops that may come too early for a conversion, although that has probably ended long ago."""
+    """Yield a warning for each new drop that might be too early for a conversion, which has probably ended long ago."""
     for drop in pending:
         if drop.is_drop and not state.is_applied(folder, drop.file) and drop.place in state.existing:
             for release, text in itertools.islice(_skipped_releases(folder, state, drop), 1):
@@ -140,7 +144,10 @@ def doubted_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iter
 
 
 def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tuple[_Release, str]]:
-    """The release that converts a field still reads it, so it must not run beside one that no longer writes it."""
+    """Yield each unfinished release that must precede `drop`, with an explanation.
+
+    The release that converts a field still reads it, so it must not run beside a release that no longer writes it.
+    """
     for task in reversed(folder.tasks):
         if not (task.is_data and state.has_run(task, drop.place)):
             continue
@@ -152,21 +159,22 @@ def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tupl
 
 
 def awaited_releases(folder: Folder, state: State, passed: Sequence[Task]) -> set[int]:
-    """Return the unfinished files that hold up a drop, because of the functions among some steps."""
+    """Return the unfinished migrations that block later drops, because of the data migrations among `passed`."""
     releases = [one for task in passed for one in _second_releases(folder, state, task)]
     return {one.file for one in (*releases, *_after_squash(folder, state)) if one.is_likely}
 
 
 def _after_squash(folder: Folder, state: State) -> list[_Release]:
-    """Any empty file may belong to a function that was squashed."""
+    """Return the unfinished empty migrations after a squash. Each may belong to a data migration that was squashed."""
     return _empty_files(folder, state, 0) if folder.migrations[0].replaced else []
 
 
 def _second_releases(folder: Folder, state: State, function: Task) -> list[_Release]:
-    """Return the unfinished files that may stand for the second release of a conversion.
+    """Return the unfinished migrations whose release may be the first to read the result of `function`.
 
-    These are the empty ones. If another file is the first to change the field or table that was added for the
-    function, that is a guess. It is likely only until the store has finished a later file than the function's.
+    These are the later empty migrations. The first migration that changes the field or table which was added for
+    `function` is a further guess. It is likely only until the database has finished a migration after that of
+    `function`.
     """
     if not (function.is_data and function.is_after):
         return []
@@ -180,13 +188,13 @@ def _second_releases(folder: Folder, state: State, function: Task) -> list[_Rele
 
 
 def _empty_files(folder: Folder, state: State, file: int) -> list[_Release]:
-    """Return the unfinished empty files behind one. Nothing declares for which function each is, so all count."""
+    """Return the unfinished empty migrations after `file`. All count, since none says what it waits for."""
     empty = [later for later in range(file + 1, len(folder.names)) if folder.migrations[later].is_empty]
     return [_Release(later, is_likely=True) for later in empty if not _has_ended(folder, state, later)]
 
 
 def _has_ended(folder: Folder, state: State, file: int) -> bool:
-    """Tell whether no release from before a file can be running."""
+    """Return True if no release that lacks the migration `file` can still be running."""
     return file < state.folder.initial or state.is_finished(folder, file)
 
 
@@ -199,20 +207,20 @@ def _files_on_targets(folder: Folder, function: Task) -> Iterator[int]:
             tables = {Subject(name, "table", name) for name in task.step.tables}
             if not task.is_drop and not targets.isdisjoint(task.step.touches | tables):
                 yield task.file
-        # A function may have a file of its own, behind the one that `make` has written.
+        # A data migration may have a migration of its own, after the one that `make` has written.
         elif task.file >= max(function.file - 1, 1) and task.step.adds_storage:
             targets |= task.step.touches
 
 
 def repeated_drops(folder: Folder, state: State, tasks: Sequence[Task]) -> list[Task]:
-    """Return the planned drops that the store has done before, on tables that a restore has taken back."""
+    """Return the drops among `tasks` that were done before, and are pending again because their table was restored."""
     return [task for task in tasks if task.is_drop and task.place in state.existing and _was_done(folder, state, task)]
 
 
 def _was_done(folder: Folder, state: State, task: Task) -> bool:
     if task.is_after:
         return state.is_finished(folder, task.file)
-    # If the table has applied the file too, the step was added to it afterwards.
+    # If the table has applied the migration too, the step was added to it afterwards.
     record = state.records.get(task.place)
     return (record.position.applied if record else 0) <= task.file and state.is_applied(folder, task.file)
 
@@ -238,13 +246,13 @@ def _restored_data_at_risk(folder: Folder, state: State, remark: str = "") -> Sc
 
 
 def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> SchemaError:
-    """Return the error for a file that depends on an unfinished step."""
+    """Return the error for applying the migration `file` while the task `waiting` is unfinished."""
     name, step, caution = folder.names[waiting.file], waiting.step, ""
     # The usual advice, to run finish, would delete the restored data.
     if repeated_drops(folder, state, [waiting]):
         remark = f".\nTo keep only this field without a stop, give cancels={name!r} to the later AddField"
         return _restored_data_at_risk(folder, state, remark if isinstance(step, DropField) else "")
-    # After a rollback, the later file may only be meant to take a drop back.
+    # After a rollback, the later migration may only be meant to undo a drop.
     if isinstance(step, DropField):
         caution = f". That deletes its values: to keep them, give cancels={name!r} to the later AddField"
     elif isinstance(step, (DropIndex, DropTable)):

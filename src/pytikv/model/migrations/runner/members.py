@@ -1,4 +1,4 @@
-"""Find the members of decoded values that are no fields of their records, at any depth. No I/O."""
+"""Find the entries of decoded values that their record types do not declare, at any depth. No I/O."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pytikv.model.schema.definition.values import Scope, fault_of
 
 
 class Surplus(NamedTuple):
-    """The member `name` of the nested record `members`. It is either of a dropped field, or unknown."""
+    """The undeclared key `name` in the decoded record `members`. It belongs to a dropped field, or is unknown."""
 
     members: dict[str, Any]
     name: str
@@ -29,7 +29,7 @@ def nested_records(field: Field) -> list[Record]:
 
 
 def surplus_in(type_: Type, value: Any, scope: Scope) -> Iterator[Surplus]:
-    """Yield the surplus members of the records in a value. In a union, they must be so for each type that fits."""
+    """Yield the undeclared keys in `value`. In a union, a key counts only if no matching type declares it."""
     if not isinstance(value, (dict, list)):
         return
     arms = [arm for arm in arms_of(type_) if kind_of(arm) in ("record", "any") or inner_types(arm)]

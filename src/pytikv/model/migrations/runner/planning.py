@@ -1,7 +1,7 @@
-"""Decide what a command has yet to do, from the folder and the state of the store. No I/O.
+"""Compute the tasks that a command still has to do, from the folder and the state of the database. No I/O.
 
-A plan depends on nothing else, so a call that continues an interrupted one takes no other path. The runner keeps its
-plan for as long as only its own progress changes the state.
+A plan depends on nothing else, so resuming an interrupted call needs no special code. The runner keeps its plan for as
+long as only its own progress changes the state.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ Command = Literal["apply", "stopped", "finish"]
 
 
 class Verdict(NamedTuple):
-    """What the checks of a plan have found. They take most of its time.
+    """The result of validating a command. It is kept, because validation takes most of the time of planning.
 
     Attributes:
-        finishes: Of how many files the command runs all steps in `after`.
-        moved: The keys of the further steps in `after` that `apply` runs, because later steps need them.
-        early: The keys of the `early_steps`.
-        is_lasting: Whether it stays the same while the tasks of its plan are completed.
+        finishes: The number of leading migrations whose `after` steps the command runs completely.
+        moved: The keys of other `after` steps that `apply` runs, because later steps need them.
+        early: The keys of the early steps.
+        is_lasting: Whether this result stays valid while the tasks of its plan are completed.
     """
 
     finishes: int
@@ -45,12 +45,12 @@ class Verdict(NamedTuple):
 
 
 def plan(folder: Folder, state: State, command: Command, skip: Collection[str] = ()) -> list[Task]:
-    """Return the tasks in their order. `skip` has the `skip_name` of data steps. Raises SchemaError."""
+    """Return the ordered tasks of `command`, or raise SchemaError. `skip` names data migrations to leave out."""
     return tasks_for(folder, state, command, skip, judge(folder, state, command, skip))
 
 
 def judge(folder: Folder, state: State, command: Command, skip: Collection[str]) -> Verdict | None:
-    """Check a command. Return None if the database is past the folder. Raises SchemaError."""
+    """Validate `command`, or raise SchemaError. Return None if the database is ahead, so that nothing is to be done."""
     if state.is_past_folder or (folder.later and state.folder.position.applied > len(folder.names)):
         return None
     if command == "apply":
@@ -65,14 +65,14 @@ def judge(folder: Folder, state: State, command: Command, skip: Collection[str])
 
 
 def _files_to_apply(folder: Folder, state: State, command: Command) -> int:
-    # The release of a file that is not applied cannot be running.
+    # The release of a migration that is not applied cannot be running.
     return min(len(folder.names), state.folder.position.applied) if command == "finish" else len(folder.names)
 
 
 def tasks_for(
     folder: Folder, state: State, command: Command, skip: Collection[str], verdict: Verdict | None
 ) -> list[Task]:
-    """Like `plan`, with the verdict on this state, or a lasting one on an earlier state of the same call."""
+    """Like `plan`, but reuse `verdict`. It must be for `state`, or be a lasting one from earlier in the same call."""
     if verdict is None:
         return []
     applies = _files_to_apply(folder, state, command)
@@ -91,9 +91,9 @@ def tasks_for(
 
 
 def rest_of(tasks: Sequence[Task], state: State) -> list[Task]:
-    """Return a plan without the tasks that its own call has completed since, or nothing if it must be made again.
+    """Return the plan `tasks` without those that are completed in `state`, or an empty list if it must be made again.
 
-    That is so when only upkeep is left, because the steps may have changed what upkeep is needed.
+    That is so when no step is left, because the steps may have changed which maintenance tasks are needed.
     """
     applied, finished = _reached_by_all(state)
     for at, task in enumerate(tasks):
@@ -110,12 +110,12 @@ def rest_of(tasks: Sequence[Task], state: State) -> list[Task]:
 
 def _keys_to_skip(folder: Folder, state: State, command: Command, skip: Collection[str]) -> set[str]:
     named = [task for task in folder.tasks if skip_name(task) in skip] if skip else []
-    # A store that accepts a corrected function with `apply` still needs it for what the old release writes.
+    # A database that accepts a corrected function with `apply` still needs it for what the old release writes.
     return {task.key for task in named if command == "finish" or not is_later_use(folder, state, task)}
 
 
 def pending_tasks(folder: Folder, state: State, files: int, skipped_keys: Collection[str] = ()) -> list[Task]:
-    """Return what the first `files` have not done, in the order of the folder."""
+    """Return the unfinished tasks of the first `files` migrations in order. Cancelled ones get the kind SKIP."""
     tasks = []
     for task in folder.tasks:
         if task.file >= files:
@@ -129,15 +129,16 @@ def pending_tasks(folder: Folder, state: State, files: int, skipped_keys: Collec
 
 
 def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
-    """Return True if one of the first `files`, or a migration behind the target, lets the database skip a step."""
+    """Return True if a later step lets the database skip `task`. The command covers the first `files` migrations."""
     # The steps in between may need an index or a reference of `before`, so it is tried first.
     if not (task.is_after or task.is_data or state.error_of(task)):
         return False
     canceller = folder.canceller_of(task)
     if canceller is not None and canceller.file >= len(folder.names):
-        # It stands behind the target. A new database has no rows to protect, and gets the schema of the target.
+        # The canceller comes after the target of `apply --to`. A new database has no rows to protect, and gets exactly
+        # the target's schema.
         return task.is_data or task.file >= state.folder.initial
-    # A removal could not be taken back in time when the later file is applied.
+    # Skip a removal even if its canceller is not applied yet, because it could not be undone in time.
     removes = bool(task.loss or (task.step and task.step.frees))
     return canceller is not None and (canceller.file < files or removes)
 
@@ -147,7 +148,7 @@ def _creation(folder: Folder, state: State, task: Task) -> list[Task]:
     adopted = {place for place, record in state.records.items() if record.adoption == name}
     if not state.is_pending(task):
         return [end] if task.place in adopted else []
-    # If an old release uses one table of the file, it may also begin to use those that it has never written.
+    # If an old release uses one table of the migration, it may also begin to use those that it has never written.
     created = [one for one in folder.tasks if one.file == task.file and isinstance(one.step, CreateTable)]
     if adopted or any(state.is_unowned(one.place) and state.is_pending(one) for one in created):
         return [task.with_kind(Kind.ADOPT), end]
@@ -172,7 +173,7 @@ def _in_order(folder: Folder, state: State, pending: Sequence[Task], applies: in
 
 
 def _rescheduled(pending: Sequence[Task], verdict: Verdict) -> list[Task]:
-    """Return the tasks with those of `after` that `apply` runs as tasks of `before`."""
+    """Return `pending` with the early and moved tasks of `verdict` turned into tasks of `before`."""
     tasks = []
     for task in pending:
         if task.kind is Kind.STEP and task.key in verdict.early:
@@ -183,7 +184,10 @@ def _rescheduled(pending: Sequence[Task], verdict: Verdict) -> list[Task]:
 
 
 def _with_marks_last(state: State, tasks: list[Task]) -> list[Task]:
-    """Mark no new file as applied ahead of an early step. After an interruption, its tables would count as used."""
+    """Move the MARK_APPLIED tasks of new migrations behind the last early step.
+
+    Otherwise, after an interruption, their tables would no longer count as new.
+    """
     end = max((at for at, task in enumerate(tasks) if task.is_early), default=0)
     first_new = max(state.folder.position.applied, state.folder.initial)
     others, marks = list[Task](), list[Task]()
@@ -194,16 +198,16 @@ def _with_marks_last(state: State, tasks: list[Task]) -> list[Task]:
 
 
 def _reached_by_all(state: State) -> tuple[int, int]:
-    """Return how many files are applied and finished for all tables. A restored one may be behind the folder."""
+    """Return how many migrations are (applied, finished) for all tables. A restored table may be behind the folder."""
     positions = [state.folder.position, *(record.position for record in state.records.values())]
     return min(one.applied for one in positions), min(one.finished for one in positions)
 
 
-# --- what `apply` must not pass ---------------------------------------------------------------------------------------
+# --- what `apply` must refuse -----------------------------------------------------------------------------------------
 
 
 def _judge_apply(folder: Folder, state: State, pending: Sequence[Task]) -> Verdict:
-    """Run the early steps if that gives the same schemas. Otherwise all of them wait, which may be refused."""
+    """Validate `apply`. Use early steps if the schemas stay the same; otherwise leave them to `finish`, or refuse."""
     first = min(state.folder.initial, len(folder.names))
     moved = checks_in_the_way(folder, state, pending)
     pending = _rescheduled(pending, Verdict(first, moved))
@@ -222,7 +226,7 @@ def _unskipped(tasks: Sequence[Task]) -> list[Task]:
 
 
 def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> int:
-    """Return of how many files `apply` runs all steps in `after`. Raises SchemaError if it would have to run more."""
+    """Return for how many migrations `apply` also runs `after`. Raises SchemaError if the deployment is unsafe."""
     count = min(state.folder.initial, len(folder.names))
     due = [task for task in _unskipped(pending) if task.file >= count]
     while (needed := _restored_drop_in_the_way(folder, state, due, count)) is not None:
@@ -232,9 +236,9 @@ def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> i
 
 
 def _restored_drop_in_the_way(folder: Folder, state: State, due: Sequence[Task], count: int) -> Task | None:
-    """Return the last drop that a restore has undone, and that a step of the running release depends on.
+    """Return the last drop that a restore has undone and that an already applied migration depends on, or None.
 
-    The first `count` files are finished anyway. Raises SchemaError if any other step is in the way.
+    The first `count` migrations are finished anyway. Raises SchemaError if any other unfinished step blocks `apply`.
     """
     _, applied, finished = state.folder.position
     merged = {file for file in range(applied, len(folder.names)) if state.is_applied(folder, file)}
@@ -253,7 +257,7 @@ def _restored_drop_in_the_way(folder: Folder, state: State, due: Sequence[Task],
 
 
 def _is_repeated(folder: Folder, state: State, task: Task) -> bool:
-    """Tell whether a restore has undone a step that the running release relies on. It may be meant to undo a drop."""
+    """Return True if `apply` must redo `task`, which a restore has undone. Drops are not redone without need."""
     return state.is_finished(folder, task.file) and not task.is_drop
 
 
@@ -274,7 +278,7 @@ def _refuse_partial(folder: Folder, state: State, task: Task) -> None:
 
 
 def _withdrawals(folder: Folder, state: State, pending: Sequence[Task], tasks: Sequence[Task]) -> Iterator[Task]:
-    """An interrupted step is taken back if its file no longer has it, or if other tasks come first."""
+    """Yield a WITHDRAW task for each interrupted step that was removed from the folder, or is no longer next."""
     keys = {task.key for task in (*folder.tasks, *pending)}
     for place, record in state.records.items():
         if record.running is None:
@@ -288,7 +292,7 @@ def _withdrawals(folder: Folder, state: State, pending: Sequence[Task], tasks: S
 
 
 def upkeep_tasks(folder: Folder, state: State, *, purges: bool) -> Iterator[Task]:
-    """Yield what steps and restores have left to do. It comes last, because a step may make it needless."""
+    """Yield the maintenance tasks left by steps and restores. They run last, as a step may make them needless."""
     last = max(min(len(folder.names), state.folder.position.applied) - 1, 0)
     jobs = {task.job for task in folder.tasks if task.job and state.is_pending(task)}
     for place, record in state.records.items():

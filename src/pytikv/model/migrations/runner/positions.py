@@ -1,7 +1,7 @@
-"""Translate the files that a store has recorded into those of a folder, after a merge or a squash. No I/O.
+"""Translate stored positions into a folder's sequence of migrations, after a merge or a squash. No I/O.
 
-Steps are recorded by their keys, and not by their place. So only the positions need another form, and the rest of the
-runner sees one sequence of files.
+Steps are recorded by their keys, and not by their indexes. So only the positions need translating, and the rest of the
+runner sees one sequence of migrations.
 """
 
 from __future__ import annotations
@@ -25,9 +25,10 @@ from pytikv.model.storage.location import TableLocation
 
 
 def in_folder_order(folder: Folder, state: State) -> State:
-    """Return the state with the folder's order of files, if the files that have another order commute.
+    """Return `state` with its positions in the folder's order, if the migrations that were reordered commute.
 
-    The folder goes back to the first file that the store lacks. A table keeps the later files that it already has.
+    The folder's position goes back to the first migration that the database lacks. A table keeps the later migrations
+    that it already has.
     """
     positions = [state.folder.position, *(record.position for record in state.records.values())]
     if all(_agrees(folder, position) for position in positions):
@@ -55,7 +56,7 @@ def _agrees(folder: Folder, position: Position) -> bool:
 
 
 def _tables_of_files(folder: Folder, state: State) -> dict[str, set[str]]:
-    """Only the records know the files of the other branch, if this folder is from before the merge."""
+    """Map each migration to the tables it changes. The records add those of a branch that the folder lacks."""
     tables: dict[str, set[str]] = {}
     for task in folder.tasks:
         tables.setdefault(folder.names[task.file], set()).update(place.name for place in task.places)
@@ -66,11 +67,14 @@ def _tables_of_files(folder: Folder, state: State) -> dict[str, set[str]]:
 
 
 def _reordered(folder: Folder, position: Position, tables: Mapping[str, set[str]], own: Collection[str]) -> Position:
-    """Return a position as it is if the order matters. `own` has the files with steps on its table."""
+    """Return `position` in the folder's order, or unchanged if the order matters.
+
+    `tables` maps migrations to their tables, and `own` has the migrations that change the position's table.
+    """
     stored, applied = position.files, position.files[: position.applied]
     unknown = tuple(file for file in stored if file not in folder.names)
     order = folder.names + unknown
-    # A store with unknown files must be ahead of the folder.
+    # A database with unknown migrations must be ahead of the folder.
     if _agrees(folder, position) or (unknown and not set(folder.names) <= set(applied)):
         return position
     places = {file: at for at, file in enumerate(stored)}
@@ -83,7 +87,10 @@ def _reordered(folder: Folder, position: Position, tables: Mapping[str, set[str]
 
 
 def _reached(order: Sequence[str], passed: Collection[str], own: Collection[str]) -> int:
-    """A table goes back to the first of its own files that it lacks. Its record keeps the steps of later ones."""
+    """Return how many migrations of `order` count as passed. `own` has those that change the table in question.
+
+    The count ends before the first of these that is not in `passed`. The table's record keeps the steps of later ones.
+    """
     common = len(list(itertools.takewhile(passed.__contains__, order)))
     lacking = next((at for at, file in enumerate(order) if file in own and file not in passed), len(order))
     return max([common, *(at + 1 for at, file in enumerate(order[:lacking]) if file in own and file in passed)])
@@ -102,19 +109,19 @@ def _commute(folder: Folder, first: str, second: str, tables: Mapping[str, set[s
     return all(isinstance(step, (AddField, AddIndex)) for own in steps for step in own)
 
 
-# --- squashed files ---------------------------------------------------------------------------------------------------
+# --- squashed migrations ----------------------------------------------------------------------------------------------
 #
-# A store that has run the replaced files keeps their names and steps, because a rollback brings these files back.
+# A database that has run the replaced migrations keeps their names and steps, because a rollback brings them back.
 
 
 class BehindSquash(SchemaError):
-    """The store needs files that the first one of the folder replaces."""
+    """The database has not finished the migrations that the folder's squashed migration replaces."""
 
 
 def replaced_in(folder: Folder, position: Position) -> tuple[str, ...]:
-    """Return a position's files for which the folder has a single one, if it has finished them all."""
+    """Return the migrations in `position` that the folder's squashed one replaces, or () unless all are finished."""
     replaced, finished = folder.migrations[0].replaced, position.files[: position.finished]
-    # The first may itself stand for files that this store has run.
+    # The first may itself be a squash of migrations that this database has run.
     needed = set(replaced[1:] or replaced)
     if not needed or not needed.issubset(finished):
         return ()
@@ -123,7 +130,7 @@ def replaced_in(folder: Folder, position: Position) -> tuple[str, ...]:
 
 
 def squashed_table(folder: Folder, record: TableRecord) -> TableRecord:
-    """Return a stored record as if the table had been created by the folder's first file."""
+    """Translate a table's stored record, as if the folder's squashed migration had created the table."""
     replaced = replaced_in(folder, record.position)
     if not replaced:
         return record
@@ -154,7 +161,7 @@ def _first_steps(folder: Folder, table: str) -> dict[str, str]:
 
 
 def _squashed_drop(folder: Folder, record: TableRecord) -> TableRecord:
-    """A table has the steps of the first file up to its drop. Any further ones create another table of its name."""
+    """Mark the squashed migration's steps on a dropped table as done, up to the drop. Later ones recreate the table."""
     done, earlier = dict(record.done), dict[str, str]()
     for task in folder.tasks:
         if task.step is None or record.table not in task.step.tables:
@@ -167,8 +174,8 @@ def _squashed_drop(folder: Folder, record: TableRecord) -> TableRecord:
 
 
 def stored_table(folder: Folder, record: TableRecord, replaced: tuple[str, ...]) -> TableRecord:
-    """The reverse of `squashed_table`, in a store that has run the `replaced` files."""
-    # A table that the first file has just created again keeps that file until it is finished.
+    """The reverse of `squashed_table`, for a database that has run the `replaced` migrations."""
+    # A table that the squashed migration has just created again keeps that name until the migration is finished.
     if not replaced or not record.position.finished:
         return record
     withdrawn = replaced[-1] if record.withdrawn == folder.names[0] else record.withdrawn
@@ -194,7 +201,7 @@ def _without_first(folder: Folder, record: TableRecord) -> TableRecord:
 
 
 def refuse_behind_squash(folder: Folder, state: State) -> None:
-    """Raise BehindSquash if the store, or one of its tables, has yet to finish the files that the first replaces."""
+    """Raise BehindSquash if the database or a table has yet to finish the migrations that a squash has replaced."""
     first = folder.migrations[0]
     if not first.replaced:
         return
@@ -204,7 +211,7 @@ def refuse_behind_squash(folder: Folder, state: State) -> None:
         if record.folder == folder.name and record.position.files[:1] != (first.name,):
             raise _behind(folder, f"table {place.name!r}, which may have been restored,")
     for task in folder.tasks:
-        # An adoption would pass over the functions of the replaced files.
+        # An adoption would miss the data migrations that were squashed.
         is_created = task.file == 0 and isinstance(task.step, CreateTable)
         if is_created and state.is_unowned(task.place) and state.is_pending(task):
             raise _behind(folder, f"table {task.place.name!r}, which was written without migrations,")
@@ -239,14 +246,18 @@ def _count_among(folder: Folder, replaced: Collection[str]) -> int:
 def without_squash(
     folder: Folder, own: FolderRecord | None, tables: Mapping[TableLocation, TableRecord]
 ) -> tuple[FolderRecord | None, dict[TableLocation, TableRecord]]:
-    """Return stored records with the folder's first migrations in place of a squashed one that the folder lacks."""
+    """Translate the stored records of a database that began with a squash, for a folder from before that squash.
+
+    `own` is the folder's record. In the results, the original migrations stand in place of the squashed one.
+    """
     recorded = {own.position.files[0]: own.replaces} if own and own.position.files else {}
     is_past = own is not None and is_past_folder(folder, own)
 
     def replaced_files(position: Position) -> tuple[str, ...]:
         if not position.finished or position.files[0] in folder.names:
             return ()
-        # A restore of tables lacks the list, and so does a record of pytikv 0.6. The name tells the last of the files.
+        # A restore of tables lacks the list, and so does a record of pytikv 0.6. The name gives the last replaced
+        # migration.
         listed = recorded.get(position.files[0], ())
         count = _count_among(folder, {position.files[0], *listed})
         if is_past and count:
@@ -267,7 +278,7 @@ def without_squash(
 
 
 def _with_steps_of(folder: Folder, files: Sequence[str], record: TableRecord, squashed: str) -> TableRecord:
-    """Return a record in which the steps of the folder's first `files` are done, and not those of `squashed`."""
+    """Return `record` with the steps of the migrations `files` marked as done, instead of those of `squashed`."""
     tasks = [task for task in folder.tasks if task.file < len(files) and task.step and record.table in task.step.tables]
     later = {key: text for key, text in record.done.items() if file_of(key) != squashed}
     return record.replace(done={task.key: str(task) for task in tasks} | later)

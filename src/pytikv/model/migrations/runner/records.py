@@ -1,30 +1,20 @@
-"""What a store remembers about migrations, as values and as JSON. No I/O.
+"""The stored records of the progress of migrations, as values and as JSON. No I/O.
 
-Each table has a record among its own keys, so a restore takes the record back together with the rows. The folder has
-one too, for what outlasts a table.
+Each owned table has a record among its own keys, so a restore brings it back together with the rows. It changes in
+one transaction with the table's schema. It is a JSON object whose `format` is 1, without empty members; `TableRecord`
+describes them. A step is named `MIGRATION/DIGEST`, with `.2` and so on for an equal step in the same migration, and the
+job of a backfill `MIGRATION/TABLE.FUNCTION`.
 
-Each owned table has a record, which changes in one transaction with its schema. It is a JSON object whose `format` is
-1, without empty members. A step is named `FILE/DIGEST`, with `.2` and so on for an equal step in the same file.
+The folder has a `FolderRecord` for what outlasts a table. It is at `("~migrations", table)`, with the name and prefix
+of the folder's first table. Its `merged` and `replaces` are stored inside `position`. A restore of tables does not
+include this record. If it is missing, or lists a migration that neither the folder nor any table has, it is rebuilt
+from the records of the tables.
 
-* `folder`, `table`: the first table that the owning folder creates; the table's own name, which a renamed copy keeps
-* `position`: the `files` that have begun, and how many of them are `applied` and `finished`
-* `done`, `skipped`, `waiting`, `failed`: steps, each with its description or error. The schema announces the waiting
-  ones
-* `running`: the `key` of the step that works on the rows, its timestamp `since`, and the `schema_before` it as text
-* `backfills`: the unfinished jobs of backfills, as `FILE/TABLE.FUNCTION`
-* `withdrawn`: the last file with a corrected or cancelled rule, which stays announced until a later file is finished
-* `adoption`: the file that has adopted the table, until its `finish`
-* `needs_wait`, `needs_purge`: whether programs may still follow the schema before; whether rows may have dropped fields
+A database keeps the names and steps of the migrations that it has run, even after they are squashed. After a merge, the
+positions get the folder's order, and a table that has the later branch is ahead of the folder's position.
 
-The folder's record is at `("~migrations", table)`, with the name and prefix of its first table. It has a `position`,
-the file that has `created` each table, and the last record of each `dropped` one. `initial` is the number of files that
-the first `apply` of a new store has yet to finish, and `versions` has checksums of the last folders that were applied.
-A restore of tables does not bring this record. If it is missing, or contradicts the folder by a file that no table has,
-the records of the tables and the files give a new one. A store that has run files keeps their names and steps when they
-are squashed. After a merge, the positions get the folder's order, and a table that has the later branch is ahead of the
-folder, whose position lists those files as `merged`. If its first file is a squashed one, it lists the files that this
-`replaces`. A running call keeps `holder` and `until` under `migrations/KEY` among the keys of jobs,
-where `KEY` is that record's key in hex.
+A running call keeps `holder` and `until` under `migrations/KEY` among the keys of jobs, where `KEY` is the key of the
+folder's record in hex.
 
 During `apply --stopped`, each table also has a `StoppedRun` at `stopped` among its job keys, with `format`, `files` and
 `steps`. It has its own key because pytikv 0.6.0 refuses or drops unknown members of the other records.
@@ -45,7 +35,7 @@ T = TypeVar("T")
 
 FORMAT: Final = 1
 END_OF_ADOPTION: Final = "/adoption"
-"""After the name of a file, this is the key of what an adoption leaves to `finish`."""
+"""The suffix that follows a migration's name in the key of the task that completes its adoption."""
 
 
 def folder_key(first_table: str, prefix: bytes) -> bytes:
@@ -59,14 +49,14 @@ def file_of(key: str) -> str:
 
 
 class Position(NamedTuple):
-    """The `files` that have begun, and how many of them `apply` and `finish` have completed."""
+    """The names of the migrations that have begun, `files`, and how many of them are applied and finished."""
 
     files: tuple[str, ...] = ()
     applied: int = 0
     finished: int = 0
 
     def reaching(self, files: Sequence[str], *, applied: int = 0, finished: int = 0) -> Position:
-        """Return a position that is at least as far as the arguments."""
+        """Return the position advanced to at least `files`, `applied` and `finished`."""
         known = self.files if self.files[: len(files)] == tuple(files) else tuple(files)
         return Position(known, max(self.applied, applied), max(self.finished, finished))
 
@@ -76,27 +66,27 @@ class Running(NamedTuple):
 
     key: str
     since: int
-    """A timestamp that tells this attempt from others. A scan holds only while its rule stays in force."""
+    """The timestamp at which this attempt began. A scan's progress is valid only within one attempt."""
     schema_before: str
-    """The encoded schema to restore if the step fails. By then, the file may no longer have the step."""
+    """The encoded schema to restore if the step fails. By then, the migration may no longer have the step."""
 
 
 @dataclasses.dataclass(frozen=True)
 class TableRecord:
-    """The steps of one table. A step's key is the name of its file, `/`, and its digest.
+    """The progress of migrations in one table. A step's key is the name of its migration, `/`, and its digest.
 
     Attributes:
-        folder: The owner, named by the first table that it creates.
+        folder: The owning folder, named by the first table that it creates.
         table: The table's name. A copy under another name belongs to no folder.
-        done: The finished steps, each with its description.
-        skipped: The steps that were cancelled, likewise.
-        waiting: The steps that wait for `finish`, and that the schema announces, likewise.
-        failed: The last step that has failed, with its error.
+        done: The descriptions of the finished steps, by key.
+        skipped: Likewise, the steps that were cancelled.
+        waiting: Likewise, the steps that wait for `finish`, and that the schema announces.
+        failed: The error of the last step that has failed, by its key.
         backfills: The jobs of unfinished backfills that may have changed rows.
-        adoption: The file that has adopted the table, until its `finish` has checked the rows.
-        withdrawn: The last file whose rule is still announced, although its step was corrected or cancelled.
+        adoption: The migration that has adopted the table, until its `finish` has checked the rows.
+        withdrawn: The last migration whose rule is still announced, although its step was corrected or cancelled.
         is_closed: Whether the table is `CREATING`; see `catalog.closed_tables`.
-        needs_wait: Whether programs may still follow the schema before the stored one.
+        needs_wait: Whether processes may still use the previous schema.
         needs_purge: Whether rows may have the values of dropped fields.
     """
 
@@ -116,16 +106,16 @@ class TableRecord:
     needs_purge: bool = False
 
     def replace(self, **changes: Any) -> Self:
-        """Return a record with other attributes."""
-        # This is several times faster than `dataclasses.replace`, and each file changes the records of all tables.
+        """Return a copy with the attributes in `changes` replaced."""
+        # This is several times faster than `dataclasses.replace`, and each migration changes the records of all tables.
         return type(self)(**vars(self) | changes)
 
     def has_passed(self, key: str) -> bool:
-        """Tell whether a step is done or skipped."""
+        """Return True if the step with `key` is done or skipped."""
         return key in self.done or key in self.skipped
 
     def to_json(self) -> dict[str, Any]:
-        """Return the members to store."""
+        """Return the record as a JSON object."""
         running = self.running and self.running._asdict()
         return without_empty({**vars(self), "position": self.position._asdict(), "running": running})
 
@@ -139,16 +129,16 @@ class TableRecord:
 
 @dataclasses.dataclass(frozen=True)
 class FolderRecord:
-    """How far a store has come with a folder.
+    """The progress of a database through a folder of migrations.
 
     Attributes:
-        initial: How many files the folder had when the store was new, until all of these are finished.
-        created: The file that has created each table.
+        initial: How many migrations the folder had when the database was new, or 0 once these are finished.
+        created: The migration that has created each table.
         dropped: The last record of each table that a step has dropped.
         versions: The `Folder.version` of the last folders that were applied.
-        merged: The files that are applied although a merge has put them behind the position, each with whether it is
-            finished too.
-        replaces: The migrations for which the first one of the position stands, if that is a squashed one.
+        merged: The migrations that are applied although a merge has put them after the position, each with whether
+            it is finished too.
+        replaces: If the position begins with a squashed migration, the migrations that this replaces.
     """
 
     position: Position = dataclasses.field(default_factory=Position)
@@ -160,11 +150,11 @@ class FolderRecord:
     replaces: tuple[str, ...] = dataclasses.field(default=(), compare=False)
 
     def replace(self, **changes: Any) -> Self:
-        """Return a record with other attributes."""
+        """Return a copy with the attributes in `changes` replaced."""
         return dataclasses.replace(self, **changes)
 
     def to_json(self) -> dict[str, Any]:
-        """Return the members to store."""
+        """Return the record as a JSON object."""
         dropped = {name: record.to_json() for name, record in self.dropped.items()}
         finished = self.position.files[: self.position.finished]
         merged = {file: is_finished for file, is_finished in self.merged.items() if file not in finished}
@@ -187,17 +177,17 @@ class StoppedRun:
     """What an unfinished `apply --stopped` has done in one table.
 
     Attributes:
-        files: The migrations that were not applied to the table when it began. A run without files and steps says
-            that the data steps of the table's unfinished migrations belong to no stopped run.
-        steps: The data steps that it has begun, each with the timestamp that identifies its checksums, or 0 if pytikv
-            0.6.0 began it.
+        files: The migrations that were not applied to the table when the run began. A value without `files` and
+            `steps` says that the table's unfinished data migrations belong to no stopped run.
+        steps: The data migrations that the run has begun, each with the timestamp that identifies its checksums, or
+            0 if pytikv 0.6.0 began it.
     """
 
     files: tuple[str, ...]
     steps: Mapping[str, int]
 
     def to_json(self) -> dict[str, Any]:
-        """Return the members to store."""
+        """Return the run as a JSON object."""
         return {"files": self.files, "steps": self.steps}
 
     @classmethod
@@ -211,7 +201,7 @@ def _position(held: Mapping[str, Any]) -> Position:
 
 
 def encode(record: TableRecord | FolderRecord | StoppedRun) -> bytes:
-    """Return the value to store."""
+    """Encode `record` as JSON, with the number of its format."""
     return json.dumps({"format": FORMAT, **record.to_json()}, separators=(",", ":")).encode()
 
 

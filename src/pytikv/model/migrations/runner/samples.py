@@ -1,4 +1,4 @@
-"""Try the classes that this program declares on the first rows of their tables, for what no migration can show."""
+"""Test the declared classes on the first rows of their tables, to find problems that no migration shows."""
 
 from __future__ import annotations
 
@@ -37,9 +37,10 @@ _PAGE_ROWS: Final = 100
 async def refuse_changing_validators(
     db: AsyncTransactionClient, folder: Folder, state: State, tasks: Sequence[Task]
 ) -> None:
-    """Raise SchemaError if `apply` brings a release whose validators change the key or entries of a sampled row.
+    """Raise SchemaError if the new release's validators would change the key or index entries of a sampled row.
 
-    Replicas run `apply` at their start. So it refuses only while it has steps to do, none of which may repair the rows.
+    Replicas run `apply` when they start. So this refuses only if `apply` has steps to do, and none of them may repair
+    the rows.
     """
     classes = [table.rows for table in program_tables() if table.rows.records.runs_code]
     if not classes:
@@ -89,7 +90,7 @@ def _may_repair(task: Task) -> bool:
 
 
 async def _first_change(snapshot: Reader, rows: Rows[Any]) -> RowError | None:
-    """Return the error for the first sampled row whose key or entries the validators change."""
+    """Return an error for the first sampled row whose key or index entries the validators change, or None."""
     for row in await _first_rows(snapshot, rows):
         try:
             record = rows.stored.record_of(row)
@@ -105,9 +106,10 @@ async def _first_change(snapshot: Reader, rows: Rows[Any]) -> RowError | None:
 async def warn_of_classes(
     db: AsyncTransactionClient, migrated: Collection[TableLocation], narrowed: Collection[TableLocation]
 ) -> None:
-    """Warn of each class that rejects one of the first rows of its table, or changes how that is found.
+    """Warn of each class that rejects one of the first rows of its table, or changes the row's key or indexed values.
 
-    That takes code of its own, or a narrower type that waits for `finish`, as in the `narrowed` tables.
+    Only two kinds of class can do so: those with validators in the `migrated` tables, and any in the `narrowed` tables,
+    where a narrower type waits for `finish`.
     """
     for rows in [table.rows for table in program_tables()]:
         if rows.schema.place not in (migrated if rows.records.runs_code else narrowed):
@@ -134,7 +136,7 @@ async def _compare_first_rows(db: AsyncTransactionClient, declared: Rows[Any]) -
 
 
 def _misreading(rows: Rows[Any], row: StoredRow) -> str:
-    """Describe how a class rejects a row, or changes its key or an indexed value. Otherwise return an empty text."""
+    """Describe how the class rejects `row`, or changes its key or an indexed value, or return ""."""
     try:
         change = rows.validator_error(row, rows.stored.record_of(row))
     except Exception as error:  # a validator may raise anything
@@ -150,7 +152,7 @@ async def _is_expired(snapshot: Reader, rows: Rows[Any], row: StoredRow) -> bool
 
 
 async def _first_rows(snapshot: Reader, rows: Rows[Any]) -> list[StoredRow]:
-    """Return a small sample, because each replica may read it at its start."""
+    """Return the first rows of the table. The sample is small, because each replica may read it when it starts."""
     sample: list[StoredRow] = []
     count, size_bytes = 1, 0
     while count > 0:

@@ -32,7 +32,7 @@ from pytikv.model.upkeep.table_job import TableJob
 _ROWS_SHOWN: Final = 10
 
 RowTest = Callable[[StoredRow], None]
-"""Raises RowError for a row with all its values."""
+"""A function that gets a row with all its field groups, and raises RowError if the row is invalid."""
 
 
 def scan_label(place: TableLocation) -> Label:
@@ -61,7 +61,10 @@ class Scan(TableJob):
         return self._make_test()
 
     async def run(self, since: int) -> Progress:
-        """Start or continue the scan for a rule that writers have kept `since` a timestamp. Raises SchemaError."""
+        """Start or resume the scan. Raises SchemaError if rows fail the test.
+
+        `since` is the timestamp from which the rule was enforced for writes. A scan with another one starts over.
+        """
         place, rows = self._schema.place, self._layout.ranges(None)
         faults: list[str] = []
 
@@ -73,7 +76,7 @@ class Scan(TableJob):
 
         ledger = await stored_ledger(self._db, place, scan_label(place), since)
         progress = await self._walker(self._on_progress).run_passes(ledger, [Pass(rows, self._step)], finish=finish)
-        # If another program has ended the job, only that one knows its result.
+        # If another process has ended the job, this one does not know the result, and must read the rows again.
         if text := faults[0] if faults else await self.faults_in(rows):
             raise SchemaError(text)
         return Progress(progress.rows, 0, None)
@@ -96,7 +99,7 @@ class Scan(TableJob):
         return await self._faults(snapshot, found)
 
     async def faults_in(self, spans: Spans) -> str:
-        """Describe the rows in some spans that fail the test, or return an empty text. Writes nothing."""
+        """Describe the rows in the key ranges `spans` that fail the test, or return an empty string. Writes nothing."""
         count, first = 0, list[tuple[bytes, str]]()
 
         def add(faults: Mapping[bytes, str]) -> None:
@@ -113,7 +116,7 @@ class Scan(TableJob):
 
 
 class Purge(TableJob):
-    """Deletes the values of dropped fields. No program reads them, so revisions and `updated` stay as they are."""
+    """A job that removes the values of dropped fields from all rows. Revisions and `updated` stay as they are."""
 
     def __init__(
         self, db: AsyncTransactionClient, schema: StoredSchema, pace: Pace, on_progress: OnProgress | None

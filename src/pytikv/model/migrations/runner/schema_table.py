@@ -1,4 +1,4 @@
-"""A table that is made from a schema alone, for the steps of migrations."""
+"""A `Table` built from a stored schema without the application's class, for the steps of migrations."""
 
 from __future__ import annotations
 
@@ -28,5 +28,5 @@ class _SchemaTable(Table[Any]):
 
 
 def table_of(schema: StoredSchema, keeps_updated: bool = False) -> Table[Any]:
-    """Return a table with the `rows_of` a schema. It can be pickled, and does not count as a declaration."""
+    """Return a picklable `Table` with a class generated from `schema`. It is not registered as a declared table."""
     return _SchemaTable(schema, keeps_updated)

@@ -26,7 +26,7 @@ from pytikv.model.storage.walk import Found, Pace, Spans, batches
 
 
 def checksums_for(state: State, task: Task, place: TableLocation) -> Checksums | None:
-    """Return where a running step must store its checksums, or None unless it is a data step of a stopped run."""
+    """Return where `task` stores its checksums for `place`, or None unless it is a data migration of a stopped run."""
     run = state.stopped_runs.get(place)
     since = run.steps.get(stopped_runs.name_of(task)) if run and task.is_data else None
     return None if since is None else Checksums(place, since)
@@ -49,7 +49,7 @@ async def _record_table(
     record = await snapshot.get(place.migrations_key)
 
     async def step(txn: AsyncTransaction, pairs: Sequence[Found], position: bytes | None) -> int:
-        # Another runner may have completed the step, and programs may be writing again.
+        # Another runner may have completed the step, and the application may be writing again.
         if await txn.get(place.migrations_key) != record:
             raise StateChanged
         await checksums.write(txn, await stored.whole(txn.batch_get, [stored.at(*pair) for pair in pairs]))
@@ -64,7 +64,7 @@ async def _record_table(
 async def refuse_stale_conversions(
     db: AsyncTransactionClient, folder: Folder, state: State, batch: int, skip: Collection[str]
 ) -> None:
-    """Raise SchemaError unless the rows that an unfinished stopped run has converted are unchanged, or in `skip`."""
+    """Raise SchemaError if a stopped run's converted rows were written since, unless `skip` waives that."""
     # A table that is being dropped is closed to writers.
     closed = {task.place for task in folder.tasks if task.is_drop and state.is_running(task)}
     for place in state.records:
@@ -83,7 +83,7 @@ def _is_waived(state: State, task: Task, skip: Collection[str]) -> bool:
 
 
 class _Comparison:
-    """Compares the rows of one table with the checksums of the last data steps that have passed them."""
+    """Compares the rows of one table with the checksums that a stopped run's data migrations have stored."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ class _Comparison:
         return bool(task.job) and task.key not in self._record.done
 
     async def first_difference(self, final: Sequence[Task]) -> str:
-        """Describe why the results of some steps cannot be trusted, or return an empty string."""
+        """Describe why the results of the data migrations `final` may be out of date, or return an empty string."""
         partial = list(filter(self._is_partial, final))
         for task in partial:
             spans = await BackfillJob(self._db, task).passed_ranges()
@@ -126,7 +126,7 @@ class _Comparison:
         return evidence
 
     async def _compare(self, spans: Spans, first: int, *, counts_rows: bool = False) -> str:
-        """Each row must be as the step with the timestamp `first` has left it, or a later step."""
+        """Describe a row in `spans` that matches no checksum stored since the timestamp `first`, or return ""."""
         steps = [Checksums(self._place, since) for since in self._run.steps.values() if since >= first]
         count = 0
         async for snapshot, rows in _whole_rows(self._db, self._schema, spans, self._batch):

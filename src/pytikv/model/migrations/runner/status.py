@@ -1,4 +1,4 @@
-"""The steps and files of a folder as users see them. No I/O."""
+"""The status of steps and migrations, as `Migrations` returns it. No I/O."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ class StepStatus:
     """A step of a migration in one database.
 
     Attributes:
-        migration: The name of its migration.
+        migration: The name of the step's migration.
         when: "before" for a step of `apply`, and "after" for one of `finish`.
-        description: What it does, such as "add the field user.cents".
+        description: What the step does, such as "add the field user.cents".
         tables: The names of its tables.
         state: "pending", "running" (also after an interruption), "failed", "skipped" or "done".
-        error: Why it has failed.
-        deletes_data: Whether it drops a table that the database has, a field of one, or its expired rows.
-        ends_adoption: Whether pytikv 0.2 to 0.4 can no longer use the table once it has begun.
+        error: Why the step has failed, or an empty string.
+        deletes_data: Whether the step drops an existing table, a field of one, or its expired rows.
+        ends_adoption: Whether pytikv 0.2 to 0.4 can no longer use the table once the step has begun.
     """
 
     migration: str
@@ -58,7 +58,7 @@ class MigrationStatus:
 
 
 def steps_of(folder: Folder, state: State, tasks: Iterable[Task], *, are_done: bool = False) -> list[StepStatus]:
-    """Return the status of tasks, without those that only keep the records."""
+    """Return a `StepStatus` for each of `tasks`, except for the runner's bookkeeping."""
     return [
         StepStatus(
             migration=folder.names[task.file],
@@ -97,7 +97,7 @@ def _state_of(state: State, task: Task) -> str:
 
 
 def status_of(folder: Folder, state: State, *, is_behind_squash: bool = False) -> list[MigrationStatus]:
-    """Return the status of all files of the folder and of the store. Raises SchemaError."""
+    """Return the status of each migration that the folder or the database has. Raises SchemaError."""
     unknown = [MigrationStatus(name, "unknown") for name in state.folder.position.files[len(folder.names) :]]
     if state.is_past_folder:
         return [MigrationStatus(name, "finished") for name in folder.names] + unknown
@@ -106,7 +106,7 @@ def status_of(folder: Folder, state: State, *, is_behind_squash: bool = False) -
     tasks = [*passed, *pending_tasks(folder, state, len(folder.names)), *upkeep_tasks(folder, state, purges=True)]
     awaited = awaited_releases(folder, state, passed)
     if is_behind_squash:
-        # Only `finish` lets the store do without a replaced file, even if that file has no step in `after`.
+        # The database needs a replaced migration until `finish` has run, even if it has no step in `after`.
         awaited.update(range(state.folder.position.finished, len(folder.names)))
     found = []
     for number, name in enumerate(folder.names):

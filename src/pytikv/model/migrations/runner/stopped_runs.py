@@ -1,9 +1,9 @@
 """Track an unfinished `apply --stopped`. No I/O.
 
-Such a run may convert each row once, because no program writes. After an interruption that no longer holds: the old
-release may have run again. So each table stores a `StoppedRun` until the run's migrations are finished for that
-table, and every data step that the run begins stores `checksums` of the rows that it has converted. `stale_rows`
-compares them.
+Such a run needs to convert each row only once, because no process writes. After an interruption that no longer holds:
+the old release may have run again. So each table stores a `StoppedRun` until the run's migrations are finished for that
+table, and every data migration of the run stores `checksums` of the rows that it has converted. `stale_rows` compares
+them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _NO_RUN: Final = StoppedRun((), {})
 
 
 def name_of(task: Task) -> str:
-    """Return the name of a data step in a `StoppedRun`. It survives a correction of the step's function."""
+    """Return the key of a data migration in `StoppedRun.steps`. It stays the same if the function is corrected."""
     return task.job or f"{file_of(task.key)}/{'after' if task.is_after else 'before'}.{_function_name(task)}"
 
 
@@ -44,7 +44,7 @@ def unfinished_run(folder: Folder, state: State, place: TableLocation) -> Stoppe
 
 
 def _migrations_of(run: StoppedRun) -> set[str]:
-    """Return the migrations that a run applies, and those of the data steps that it has begun."""
+    """Return the names of the migrations that `run` applies, or whose data migrations it has begun."""
     return {*run.files, *map(file_of, run.steps)}
 
 
@@ -92,13 +92,13 @@ def _unfinished_tasks(folder: Folder, state: State, place: TableLocation) -> lis
 
 
 def has_converted(state: State, task: Task, place: TableLocation) -> bool:
-    """Return True if the table's record shows that a data step has passed rows that it will not visit again."""
+    """Return True if the data migration `task` is done on the table, or is a backfill that may have changed rows."""
     record = state.records[place]
     return task.key in record.done or task.job in record.backfills
 
 
 def recorded(folder: Folder, old: State, new: State, command: str) -> State:
-    """Return the `new` state with up-to-date stopped runs, after a change by a `planning.Command`."""
+    """Return the state `new` with its stopped runs updated for the change from `old`, which `command` makes."""
     runs = {place: run for place, run in new.stopped_runs.items() if place in new.records}
     for place in () if old.folder.initial else new.records:
         # A plain `apply` compares no rows, so new checksums could hide a write.
@@ -116,7 +116,7 @@ def recorded(folder: Folder, old: State, new: State, command: str) -> State:
 
 
 def _new_step(folder: Folder, old: State, new: State, place: TableLocation) -> dict[str, int]:
-    """Return the entry for a data step that begins at the first row with this change of the state."""
+    """Return {name: timestamp} for a data migration that starts from the first row between `old` and `new`, or {}."""
     running, before = new.records[place].running, old.records.get(place)
     if running is None or before is None or running == before.running:
         return {}
@@ -125,7 +125,7 @@ def _new_step(folder: Folder, old: State, new: State, place: TableLocation) -> d
 
 
 def ended_runs(folder: Folder, state: State) -> list[TableLocation]:
-    """Return the tables whose stored run is no longer needed."""
+    """Return the tables whose `StoppedRun` can be deleted."""
     return [place for place in state.stopped_runs if _has_ended(folder, state, place)]
 
 
@@ -151,14 +151,17 @@ def refuse_plain_apply(folder: Folder, state: State) -> None:
 
 
 def _is_undone(folder: Folder, state: State, files: Collection[str]) -> bool:
-    """Return True if later migrations cancel all that some have yet to do, and all conversions of the run."""
+    """Return True if later migrations cancel every pending step of `files`, and no converted rows need checking."""
     pending = [task for task in folder.tasks if folder.names[task.file] in files and state.is_pending(task)]
     has_conversions = any(conversions(folder, state, place) for place in state.records)
     return not has_conversions and all(map(folder.canceller_of, pending))
 
 
 def conversions(folder: Folder, state: State, place: TableLocation) -> list[Task]:
-    """Return the data steps of a run that have passed rows, and that no later step repeats, cancels or makes final."""
+    """Return the data migrations of the table's unfinished stopped run whose results could become out of date.
+
+    These have converted rows, and no later step repeats or cancels them, or has already dropped their input.
+    """
     run = unfinished_run(folder, state, place) if place in state.records else None
     if run is None:
         return []
@@ -184,7 +187,7 @@ def conversions(folder: Folder, state: State, place: TableLocation) -> list[Task
 
 
 def with_dependents(folder: Folder, state: State, stale: Sequence[Task]) -> list[Task]:
-    """Add the later conversions whose input or results a repetition of the `stale` ones may change, in any table."""
+    """Return the tasks `stale`, and the later conversions in any table that repeating them could affect."""
     converted = {task.key for place in state.records for task in conversions(folder, state, place)}
     found, changed = list[Task](), set[TableLocation]()
     for task in folder.tasks:
@@ -206,12 +209,12 @@ def _function_name(task: Task) -> str:
 
 
 def waiver_of(task: Task) -> str:
-    """Return the name in `skip` that says that the results of a step are up to date. It needs no step of that name."""
+    """Return the name by which the user says in `skip` that the results of `task` are up to date."""
     return skip_name(task) + AGAIN
 
 
 def waiver_options(tasks: Sequence[Task]) -> str:
-    """Return the command's options for `waiver_of`."""
+    """Return the `--skip` options that declare the results of `tasks` to be up to date."""
     return " ".join(dict.fromkeys(f"--skip {waiver_of(task)}" for task in tasks))
 
 
@@ -232,9 +235,9 @@ def stale_conversion(folder: Folder, state: State, stale: Sequence[Task], eviden
 
 
 def _position_behind(folder: Folder, state: State, task: Task) -> tuple[str, str]:
-    """Return the first migration and position behind a step where `history` still accepts a new step.
+    """Return the migration after `task` to which a step can still be added, and a phrase that says where in it.
 
-    Any step that has yet to run may need the results of the repetition.
+    The earliest such position is chosen, because any pending step may need the new step's results.
     """
     place = next(place for place in task.places if place in state.records)
     later = range(task.file, len(folder.names))

@@ -1,4 +1,4 @@
-"""Refuse a file with `stopped = True` beside the old release, and compare the declared tables with the files."""
+"""Refuse a plain `apply` of a migration that needs downtime, and compare declared tables with the migrations."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from pytikv.model.storage.walk import Pace
 
 
 async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state: State, pace: Pace) -> None:
-    """Raise SchemaError if a file that is not applied yet needs a stop in this store. Writes nothing."""
+    """Raise SchemaError if an unapplied migration has `stopped = True`, and the stored rows make that necessary."""
     for file in range(state.folder.initial, len(folder.names)):
         migration = folder.migrations[file]
         if not migration.is_stopped or _is_applied_to_all(folder, state, file):
@@ -45,14 +45,17 @@ async def refuse_without_stop(db: AsyncTransactionClient, folder: Folder, state:
 
 
 def _is_applied_to_all(folder: Folder, state: State, file: int) -> bool:
-    """A table is behind the folder after a restore, or if another tenant shares the folder's first table."""
+    """Return True if the migration `file` is applied to the folder and to each table that it changes.
+
+    A table is behind the folder after a restore, or if another tenant shares the folder's first table.
+    """
     behind = {place for place, record in state.records.items() if record.position.applied <= file}
     own = (task for task in folder.tasks if task.file == file) if behind else ()
     return state.is_applied(folder, file) and all(behind.isdisjoint(task.places) for task in own)
 
 
 async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: State, file: int) -> None:
-    """Only its author knows why a file without a narrower type needs a stop, so each row counts."""
+    """Raise SchemaError if the migration's tables have rows. Only its author knows why it needs downtime."""
     own = [place for task in folder.tasks if task.file == file for place in task.places]
     for place in dict.fromkeys(own or folder.places):
         if not await is_empty(await db.snapshot(), [prefix_range(place.rows_head)]):
@@ -73,7 +76,7 @@ async def _refuse_unreadable(db: AsyncTransactionClient, folder: Folder, state: 
 
 
 def due_narrowings(folder: Folder, state: State, files: Container[int]) -> list[Task]:
-    """Return the pending steps of some files that exclude values. A skipped one leaves that to the type after it."""
+    """Return the pending `AlterField` tasks that narrow a type in `files`, or that replace such a cancelled task."""
     pending = {task.key: task for task in pending_tasks(folder, state, len(folder.names))}
     narrowings = [task for task in folder.tasks if task.file in files and task.step and task.step.narrowed_field]
     found = []
@@ -87,11 +90,11 @@ def due_narrowings(folder: Folder, state: State, files: Container[int]) -> list[
 
 
 async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequence[Task], pace: Pace) -> str:
-    """Describe the stored rows that the last of some tasks excludes, or return an empty text."""
+    """Describe the stored rows that do not fit the type of the last of `tasks`, or return an empty string."""
     task = tasks[-1]
     if not isinstance(task.step, AlterField) or task.place not in state.existing:
         return ""
-    # The step's own scan uses this schema. The one after the step may give the rows another missing value.
+    # The step's own scan uses this schema. The one after the step may give the rows another stored default.
     before = schemas_after(state, tasks[:-1])[task.place.name]
     schema = effects.step_for(before, task).enforce(before)
     now = (await db.current_timestamp()).datetime
@@ -100,7 +103,7 @@ async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequ
 
 
 class _ReadableRows:
-    """A `RowTest`: one field has its type, unless the row has expired. No read returns such a row."""
+    """A `RowTest` that checks the type of one field. Expired rows pass, because no read returns them."""
 
     def __init__(self, schema: StoredSchema, field: str, now: datetime.datetime) -> None:
         self._constraints = Constraints(schema.replace(checks={}), [field])
@@ -118,9 +121,9 @@ class _ReadableRows:
 
 
 # --- declarations -----------------------------------------------------------------------------------------------------
-# Compare the tables that this program declares with the files, for what no file can show.
+# Compare the tables that this process declares with the migrations.
 #
-# The program need not be the release that is deployed, and may have unrelated tables. So these are only warnings.
+# The process need not run the deployed release, and may have unrelated tables. So these are only warnings.
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -128,7 +131,7 @@ PREFIX_ADVICE: Final = "let CreateTable take its prefix from the same setting as
 
 
 def misfit(table: AnyTable, schemas: Mapping[TableLocation, StoredSchema]) -> str:
-    """Return why a table would not work with its schema, or an empty text."""
+    """Return why the declared `table` would not work with its schema in `schemas`, or an empty string."""
     if table.schema.place not in schemas:
         return f"table {table.schema.name!r}: it was dropped"
     try:
@@ -139,7 +142,7 @@ def misfit(table: AnyTable, schemas: Mapping[TableLocation, StoredSchema]) -> st
 
 
 def stopped_by_finish(folder: Folder, state: State, tasks: Iterable[Task], tables: Iterable[AnyTable]) -> list[str]:
-    """Describe the tables that fit their schemas now, and would not after the tasks of `finish`."""
+    """Describe the declared `tables` that work now, but would stop working after `tasks`, the plan of `finish`."""
     later = state
     try:
         for task in tasks:
@@ -167,7 +170,7 @@ def other_prefixes(migrated: Iterable[TableLocation], declared: Collection[Table
 
 
 def warn_of_prefixes(migrated: Iterable[TableLocation]) -> None:
-    """A prefix may come from the environment. The files would then migrate tables that this program does not use."""
+    """Warn if a table is declared only with another prefix than in the migrations, which then would not reach it."""
     for text in other_prefixes(migrated, [table.schema.place for table in program_tables()]):
         # A prefix is a setting. As an argument of the message, it would be redacted like a key.
         message = f"{text}, so they do not reach it: {PREFIX_ADVICE}"

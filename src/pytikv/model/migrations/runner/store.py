@@ -1,4 +1,4 @@
-"""Read the `State` of a store, and commit another one."""
+"""Read the `State` from the database, and commit a new one."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ async def read_state(reader: Reader, folder: Folder) -> State:
 
 
 async def folder_and_state(db: AsyncTransactionClient, folder: Folder) -> tuple[Folder, State]:
-    """Like `read_state`, but go back to the files that were squashed if the store needs them."""
+    """Read the state, and return it with the folder to use: the unsquashed one if the database still needs that."""
     while True:
         try:
             return folder, await read_state(await db.snapshot(), folder)
@@ -106,7 +106,7 @@ def _state_of_records(
 
 
 async def _exists(reader: Reader, place: TableLocation, row: CatalogRow | None) -> bool:
-    """A catalog row alone does not count, because the first write of a related table may leave one."""
+    """Return True if the table is in use. A catalog row alone does not count: a related table's write may leave one."""
     if row is not None and (row.schema or row.description):
         return row.closed != CREATING
     # The first releases stored no descriptions, and a restore that was given up may leave only entries.
@@ -133,7 +133,7 @@ def _folder_record(
     folder: Folder, own: FolderRecord | None, found: Mapping[TableLocation, TableRecord], *, has_tables: bool
 ) -> FolderRecord:
     if own is not None:
-        # A store is new again when all its tables were dropped by hand, and not by steps.
+        # A database is new again when all its tables were dropped by hand, and not by steps.
         expected = (own.created.keys() - own.dropped.keys()) & {place.name for place in folder.places}
         if (has_tables or not expected) and not _is_outdated(folder, own, found):
             return own
@@ -143,7 +143,7 @@ def _folder_record(
 
 
 def _is_outdated(folder: Folder, own: FolderRecord, found: Mapping[TableLocation, TableRecord]) -> bool:
-    """Tell whether the folder's record names a file at a place where neither the folder nor any table has it."""
+    """Return True if the folder's record, `own`, lists a migration that neither the folder nor any table has there."""
     others = [stored for stored, name in zip(own.position.files, folder.names, strict=False) if stored != name]
     if not others or not found:
         return False
@@ -152,7 +152,7 @@ def _is_outdated(folder: Folder, own: FolderRecord, found: Mapping[TableLocation
 
 
 def _record_of_tables(folder: Folder, found: Mapping[TableLocation, TableRecord]) -> FolderRecord:
-    """Return the record that goes with some restored tables, since a restore of tables does not bring one."""
+    """Rebuild the folder's record from the tables' records, `found`. A restore of tables does not include it."""
     positions = [record.position for record in found.values()]
     position = max(positions, key=lambda one: (one.applied, one.finished), default=Position())
     steps = [task.step for task in reversed(folder.tasks) if task.file < position.applied]
@@ -163,7 +163,7 @@ def _record_of_tables(folder: Folder, found: Mapping[TableLocation, TableRecord]
 def _dropped_tables(
     folder: Folder, finished: int, found: Mapping[TableLocation, TableRecord]
 ) -> dict[str, TableRecord]:
-    """Return the last records of the tables that the finished files have dropped, so that none is created again."""
+    """Rebuild the records of the tables that the first `finished` migrations drop, so that none is created again."""
     dropped: dict[str, TableRecord] = {}
     for at, task in enumerate(folder.tasks):
         if isinstance(task.step, DropTable) and task.file < finished and task.place not in found:
@@ -176,7 +176,7 @@ def _dropped_tables(
 
 
 async def commit(db: AsyncTransactionClient, folder: Folder, old: State, new: State) -> None:
-    """Replace the state in one transaction. Raises StateChanged."""
+    """Replace the state `old` by `new` in one transaction. Raises StateChanged if `old` is outdated."""
     try:
         await repeatable(db, write_state, folder, old, new)
     finally:
@@ -185,7 +185,7 @@ async def commit(db: AsyncTransactionClient, folder: Folder, old: State, new: St
 
 
 async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: State) -> None:
-    """Like `commit`, within a transaction. A dropped table must have no rows left."""
+    """Like `commit`, within `txn`. The rows of a table that `new` drops must already be deleted."""
     present = await read_state(txn, folder)
     if present.replace(existing=new.existing) == new:
         # The response to an earlier attempt was lost.
@@ -209,7 +209,7 @@ async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: St
     for place in old.stopped_runs.keys() - new.stopped_runs.keys():
         await txn.delete(place.stopped_run_key)
     for place in set(folder.places) - new.records.keys():
-        # A new store may create and drop a table in one transaction.
+        # A new database may create and drop a table in one transaction.
         has_new_drop = new.folder.dropped.get(place.name) != old.folder.dropped.get(place.name)
         if place in old.records or (has_new_drop and place not in old.existing):
             await txn.put(place.catalog_key, TOMBSTONE)

@@ -1,4 +1,4 @@
-"""The units in which a folder is run: the steps of its files, and the runner's own work between them. No I/O."""
+"""Tasks: the steps of a folder's migrations, and the runner's own work between them. No I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pytikv.model.storage.location import TableLocation
 
 
 class Kind(enum.Enum):
-    """What a task does. Each value is the text for its reports."""
+    """What a task does. Each value is the template for the task's description."""
 
     STEP = "{step}"
     SKIP = "skip: {step}"
@@ -39,7 +39,7 @@ class Kind(enum.Enum):
 
 @dataclasses.dataclass(frozen=True)
 class Task:
-    """One thing to do. `file` is the number of its migration, from 0, and `key` its name in the records."""
+    """One unit of a plan. `file` is the index of its migration, and `key` identifies it in the stored records."""
 
     kind: Kind
     file: int
@@ -48,11 +48,11 @@ class Task:
     step: MigrationStep | None = None
     key: str = ""
     job: str = ""
-    """The name of the job of a backfill. Unlike the key, it stays when the function is corrected."""
+    """For a backfill, the name of its job. Unlike `key`, it stays the same when the function is corrected."""
     loss: str = ""
-    """What the step takes away from later functions; see `Migration.loss_of`."""
+    """For a destructive step, a description of the data that later data migrations no longer find."""
     is_early: bool = False
-    """Whether `apply` runs it although it stands in `after`; see `early_steps`."""
+    """Whether `apply` runs the step although it is in `after`; see `early_steps`."""
 
     @property
     def place(self) -> TableLocation:
@@ -61,24 +61,24 @@ class Task:
 
     @property
     def is_data(self) -> bool:
-        """Whether it runs a function of the file."""
+        """Whether the task runs a data migration."""
         return self.kind is Kind.STEP and self.step is not None and self.step.is_data
 
     @property
     def is_drop(self) -> bool:
-        """Whether it deletes a field or a table that a release may have used."""
+        """Whether the task drops a field or a table that a release may have used."""
         return self.kind is Kind.STEP and self.step is not None and self.step.is_drop and not self.is_early
 
     def is_recorded_as(self, key: str, text: str) -> bool:
-        """Tell whether an entry of a record stands for this step, or for an earlier form of its function."""
+        """Return True if the recorded step with `key` and description `text` is this one, even before an edit."""
         return self.step is not None and file_of(key) == file_of(self.key) and self.step.is_recorded_as(text)
 
     def with_kind(self, kind: Kind) -> Task:
-        """Return a task that does something else with the same step."""
+        """Return a copy of the task with another `kind`."""
         return dataclasses.replace(self, kind=kind)
 
     def as_early(self) -> Task:
-        """Return the task for `apply`. It deletes nothing that was there before the deployment."""
+        """Return a copy that `apply` runs as an early step. That deletes no data from before the deployment."""
         return dataclasses.replace(self, is_after=False, loss="", is_early=True)
 
     def __str__(self) -> str:
@@ -86,9 +86,9 @@ class Task:
 
 
 class Folder:
-    """The files of a folder, with a task for each of their steps.
+    """The migrations of a folder, with a task for each of their steps.
 
-    `later` has the migrations behind the target of `apply(to=)`. They are not run, but they can cancel steps.
+    `later` has the migrations after the target of `apply(to=)`. They are not run, but they can cancel steps.
     """
 
     def __init__(self, migrations: Sequence[Migration], later: Sequence[Migration] = ()) -> None:
@@ -106,13 +106,13 @@ class Folder:
         self.tasks = [task for task in self._all_tasks if task.file < len(migrations)]
         self.places = list(dict.fromkeys(place for task in self.tasks for place in task.places))
         self.first_run = next((task.file for task in self.tasks if isinstance(task.step, Run)), len(migrations))
-        """The number of the first file with a `Run`, or else the number of files."""
+        """The index of the first migration with a `Run` step, or else the number of migrations."""
         self.version = checksum(" ".join([*self.names, *(task.key for task in self.tasks)]).encode())
-        """Identifies all steps of all files."""
+        """A checksum of all migrations and their steps."""
 
     @property
     def name(self) -> str:
-        """The name of the first table. Unlike a path, it is the same on all machines."""
+        """The folder's name in the database, which is that of its first table. A path would differ between machines."""
         return self.places[0].name
 
     @property
@@ -121,7 +121,7 @@ class Folder:
         return folder_key(self.name, self.places[0].prefix)
 
     def canceller_of(self, task: Task) -> Task | None:
-        """Return the first step of a later file that makes a step needless."""
+        """Return the first task of a later migration that cancels `task`, or None."""
         if task.key not in self._cancellers:
             self._cancellers[task.key] = self._find_canceller(task)
         return self._cancellers[task.key]
@@ -146,11 +146,11 @@ class Folder:
         return None
 
     def files_that_await(self, task: Task) -> list[int]:
-        """Return the later files with a step that is only right once a task has been done."""
+        """Return the later migrations with a step that is only correct after `task` is done."""
         return [one.file for one, later, step in self._later_steps(task) if later.awaits(step)]
 
     def _later_steps(self, task: Task) -> Iterator[tuple[Task, MigrationStep, MigrationStep]]:
-        """Yield each later file's task that can affect a task, its step, and the task's step with the names there."""
+        """Yield (later task, its step, the renamed step of `task`) for later migrations that may affect `task`."""
         step = task.step
         related = self._by_table["" if step and step.is_data else task.place.name] if task.places else []
         for later in related:
@@ -163,18 +163,18 @@ class Folder:
             step = later.step.renames_in(step)
 
     def end_of_adoption(self, file: int, place: TableLocation) -> Task:
-        """Return the task that the adoption of a table leaves to `finish`."""
+        """Return the task with which `finish` completes the adoption of a table by the migration `file`."""
         return Task(Kind.END_ADOPTION, file, (place,), is_after=True, key=self.names[file] + END_OF_ADOPTION)
 
 
 def skip_name(task: Task) -> str:
-    """Return what users call a data step, such as `0002_cents.to_cents`. Other steps have no such name."""
+    """Return the name of a data migration in `skip`, such as `0002_cents.to_cents`, or "" for any other task."""
     step = task.step
     return f"{step.migration}.{step.function.__name__}" if isinstance(step, DataStep) else ""
 
 
 def needs_rule_gone(later: Task, removal: Task) -> bool:
-    """Tell whether a step may fail or go wrong under the index, check, reference or option that another removes."""
+    """Return True if the task `later` may fail or misbehave while the rule or option that `removal` removes exists."""
     step = later.step
     if step is None or removal.step is None or isinstance(step, AddField):
         return False

@@ -1,10 +1,10 @@
-"""Run the functions of `CreateTable(upgrade=)` on the rows that an earlier version has left unconverted.
+"""Run the functions of `CreateTable(upgrade=)` on the rows that an earlier version of pytikv has left unconverted.
 
-No program runs meanwhile (`apply --stopped`). The indexes are taken out of use before the first row changes, so an
-interruption leaves no index that lies. The end of the adoption builds them again.
+No process uses the table meanwhile (`apply --stopped`). The indexes are taken out of use before the first row changes,
+so that no query reads a stale index after an interruption. The end of the adoption builds them again.
 
-Each converted row stores its new version, so a repeated call skips it. Rows with text keys store no version. For them
-the position of the unfinished `migrate` tells which are left, and each transaction moves that position.
+Each converted row stores its new version, so a repeated call skips it. Rows with text keys store no version. For them,
+the position of the unfinished `migrate` says which are left, and each transaction advances that position.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from pytikv.model.storage.walk import Found, Pace, repeatable
 
 
 class RowUpgrade:
-    """Converts single rows. No I/O."""
+    """Applies the upgrade `functions` to single stored rows. No I/O."""
 
     def __init__(self, schema: StoredSchema, functions: Mapping[int, UpgradeFunction], past: LegacyMetadata) -> None:
         rows = shared_rows(schema)
@@ -51,13 +51,13 @@ class RowUpgrade:
         self._group_of = {name: field.group for field in schema.fields.values() for name in field.stored_names}
 
     def is_due(self, row: StoredRow) -> bool:
-        """Return True if a row needs a function."""
+        """Return True if `row` has an older version that an upgrade function must convert."""
         if self._schema.place.is_text:
             return self._position is not None and row.row_key > self._position
         return self._upgrades.is_due(row.values[0])
 
     def converted(self, row: StoredRow) -> StoredRow:
-        """Return a row with its values after the functions, which have run if it was due. Raises RowError."""
+        """Return `row` after the upgrade functions, or unchanged if it needs none. Raises RowError."""
         if not self.is_due(row):
             return row
         codec = self._codec
@@ -84,7 +84,7 @@ class RowUpgrade:
 
 
 async def upgrade_rows(db: AsyncTransactionClient, schema: StoredSchema, upgrade: RowUpgrade, pace: Pace) -> None:
-    """Convert and store all rows that are due."""
+    """Take the table's indexes out of use, and then convert and store all rows that need an upgrade."""
     place, stored = schema.place, shared_rows(schema).stored
     position_name = f"{MIGRATE_POSITION}{schema.version}"
 

@@ -1,7 +1,7 @@
 """The work of tasks on rows, indexes and references. All of it can be interrupted and repeated.
 
-It uses rows that are made from the stored schema. Their transitions refuse any other schema, which stops a runner
-that another one has overtaken.
+It accesses each table through a class generated from the stored schema. Its catalog changes fail if that schema has
+been replaced, which stops a runner that another runner has overtaken.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def _constraints_of(schema: StoredSchema) -> RowTest:
 
 
 class Work:
-    """The work of one task on its table, in the state in which it has begun."""
+    """Does the work of one task on its table. In `state`, the task must already have begun."""
 
     def __init__(
         self, db: AsyncTransactionClient, state: State, task: Task, pace: Pace, on_progress: OnProgress | None
@@ -192,7 +192,7 @@ class Work:
         return link_of(self._schema, ref, parent)
 
     async def _keep_only(self, schema: StoredSchema) -> Progress:
-        """Take the links and indexes out of use that a schema does not have, and delete their entries."""
+        """Remove the links and indexes that `schema` does not have, and delete the index entries."""
         row, progress = await self._catalog_row(schema.place), NO_ROWS
         kept = [link_of(schema, ref) for ref in schema.refs]
         if not all(link.among(kept) for link in row.links_of(schema.place)):

@@ -1,1 +1,1 @@
-"""The steps that migration files list. Each says how it changes a schema, and the runner does the rest. No I/O."""
+"""The steps that migrations list. Each says how it changes a schema, and `runner` does the work. No I/O."""

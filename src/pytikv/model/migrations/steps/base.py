@@ -1,10 +1,10 @@
-"""What all steps have in common. No I/O.
+"""The base classes of steps. No I/O.
 
 A step changes the schema of its table in up to three stages:
 
-    announce    during `apply`, for a step that waits for `finish`: the classes of the new release are admitted
-    enforce     for a step with `work`: writes must meet the new rule, and then the rows are checked or indexed
-    apply       the step is done. If rows break the rule, the runner puts the earlier schema back instead
+    announce    during `apply`, for a step in `after`: the schema accepts the classes of the new release
+    enforce     for a step with `work`: writes must satisfy the new rule, and then the rows are checked or indexed
+    apply       the step is done. If rows break the rule, the runner restores the earlier schema instead
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ from pytikv.model.storage.table_schema import check_name
 
 
 class Subject(NamedTuple):
-    """A part of a table. `kind` is table, field, index, check or option. A field includes all that is nested in it."""
+    """Something that a step changes or depends on: a table, field, index, check or option, as `kind` says.
+
+    A field includes its nested fields.
+    """
 
     table: str
     kind: str
@@ -31,13 +34,13 @@ class Subject(NamedTuple):
 
 
 class RowWork(enum.Enum):
-    """What a step needs on a table that is in use, besides another schema."""
+    """The work that a step needs on an existing table, besides storing the new schema."""
 
     NONE = enum.auto()
     WAIT = enum.auto()
-    """All programs must know the schema that `enforce` returns."""
+    """Wait until all processes have seen the schema that `enforce` returns."""
     SCAN = enum.auto()
-    """All rows must fit that schema."""
+    """Also check that all rows satisfy that schema."""
     BUILD = enum.auto()
     LINK = enum.auto()
     REMOVE = enum.auto()
@@ -52,27 +55,30 @@ Deletion = Literal["nothing", "expired rows", "field", "table"]
 
 
 class MigrationStep(abc.ABC):
-    """One entry of `before` or `after`. It does not change once it is made."""
+    """One entry of `before` or `after`. Steps are immutable."""
 
     is_data: ClassVar[bool] = False
-    """Whether it runs a function of the file."""
+    """Whether the step is a data migration."""
     adds_storage: ClassVar[bool] = False
-    """Whether it adds a field or a table, which a function could fill."""
+    """Whether the step adds a field or a table, which a data migration could fill."""
 
     tables: tuple[str, ...]
     migration = ""
-    """The name of its file, once it is `placed`."""
+    """The name of the step's migration. `placed` sets it."""
     frees: frozenset[Subject] = frozenset()
-    """The rule that it removes and all that this rule needs, once it is `placed`."""
+    """The rule that the step removes, with the fields, indexes and tables that the rule needs. `placed` sets it."""
     supersedes: frozenset[Subject] = frozenset()
-    """Like `frees`, for a rule that it replaces by another."""
+    """Like `frees`, for a rule that the step replaces with another."""
     cascade_from = ""
-    """The parent table, if that rule lets the delete of a parent change or delete its children."""
+    """The parent table, if the step removes or replaces a reference with `cascade` or `set_null`."""
     narrowed_field = ""
-    """The field of the row in which its release cannot read all values that were allowed, once it is `placed`."""
+    """The top-level field whose type the step narrows, or an empty string. `placed` sets it."""
 
     def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
-        """Return a copy that knows its file. `schemas` are what the steps before it have made."""
+        """Return a copy with the attributes that depend on the step's position in the folder.
+
+        `migration` is the name of its migration, and `schemas` are the schemas just before the step.
+        """
         return self._with(migration=migration)
 
     def _with(self, **attributes: object) -> Self:
@@ -81,13 +87,13 @@ class MigrationStep(abc.ABC):
         return step
 
     def in_names_of(self, schema: StoredSchema) -> Self:
-        """Return the step for a schema in which later files have renamed its fields while it waited."""
+        """Return the step with the field names of `schema`, in case later migrations have renamed its fields."""
         return self
 
     @property
     @abc.abstractmethod
     def deletes(self) -> Deletion:
-        """The data that is gone afterwards. The runner keeps such a step behind all that may still need it."""
+        """The kind of data that the step deletes. The runner orders it after all steps that may need this data."""
 
     @property
     def is_drop(self) -> bool:
@@ -96,35 +102,38 @@ class MigrationStep(abc.ABC):
 
     @abc.abstractmethod
     def work(self, schema: StoredSchema) -> RowWork:
-        """Return what it needs if the table has this schema."""
+        """Return the work that the step needs if its table has `schema`."""
 
     @property
     def touches(self) -> frozenset[Subject]:
-        """What it changes or depends on."""
+        """The parts of tables that the step changes or depends on."""
         return frozenset()
 
     @property
     def digest(self) -> str:
-        """16 hex digits that identify what it does. Stores keep them, so they must never change."""
+        """A hash of the step, in 16 hex digits. Databases store it to detect edits, so it must never change."""
         text = json.dumps([type(self).__name__, self.tables, self.content()], sort_keys=True)
         return hashlib.sha256(text.encode()).hexdigest()[:16]
 
     @abc.abstractmethod
     def content(self) -> Any:
-        """Return its arguments, other than the tables, as JSON."""
+        """Return the step's arguments, other than the tables, as JSON for `digest`."""
 
     def check(self, schema: StoredSchema) -> None:  # noqa: B027 (most steps have nothing to add)
-        """Raise SchemaError for a mistake in the files that `apply` tolerates, because a store may skip a step."""
+        """Raise SchemaError if the step makes no sense for `schema`, the result of all earlier steps.
+
+        The method `apply` is more tolerant, because a database may have skipped cancelled steps.
+        """
 
     def check_waiting(self, schema: StoredSchema) -> None:  # noqa: B027 (likewise)
-        """Raise SchemaError if the release with this step could not work under a schema that announces it."""
+        """Raise SchemaError if the new release could not work under `schema` while this step is pending."""
 
     def announce(self, schema: StoredSchema) -> StoredSchema:
-        """Return the schema while the step waits."""
+        """Return the schema that is in force while the step is pending."""
         return schema
 
     def enforce(self, schema: StoredSchema) -> StoredSchema:
-        """Return the schema while the rows are checked."""
+        """Return the schema that is in force while the rows are checked or indexed."""
         return schema
 
     def apply(self, schema: StoredSchema) -> StoredSchema:
@@ -132,27 +141,27 @@ class MigrationStep(abc.ABC):
         return schema
 
     def cancels(self, earlier: MigrationStep) -> bool:
-        """Tell whether a store that has not finished a step of an earlier file can skip it, because of this one."""
+        """Return True if this step undoes `earlier`, so that a database in which that is pending can skip it."""
         return False
 
     def relies_on(self, earlier: MigrationStep) -> bool:
-        """Tell whether it needs a step of an earlier file that it does not cancel, so that no later step may do so."""
+        """Return True if this step needs `earlier` to run, so that no later step may cancel `earlier`."""
         return False
 
     def awaits(self, earlier: MigrationStep) -> bool:
-        """Tell whether it gives stored values another meaning unless a step of an earlier file has been finished."""
+        """Return True if this step would change the meaning of stored values unless `earlier` has finished."""
         return False
 
     def renames_in(self, earlier: MigrationStep) -> MigrationStep:
-        """Return an earlier step with the name by which the steps behind this one would undo it."""
+        """Return `earlier` with the new name of its field, if this step renames that field."""
         return earlier
 
     def prepares(self, function: MigrationStep) -> bool:
-        """Tell whether a later function on its table would do something else without this step, and get no error."""
+        """Return True if the later data migration `function` would silently behave differently without this step."""
         return False
 
     def is_recorded_as(self, text: str) -> bool:
-        """Tell whether a store's description of a step in its file stands for this step, or for an earlier form."""
+        """Return True if `text`, a step's description in the database, refers to this step, even before an edit."""
         return text == str(self)
 
     def __eq__(self, other: object) -> bool:
@@ -178,7 +187,7 @@ class SchemaStep(MigrationStep):
 
     @abc.abstractmethod
     def source(self) -> Source:
-        """Return the step as a file has it."""
+        """Return the Python source of the step, for `make`."""
 
     def _subjects(self, kind: str, *names: str) -> frozenset[Subject]:
         return frozenset(Subject(self.table, kind, name) for name in names)

@@ -10,9 +10,10 @@ from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 
 
 def is_hidden_from(function: MigrationStep, later: MigrationStep) -> bool:
-    """Return True if a data step can run after a later step, and does not notice it.
+    """Return True if the data migration `function` can run after the step `later` without noticing it.
 
-    A backfill gets no field that a later migration adds to the row. It would overwrite a nested one with its record.
+    A backfill is not shown the top-level fields that later migrations add. A new nested field is not safe, because the
+    backfill would overwrite it together with the enclosing record.
     """
     return isinstance(function, Backfill) and isinstance(later, AddField) and len(later.path) == 1
 
@@ -22,7 +23,7 @@ def commute(first: MigrationStep, second: MigrationStep) -> bool:
     if set(first.tables).isdisjoint(second.tables):
         return True
     if first.is_data or second.is_data:
-        # A function that has run without a field cannot need it.
+        # A backfill that does not see a field cannot depend on it.
         return is_hidden_from(first, second) or is_hidden_from(second, first)
     if any(isinstance(step, (CreateTable, DropTable)) for step in (first, second)):
         return False

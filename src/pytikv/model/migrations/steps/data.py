@@ -1,4 +1,4 @@
-"""The steps that run a function of the migration file. No I/O."""
+"""Data migrations, which call a function of the migration file, and the step that cancels them. No I/O."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ OWN_FILE: Final = (
     "If a release relies on its result, mark that release with pytikv schema make NAME --empty, so that apply refuses "
     "it until the step is finished"
 )
-"""Such a release may have the same classes and files as the one before, so only its author can tell them apart."""
+"""Such a release may have the same classes and migrations as the previous one, so its author must mark it."""
 
 
 class DataStep(MigrationStep):
-    """A step with a function. Its digest covers that function, and all that it uses in the same file."""
+    """A data migration. Its digest covers the function, and everything in the same file that the function uses."""
 
     is_data = True
 
@@ -60,7 +60,7 @@ class Backfill(DataStep):
     """
 
     _schema: StoredSchema
-    """The schema at this step, once it is `placed`."""
+    """The table's schema just before this step. `placed` sets it."""
 
     def __init__(
         self, table: str, function: Callable[[dict[str, Any]], Mapping[str, Any] | None], *, keep_updated: bool = False
@@ -77,9 +77,9 @@ class Backfill(DataStep):
         return self._with(migration=migration, _schema=schemas[self.table])
 
     def later_fields(self, stored: StoredSchema) -> frozenset[str]:
-        """Return the fields that later migrations have added to the stored schema while this step waited."""
+        """Return the fields that later migrations have added to `stored` while this step was pending."""
         own = self._schema
-        # A field whose drop has yet to run is no later one.
+        # A field whose earlier drop is still pending is not new.
         known = {field.stored_name for field in own.fields.values()} | {one.stored_name for one in own.dropped}
         new = [field for field in stored.fields.values() if field.stored_name not in known]
         return frozenset(field.name for field in new if field.name not in own.fields)
@@ -104,7 +104,7 @@ class Run(DataStep):
         return RowWork.CALL
 
     def is_recorded_as(self, text: str) -> bool:
-        # A correction may name other tables.
+        # The user may have corrected `tables` after a failure.
         return text.startswith(f"run {self.function.__name__} on ")
 
     def __str__(self) -> str:

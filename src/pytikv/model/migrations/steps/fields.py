@@ -47,19 +47,19 @@ class FieldStep(SchemaStep):
         return self.at(path)
 
     def at(self, path: tuple[str, ...]) -> Self:
-        """Return the step for a field that has been renamed."""
+        """Return a copy of the step for the field at `path`, its path after a rename."""
         return self._with(path=path, name=".".join(path))
 
     def _call(self, *arguments: Source, **keywords: Source) -> Source:
         return call(type(self).__name__, literal(self.table), literal(self.name), *arguments, **keywords)
 
     def _records(self, schema: StoredSchema) -> list[Record]:
-        """Return the records around the field. The last is its own."""
+        """Return the record types that enclose the field, from the row inward."""
         with _naming(schema):
             return paths.records_along(schema.record, self.path[:-1])
 
     def field_in(self, schema: StoredSchema) -> Field:
-        """Return the field. Raises SchemaError."""
+        """Return the step's field in `schema`. Raises SchemaError if there is none."""
         with _naming(schema):
             return paths.field_in(self._records(schema)[-1], self.path[-1])
 
@@ -87,21 +87,22 @@ def _naming(schema: StoredSchema) -> Iterator[None]:
 
 
 def check_free(schema: StoredSchema, record: Record, name: str) -> None:
-    """Raise SchemaError if a field of a record answers to a name."""
+    """Raise SchemaError if `name` is the current name, or a still valid former name, of a field of `record`."""
     if record.find(name):
         raise schema.error(f"the name {name!r} is taken. It is free after the `finish` that drops or renames its field")
 
 
 def _shape(field: Field) -> object:
-    """Return what later steps rely on in a field. Its stored names may differ between stores."""
+    """Return the properties of `field` that later steps rely on. Stored names may differ between databases."""
     nested = [{name: _shape(one) for name, one in record.fields.items()} for record in records_in(field.type)]
     return outline(field.type), field.group, field.number, field.oneof, nested
 
 
 class AddField(FieldStep):
-    """Add a field. No row is rewritten, so it must allow None or have `missing`. The options are those of `Field`.
+    """Add a field. No row is rewritten, so its type must allow None, or `missing` must give a stored default.
 
-    `cancels` names an earlier migration that drops the field. A database that has not finished it keeps the values.
+    The options are those of `Field`. `cancels` names an earlier migration that drops the field. A database that has not
+    finished that migration keeps the field's values.
     """
 
     adds_storage = True
@@ -166,7 +167,10 @@ class AddField(FieldStep):
         return True
 
     def check_cancelled(self, drops: Sequence[DropField]) -> None:
-        """Raise SchemaError unless stores get the same field whether they have finished the cancelled drop or not."""
+        """Raise SchemaError unless this step restores the field exactly as the last of `drops` for it found it.
+
+        Otherwise the schema would depend on whether a database has finished the cancelled drop.
+        """
         own = [drop for drop in drops if (drop.table, drop.name) == (self.table, self.name)]
         if not own or not self.cancels(own[-1]):
             raise SchemaError(f"{self.cancelled} is not the last migration that drops this field")
@@ -194,16 +198,16 @@ class AddField(FieldStep):
 class AlterField(FieldStep):
     """Give a field a wider or a narrower type. For a narrower one, all rows are checked.
 
-    It belongs in `after`, because the old release may not read the new values, and may write the old ones. If the new
-    type excludes the field's missing value, the field becomes required. `may_be_absent` is as in `Field`.
+    The step belongs in `after`, because the old release may be unable to read the new values, and may write the old
+    ones. If the new type excludes the stored default, the field becomes required. `may_be_absent` is as in `Field`.
     """
 
     narrows = False
-    """Whether it allows no new value, once it is `placed`. Only then can the later steps do without it."""
+    """Whether the new type allows no additional value. Only such a step can be cancelled. `placed` sets it."""
     replaced: Type
-    """The type before it, likewise."""
+    """The field's previous type. `placed` sets it."""
     kept_missing: tuple[Any, ...] = ()
-    """The field's missing value, if this step keeps it. It is set when the step is `placed`."""
+    """The field's stored default, if the new type allows it. `placed` sets it."""
 
     def __init__(self, table: str, name: str, type: object, *, may_be_absent: bool = False) -> None:
         super().__init__(table, name)
@@ -255,7 +259,7 @@ class AlterField(FieldStep):
         wide = self._with_field(schema, field, type=joined(field.type, type_))
         narrow = self.apply(schema)
         if (field.missing or self.kept_missing) and not paths.retyped(field, type_).missing:
-            # The field may get another missing value, which must not change the rows that lack the field.
+            # The field may get another stored default, which must not change the rows that lack the field.
             narrow = self._with_field(narrow, self.field_in(narrow), missing=())
         return self._with_writable(wide, narrow.fields[self.path[0]].type)
 
@@ -268,7 +272,7 @@ class AlterField(FieldStep):
         # `writable` cannot say that a row must have the field, so only a nested field stops being absent.
         may_be_absent = self.may_be_absent or (field.may_be_absent and len(self.path) == 1)
         field = with_implied_missing(dataclasses.replace(field, may_be_absent=may_be_absent))
-        # The store may have skipped the step that made the field required, and with it the missing value.
+        # The database may have skipped the step that made the field required and removed its stored default.
         if field.is_required:
             field = dataclasses.replace(field, missing=self.kept_missing)
         if field.announced == outline(self.type):
@@ -279,7 +283,7 @@ class AlterField(FieldStep):
         if not isinstance(earlier, FieldStep) or (earlier.table, earlier.name) != (self.table, self.name):
             return False
         if isinstance(earlier, SetMissing):
-            # Only a required field has a missing value.
+            # `SetMissing` applies only to a required field, and this step makes the field optional.
             return not self.narrows and self._is_optional
         if not isinstance(earlier, AlterField) or not earlier.narrows:
             return False
@@ -297,7 +301,7 @@ class AlterField(FieldStep):
     def awaits(self, earlier: MigrationStep) -> bool:
         if not isinstance(earlier, AlterField) or (earlier.table, earlier.name) != (self.table, self.name):
             return False
-        # The number of a member must be gone from the rows before it gets another name.
+        # The number of an enum member must be gone from the rows before it gets another name.
         return renames_members(earlier.replaced, self.type) and not renames_members(earlier.replaced, earlier.type)
 
     def content(self) -> Any:
@@ -312,7 +316,10 @@ class AlterField(FieldStep):
 
 
 class SetMissing(FieldStep):
-    """Give a required field a missing value, so that classes without the field can add rows. It never changes again."""
+    """Give a required field a stored default, so that classes without the field can insert rows.
+
+    The stored default cannot be changed later.
+    """
 
     def __init__(self, table: str, name: str, value: object) -> None:
         super().__init__(table, name)
@@ -331,7 +338,7 @@ class SetMissing(FieldStep):
 
     def apply(self, schema: StoredSchema) -> StoredSchema:
         field = self.field_in(schema)
-        # A later file may have cancelled the step that makes it required.
+        # A later migration may have cancelled the step that makes the field required.
         if not field.is_required:
             return schema
         return self._with_field(schema, field, missing=definitions.checked_value(field, "value", self.value))
@@ -347,14 +354,14 @@ class SetMissing(FieldStep):
 
 
 class DropField(FieldStep):
-    """Drop a field and its values. A later field of this name does not get them.
+    """Drop a field and its values. A later field of the same name does not get these values.
 
-    The old release must be able to read the rows that the new one inserts. So from `apply` on, these get the value
-    `fill`, which a required field needs.
+    The old release must be able to read the rows that the new release inserts. So from `apply` on, those rows get the
+    value `fill` in this field. `fill` is needed if the field is required.
     """
 
     dropped: Field
-    """The field, once the step is `placed`."""
+    """The field that is dropped. `placed` sets it."""
 
     def __init__(self, table: str, name: str, *, fill: object = ...) -> None:
         super().__init__(table, name)
@@ -377,7 +384,7 @@ class DropField(FieldStep):
             raise schema.error("a message that lacks a field has protobuf's own default in it: leave out fill=")
 
     def check_fill(self, schema: StoredSchema) -> None:
-        """Raise SchemaError if a class without the field cannot add rows under a schema that announces the step."""
+        """Raise SchemaError if the field is required in `schema` and has no `fill`, so that inserts would fail."""
         field = self.field_in(schema)
         if field.is_required and not field.fill:
             raise SchemaError("it is required, so give fill=, the value for the rows that the new release inserts")
@@ -403,7 +410,7 @@ class DropField(FieldStep):
         return self._with_field(schema, field, fill=fill, is_dropping=True)
 
     def enforce(self, schema: StoredSchema) -> StoredSchema:
-        # Until its lease ends, a program with the field would read a default in a row that has lost the value.
+        # Until its schema lease ends, a process with the field would read a default where the value has been removed.
         return self._with_field(schema, self.field_in(schema), is_closed=True)
 
     def apply(self, schema: StoredSchema) -> StoredSchema:

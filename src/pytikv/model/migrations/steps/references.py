@@ -31,9 +31,9 @@ def _without_reference(schema: StoredSchema, fields: tuple[str, ...]) -> StoredS
 
 
 class AddReference(SchemaStep):
-    """Add a reference, or replace the one of these fields. It takes the arguments of `Reference`.
+    """Add a reference, or replace the reference on the same fields. The arguments are those of `Reference`.
 
-    All rows must have their parents.
+    The step fails if a row refers to a parent that does not exist.
     """
 
     def __init__(self, table: str, fields: str | tuple[str, ...], parent: str, **options: Any) -> None:
@@ -65,7 +65,7 @@ class AddReference(SchemaStep):
         return self._with(fields=fields, reference=self.reference._replace(fields=fields))
 
     def prepares(self, function: MigrationStep) -> bool:
-        # The deletes of a `Run` would follow the other rule.
+        # Without this step, the deletes in a `Run` would follow the previous `on_delete`.
         return isinstance(function, Run)
 
     def announce(self, schema: StoredSchema) -> StoredSchema:
@@ -103,7 +103,7 @@ class DropReference(SchemaStep):
     """Drop the reference of a field, or of a tuple of fields."""
 
     dropped: Reference
-    """The reference, once the step is `placed`."""
+    """The reference that is dropped. `placed` sets it."""
 
     def __init__(self, table: str, fields: str | tuple[str, ...]) -> None:
         super().__init__(table)
@@ -134,7 +134,7 @@ class DropReference(SchemaStep):
         return self._with(fields=tuple(map(schema.present_name, self.fields)))
 
     def prepares(self, function: MigrationStep) -> bool:
-        # The deletes of a `Run` would follow the other rule.
+        # Without this step, the deletes in a `Run` would follow the previous `on_delete`.
         return isinstance(function, Run)
 
     def check(self, schema: StoredSchema) -> None:

@@ -36,7 +36,7 @@ class RenameField(FieldStep):
 
     def apply(self, schema: StoredSchema) -> StoredSchema:
         field = self.field_in(schema)
-        # After a rollback, a field may get back the name that it still answers to.
+        # After a rollback, a field may be renamed back to a former name that is still valid.
         if self.new_name not in field.former_names:
             check_free(schema, self._records(schema)[-1], self.new_name)
         former = tuple(name for name in (*field.former_names, field.name) if name != self.new_name)
@@ -71,7 +71,7 @@ class RenameField(FieldStep):
 
 
 class DropName(FieldStep):
-    """Stop the old name of a renamed field from working. Each `RenameField` implies it, so files do not list it."""
+    """Retire the old name of a renamed field. Each `RenameField` implies this step, so migrations do not list it."""
 
     _names_present_field = False
 

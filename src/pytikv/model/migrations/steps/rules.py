@@ -32,7 +32,7 @@ def checked_parts(spec: Any) -> tuple[Part, ...]:
 
 
 def checked_index(spec: Any, *, is_unique: bool = False) -> IndexSchema:
-    """Return an index that is given as for `Table`. `make` passes the checked one. Raises SchemaError."""
+    """Convert an index, given as in `Table(index=...)`, to an `IndexSchema`. Raises SchemaError."""
     if isinstance(spec, IndexSchema):
         return spec
     if not isinstance(spec, Index):
@@ -58,7 +58,7 @@ def _present_term(schema: StoredSchema, term: Term) -> Term:
 
 
 class AddIndex(SchemaStep):
-    """Build an index. It takes the arguments of `Index`. A unique one binds all releases from the start."""
+    """Build an index. The arguments are those of `Index`. A unique index is enforced for both releases at once."""
 
     def __init__(self, table: str, *parts: Any, **options: Any) -> None:
         super().__init__(table)
@@ -110,7 +110,7 @@ class DropIndex(SchemaStep):
     """Drop an index and its entries."""
 
     dropped: IndexSchema | None = None
-    """The index, once the step is `placed`."""
+    """The index that is dropped. `placed` sets it."""
 
     def __init__(self, table: str, name: str) -> None:
         super().__init__(table)
@@ -163,7 +163,7 @@ class AddCheck(SchemaStep):
         self.name = name
         self.condition = expression_of(condition)
         self._replaced = f"{name} (until finish)"
-        """The name of the check that it replaces, which stays in force until the rows are known to pass the new one."""
+        """A temporary name for the replaced check, which stays in force until all rows have passed the new one."""
 
     @property
     def deletes(self) -> Deletion:
@@ -218,7 +218,7 @@ class DropCheck(SchemaStep):
     """Drop a check."""
 
     opposite: AddCheck | None = None
-    """The step that brings the check back, once this one is `placed`."""
+    """The step that would restore the check. `placed` sets it."""
 
     def __init__(self, table: str, name: str) -> None:
         super().__init__(table)
