@@ -17,10 +17,10 @@ from pytikv.client.txn.state.nesting import check_write
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.migrations.files import load, log_warnings, split_at
+from pytikv.model.migrations.runner.downtime import warn_of_prefixes
 from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
 from pytikv.model.migrations.runner.stopped_runs import AGAIN
-from pytikv.model.migrations.runner.stops import warn_of_prefixes
 from pytikv.model.migrations.runner.store import folder_and_state
 from pytikv.model.migrations.runner.tasks import Folder, skip_name
 from pytikv.model.storage.dispatch import in_client, listed

@@ -64,11 +64,11 @@ class Migration:
         return not self.steps
 
     @property
-    def late_functions(self) -> list[MigrationStep]:
+    def data_migrations_of_finish(self) -> list[MigrationStep]:
         """The data migrations that only `finish` runs. The migration's own release cannot rely on their results."""
         return [step for step in self.after if step.is_data and step not in self.before]
 
-    def loss_of(self, step: MigrationStep) -> str:
+    def data_deleted_by(self, step: MigrationStep) -> str:
         """Describe the data that `step` makes unavailable to later data migrations, or return an empty string."""
         if isinstance(step, FieldStep) and step.is_drop:
             return f"the values of the field {step.name!r}"
@@ -291,10 +291,10 @@ def _present_parent(migration: Migration, squashes: Mapping[str, Migration]) -> 
 
 def _check_pair(migration: Migration, earlier: MigrationStep, step: MigrationStep) -> None:
     """Raise SchemaError if the data migration `step` must not follow `earlier`, a step on the same table."""
-    if loss := migration.loss_of(earlier):
+    if deleted := migration.data_deleted_by(earlier):
         # On an empty test database, nothing would show that the data migration needs the dropped data.
         raise Principle.DROP_LAST.refusal(
-            f"the migration first drops {loss}, so the data migration would not get them",
+            f"the migration first drops {deleted}, so the data migration would not get them",
             f"List the data migration before the step `{earlier}`",
         )
     if not isinstance(earlier, Backfill) or not isinstance(step, Backfill):

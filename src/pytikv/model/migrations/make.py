@@ -16,7 +16,7 @@ from pytikv.model.migrations.drafting.answers import Answers
 from pytikv.model.migrations.drafting.differences import differences
 from pytikv.model.migrations.drafting.draft import Draft, file_text
 from pytikv.model.migrations.files import Migration, load, log_warnings, migration_of, read_text, replay, save
-from pytikv.model.migrations.steps.data import OWN_FILE
+from pytikv.model.migrations.steps.data import EMPTY_MIGRATION_ADVICE
 from pytikv.model.migrations.stored_schemas import automatic_schemas
 from pytikv.model.schema.definition.declared import schema_of
 from pytikv.model.schema.definition.fit import fit
@@ -123,8 +123,8 @@ class Maker:
     @property
     def reminder(self) -> str:
         """A hint to write an empty migration if the last one has a data migration in `after`, or an empty string."""
-        steps = [step for last in self._migrations[-1:] for step in last.late_functions]
-        return f"the last migration has `{steps[0]}` in `after`. {OWN_FILE}" if steps else ""
+        steps = [step for last in self._migrations[-1:] for step in last.data_migrations_of_finish]
+        return f"the last migration has `{steps[0]}` in `after`. {EMPTY_MIGRATION_ADVICE}" if steps else ""
 
     def draft(self, answers: Answers) -> Draft:
         """Return the steps that lead from the folder's schemas to the declared ones.

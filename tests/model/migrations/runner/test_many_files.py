@@ -66,9 +66,9 @@ class Production:
 def test_a_long_plan_is_made_once(shop, db):
     for number in range(2, 8):
         shop.write(number, f'AddIndex("user", "email", name="i{number}", where=c.credit > {number})', "")
-    with mock.patch.object(loop, "judge", wraps=loop.judge) as judge:
+    with mock.patch.object(loop, "validate", wraps=loop.validate) as validate:
         with mock.patch.object(loop, "tasks_for", wraps=loop.tasks_for) as tasks_for:
-            assert (len(shop.apply(db)), judge.call_count) == (6, 1)
+            assert (len(shop.apply(db)), validate.call_count) == (6, 1)
         assert tasks_for.call_count < 6
 
 

@@ -35,9 +35,9 @@ from pytikv.model.migrations.principles import UNLESS_RESET, Principle
 from pytikv.model.migrations.runner.catalog_rows import link_of
 from pytikv.model.migrations.runner.conversions import PendingConversions
 from pytikv.model.migrations.runner.earlier_defaults import EarlierDefaults
-from pytikv.model.migrations.runner.members import names_in, nested_records, surplus_in
 from pytikv.model.migrations.runner.scans import RowTest, Scan
 from pytikv.model.migrations.runner.tasks import Kind, Task
+from pytikv.model.migrations.runner.undeclared_keys import names_in, nested_records, undeclared_keys_in
 from pytikv.model.migrations.runner.upgrading import RowUpgrade
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, Run
@@ -65,7 +65,7 @@ from pytikv.model.upkeep.table_job import TableJob
 
 logger: Final = logging.getLogger("pytikv")
 
-Demand = Literal["nothing", "readable", "types", "rules"]
+Requirement = Literal["nothing", "readable", "types", "rules"]
 """What stored values must satisfy: nothing, being decodable for a Backfill, the types, or types and checks."""
 
 Functions = Mapping[int, UpgradeFunction]
@@ -196,14 +196,14 @@ async def _faults_of_rows(
     """Describe the rows that prevent an adoption. Warn of those that only have to be corrected until `finish`."""
     now = (await db.current_timestamp()).datetime
 
-    async def faults(demand: Demand) -> str:
-        test = functools.partial(EarlierRows, schema, demand=demand, now=now)
+    async def faults(requirement: Requirement) -> str:
+        test = functools.partial(EarlierRows, schema, requirement=requirement, now=now)
         return await _scan(db, schema, functools.partial(_after_upgrade, schema, upgrade, past, test), pace)
 
     # A table whose rows all fit is read only once.
     reason = await faults("rules")
     # A row that a function leaves unreadable would have lost its old values.
-    least = "types" if upgrade else _least_demand(schema, past, repair)
+    least = "types" if upgrade else _least_requirement(schema, past, repair)
     if not reason or (least == "types" and not schema.checks):
         return reason
     if reason := await faults(least):
@@ -216,7 +216,7 @@ async def _faults_of_rows(
     return ""
 
 
-def _least_demand(schema: StoredSchema, past: LegacyMetadata, repair: MigrationStep | None) -> Demand:
+def _least_requirement(schema: StoredSchema, past: LegacyMetadata, repair: MigrationStep | None) -> Requirement:
     if repair is not None:
         return "readable" if isinstance(repair, Backfill) else "nothing"
     if _fits_running_release(schema, past):
@@ -355,17 +355,17 @@ def _of_automatic_schema(schema: StoredSchema, stored: StoredSchema) -> Iterator
 class EarlierRows:
     """A `RowTest` for adoption: the schema must declare every field of a row, and read it as before.
 
-    The values must also meet `demand`, unless the row has expired by `now`, because nobody could correct such a row.
+    The values must also meet `requirement`, unless the row has expired by `now`. Nobody could correct such a row.
     """
 
     def __init__(
-        self, schema: StoredSchema, past: LegacyMetadata, demand: Demand, now: datetime.datetime | None = None
+        self, schema: StoredSchema, past: LegacyMetadata, requirement: Requirement, now: datetime.datetime | None = None
     ) -> None:
         row, described = past.row, past.description
         self._schema = schema
         self._rows = shared_rows(schema)
-        self._constraints = Constraints(schema if demand == "rules" else schema.replace(checks={}))
-        self._demand = demand
+        self._constraints = Constraints(schema if requirement == "rules" else schema.replace(checks={}))
+        self._requirement = requirement
         self._now = now
         self._knows_key = bool(row.rows)
         self._known = names_in(schema.record).union(schema.tag, (one.stored_name for one in schema.dropped))
@@ -397,9 +397,9 @@ class EarlierRows:
                 raise
 
     def _check_values(self, row: StoredRow) -> None:
-        if self._demand == "readable":
+        if self._requirement == "readable":
             self._rows.codec.decode(row.values)
-        elif self._demand != "nothing":
+        elif self._requirement != "nothing":
             self._constraints.check_stored(row.values)
 
     def _is_expired(self, row: StoredRow) -> bool:
@@ -411,7 +411,7 @@ class EarlierRows:
         if not self._schema.has_extras:
             yield from sorted(members.keys() - self._known)
         for field in self._nested:
-            surplus = surplus_in(field.type, members.get(field.stored_name), {})
+            surplus = undeclared_keys_in(field.type, members.get(field.stored_name), {})
             yield from (f"{field.name}.{one.name}" for one in surplus if not one.is_dropped)
 
     def _check_key(self, row: StoredRow) -> None:

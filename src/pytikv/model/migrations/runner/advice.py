@@ -8,12 +8,12 @@ from collections.abc import Iterator, Sequence
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.principles import Principle
-from pytikv.model.migrations.runner.losses import doubted_drops, repeated_drops
+from pytikv.model.migrations.runner.destructive_steps import drop_warnings, repeated_drops
 from pytikv.model.migrations.runner.planning import Command, pending_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.stopped_runs import conversions, waiver_options
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
-from pytikv.model.migrations.steps.data import OWN_FILE
+from pytikv.model.migrations.steps.data import EMPTY_MIGRATION_ADVICE
 from pytikv.model.migrations.steps.fields import AddField, DropField
 from pytikv.model.migrations.steps.references import AddReference, DropReference
 from pytikv.model.migrations.steps.tables import AlterTable
@@ -41,7 +41,7 @@ def warnings_for(folder: Folder, state: State, tasks: Sequence[Task], command: C
         yield from _left_for_finish(folder, state, tasks)
         early = {task.key for task in tasks if task.is_early}
         pending = [task for task in pending_tasks(folder, state, len(folder.names)) if task.key not in early]
-        yield from doubted_drops(folder, state, pending)
+        yield from drop_warnings(folder, state, pending)
         yield from _functions_behind_drops(folder, state, pending)
         yield from _functions_after_restore(folder, state, tasks)
         yield from _interrupted_stops(folder, state, pending)
@@ -68,8 +68,8 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
         if task.file < state.folder.position.finished or task.key in keys or not state.is_pending(task):
             continue
         step, text = task.step, f"`{task}` of {folder.names[task.file]} has no effect until pytikv schema finish"
-        if task.is_data and step in folder.migrations[task.file].late_functions:
-            yield f"{text}. {OWN_FILE}"
+        if task.is_data and step in folder.migrations[task.file].data_migrations_of_finish:
+            yield f"{text}. {EMPTY_MIGRATION_ADVICE}"
         elif isinstance(step, DropReference) and step.dropped.on_delete != "restrict":
             yield f"{text}, so the new release cannot delete a row of {step.dropped.parent!r} that has such children"
         elif isinstance(step, AddReference) or (isinstance(step, AlterTable) and "expires" in step.options):
@@ -77,13 +77,13 @@ def _left_for_finish(folder: Folder, state: State, planned: Sequence[Task]) -> I
 
 
 def _functions_behind_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
-    drops = [task for task in pending if task.is_drop and task.loss]
+    drops = [task for task in pending if task.is_drop and task.deleted_data]
     functions = [task for task in pending if task.is_data and not state.is_applied(folder, task.file)]
     for drop, function in itertools.product(drops, functions):
         if drop.file < function.file and drop.place in state.existing.intersection(function.places):
             yield (
-                f"`{function}` of {folder.names[function.file]} still gets {drop.loss}, which the new release no "
-                f"longer writes. If it reads them, leave the drop of {folder.names[drop.file]} to a later release"
+                f"`{function}` of {folder.names[function.file]} still gets {drop.deleted_data}, which the new release "
+                f"no longer writes. If it reads them, leave the drop of {folder.names[drop.file]} to a later release"
             )
 
 

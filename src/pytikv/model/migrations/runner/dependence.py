@@ -38,7 +38,7 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
     narrowings = _pending_narrowings(folder, state) if waiting else []
     functions = [task for task in due if task.is_data]
     for task in waiting:
-        candidates = due if task.step is None or task.is_data or task.loss else functions
+        candidates = due if task.step is None or task.is_data or task.deleted_data else functions
         files = [later.file for later in candidates if later.file > task.file and _needs(state, later, task)]
         # A task also stands for the type narrowings that it cancels, because it checks the rows in their place.
         replaced = [one for one in narrowings if folder.canceller_of(one) == task]
@@ -58,7 +58,7 @@ def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collect
 
 def schemas_after(state: State, due: Sequence[Task]) -> dict[str, StoredSchema]:
     """Return the schemas by table name, as they would be after the tasks `due`, run one migration at a time."""
-    return _Trial(_schemas_in(state), _by_file(_steps_among(due))).schemas
+    return _Simulation(_schemas_in(state), _by_file(_steps_among(due))).schemas
 
 
 def may_reorder(state: State, due: Sequence[Task], reordered: Sequence[Task]) -> bool:
@@ -67,7 +67,9 @@ def may_reorder(state: State, due: Sequence[Task], reordered: Sequence[Task]) ->
     `due` has the same tasks in the folder's order, and is simulated with one deployment for each migration.
     """
     schemas = _schemas_in(state)
-    return _Trial(schemas, [_steps_among(reordered)]).is_as_good_as(_Trial(schemas, _by_file(_steps_among(due))))
+    return _Simulation(schemas, [_steps_among(reordered)]).is_as_good_as(
+        _Simulation(schemas, _by_file(_steps_among(due)))
+    )
 
 
 def _schemas_in(state: State) -> dict[str, StoredSchema]:
@@ -78,7 +80,7 @@ def _steps_among(tasks: Iterable[Task]) -> list[Task]:
     return [task for task in tasks if task.step is not None and task.places]
 
 
-def checks_in_the_way(folder: Folder, state: State, pending: Sequence[Task]) -> set[str]:
+def blocking_checks(folder: Folder, state: State, pending: Sequence[Task]) -> set[str]:
     """Return the keys of the pending `DropCheck` tasks on a field that a later, unapplied migration drops.
 
     `apply` runs them, since the new release lacks the field. Within one migration, `make` puts them into `before`.
@@ -109,7 +111,7 @@ def _needs(state: State, later: Task, waiting: Task) -> bool:
     if waiting.is_data:
         return later.is_drop or not (later.is_after or later.is_early or is_hidden_from(waiting.step, later.step))
     # Run together, the steps would go straight to the later option, and not delete the rows that expire in between.
-    if waiting.loss and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
+    if waiting.deleted_data and any(one.kind == "option" for one in later.step.touches & waiting.step.touches):
         return True
     # A reference that has failed on orphans cannot be finished until a data migration has deleted them.
     if isinstance(waiting.step, AddReference) and not waiting.step.cascade_from and state.error_of(waiting):
@@ -165,7 +167,7 @@ def _blockers_in_schemas(
 ) -> Iterator[tuple[Task, int]]:
     """Yield the blocking tasks of the first migration whose simulated result depends on the order of steps."""
     steps = _steps_among(due)
-    if _Trial(schemas, [steps]).is_as_good_as(_Trial(schemas, _by_file(steps))):
+    if _Simulation(schemas, [steps]).is_as_good_as(_Simulation(schemas, _by_file(steps))):
         return
     for file in sorted(opening):
         if found := _needed_by(schemas, [task for task in steps if task.file <= file], file):
@@ -175,17 +177,17 @@ def _blockers_in_schemas(
 
 def _needed_by(schemas: Mapping[str, StoredSchema], steps: Sequence[Task], file: int) -> list[Task]:
     """Return the last task that must finish before the migration `file` is applied, preceded by any needed drops."""
-    wanted = _Trial(schemas, _by_file(steps))
+    wanted = _Simulation(schemas, _by_file(steps))
 
     def fails(first: Iterable[Task], rest: Sequence[Task]) -> bool:
-        return not _Trial(schemas, [*_by_file(first), rest]).is_as_good_as(wanted)
+        return not _Simulation(schemas, [*_by_file(first), rest]).is_as_good_as(wanted)
 
     if not fails([], steps):
         return []
     waiting = [at for at, task in enumerate(steps) if task.is_after and task.file < file]
     for at in reversed(waiting):
         if fails(steps[:at], steps[at:]):
-            drops = [task for task in steps[:at] if task.is_after and task.loss]
+            drops = [task for task in steps[:at] if task.is_after and task.deleted_data]
             return [*(one for one in drops if fails((task for task in steps if task != one), [one])), steps[at]]
     return []
 
@@ -194,7 +196,7 @@ def _by_file(tasks: Iterable[Task]) -> list[list[Task]]:
     return [list(own) for _, own in itertools.groupby(tasks, lambda task: task.file)]
 
 
-class _Trial:
+class _Simulation:
     """Simulates `deployments` on `schemas`, and collects the resulting schemas and errors.
 
     A database that skips cancelled steps may give errors in any order. So errors matter only when two simulations are
@@ -211,7 +213,7 @@ class _Trial:
             for task in waiting:
                 self._take(task)
 
-    def is_as_good_as(self, other: _Trial) -> bool:
+    def is_as_good_as(self, other: _Simulation) -> bool:
         return self.faults <= other.faults and self.schemas == other.schemas
 
     @contextlib.contextmanager

@@ -91,7 +91,7 @@ class _Table:
     skipped_types: list[AlterField] = dataclasses.field(default_factory=list)
     held: set[tuple[str, str]] = dataclasses.field(default_factory=set)
     """What early steps must not change, because a step left to `finish` depends on it; see `_needs_of`."""
-    has_function: bool = False
+    has_data_migration: bool = False
     has_run: bool = False
 
     def is_new(self, path: Path) -> bool:
@@ -180,7 +180,7 @@ class _Deployment:
 
     def _note_function(self, step: MigrationStep) -> None:
         for name in step.tables if step.is_data else ():
-            self._tables[name].has_function = True
+            self._tables[name].has_data_migration = True
             self._tables[name].has_run |= isinstance(step, Run)
 
     def may_run(self, step: MigrationStep) -> bool:
@@ -204,7 +204,7 @@ class _Deployment:
             case AlterTable():
                 return _may_change_options(table, step)
             case DropTable():
-                return table.is_new(()) and not table.has_function and not table.held
+                return table.is_new(()) and not table.has_data_migration and not table.held
             case _:
                 return False
 
@@ -218,7 +218,7 @@ class _Deployment:
             parent = step.reference.parent
             if step.reference.on_delete == "restrict" or (parent, "table", parent) not in step.supersedes:
                 return False
-            if table.has_function or not table.is_new(()):
+            if table.has_data_migration or not table.is_new(()):
                 return False
         return table.reads_new((name,) for name in step.fields)
 
@@ -233,8 +233,8 @@ def _may_change_field(table: _Table, step: FieldStep) -> bool:
         skipped = [one for one in table.skipped_types if one.path[0] == path[0]]
         return not step.narrowed_field and all(one.path != path or includes(step.type, one.replaced) for one in skipped)
     if isinstance(step, DropField):
-        return not table.has_function and ("field", path[0]) not in table.held
-    return isinstance(step, DropName) and not table.has_function
+        return not table.has_data_migration and ("field", path[0]) not in table.held
+    return isinstance(step, DropName) and not table.has_data_migration
 
 
 def _may_replace_check(table: _Table, old: Expression, new: Expression) -> bool:
@@ -243,12 +243,12 @@ def _may_replace_check(table: _Table, old: Expression, new: Expression) -> bool:
     This is safe only in a new table, which has no rows that break `new`, and no writer that does not know it.
     """
     is_held = any(("changed", name) in table.held or ("around", name) in table.held for name in new.fields)
-    return table.is_new(()) and not table.has_function and not is_held and not implies(new, old)
+    return table.is_new(()) and not table.has_data_migration and not is_held and not implies(new, old)
 
 
 def _may_change_options(table: _Table, step: AlterTable) -> bool:
     loosens = all(value is (True if name == "has_extras" else None) for name, value in step.options.items())
-    if not loosens or table.has_function:
+    if not loosens or table.has_data_migration:
         return False
     fields = [step.replaced[name] if name in FIELD_OPTIONS else None for name in step.options]
     return all(table.is_new((name,) if isinstance(name, str) else ()) for name in fields)

@@ -25,14 +25,14 @@ from pytikv.model.migrations.runner.backfills import BackfillJob
 from pytikv.model.migrations.runner.catalog_rows import parent_of
 from pytikv.model.migrations.runner.checksums import all_checksums, delete_checksums
 from pytikv.model.migrations.runner.dependence import ending_cascades
+from pytikv.model.migrations.runner.destructive_steps import refuse_repeated_drops
+from pytikv.model.migrations.runner.downtime import due_narrowings, refuse_without_stop, stopped_by_finish
 from pytikv.model.migrations.runner.lock import FolderLock
-from pytikv.model.migrations.runner.losses import refuse_repeated_drops
-from pytikv.model.migrations.runner.planning import Command, Verdict, is_cancelled, judge, rest_of, tasks_for
+from pytikv.model.migrations.runner.planning import Command, Validation, is_cancelled, rest_of, tasks_for, validate
 from pytikv.model.migrations.runner.samples import refuse_changing_validators, warn_of_classes
 from pytikv.model.migrations.runner.stale_rows import checksums_for, record_rows, refuse_stale_conversions
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.status import StepStatus, steps_of
-from pytikv.model.migrations.runner.stops import due_narrowings, refuse_without_stop, stopped_by_finish
 from pytikv.model.migrations.runner.store import StateChanged, commit, folder_and_state, read_state, write_state
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.runner.upgrading import RowUpgrade, upgrade_rows
@@ -81,8 +81,8 @@ class FunctionCall(NamedTuple):
     """The references that the function's deletes must not follow; see `dependence.ending_cascades`."""
 
 
-def _basis_of(folder: Folder, state: State) -> object:
-    """Return the inputs on which a `Verdict` depends. Schemas are left out, as they change only with the records."""
+def _inputs_of(folder: Folder, state: State) -> object:
+    """Return the inputs on which a `Validation` depends. Schemas are left out, as they change only with the records."""
     return folder, state.folder, state.records, state.stopped_runs, state.existing.difference(state.records)
 
 
@@ -101,9 +101,9 @@ class Runner:
         self._adoptable: set[Task] = set()
         self._has_checked_conversions = False
         self._repairs = Counter[Task]()
-        self._verdict: Verdict | None = None
-        self._judged: object = None
-        """The result of `_basis_of` for the state on which `_verdict` was computed."""
+        self._validation: Validation | None = None
+        self._validated_inputs: object = None
+        """The result of `_inputs_of` for the state on which `_validation` was computed."""
         self._tasks: list[Task] = []
         """The last plan."""
         self.close = self._lock.release
@@ -122,18 +122,18 @@ class Runner:
         if state.restored != self._restored:
             raise JobCancelled("the migrations have stopped, because a table was restored meanwhile: run them again")
         command, skip = self._options.command, self._options.skip
-        if self._judged != _basis_of(self._folder, state):
-            self._verdict = judge(self._folder, state, command, skip)
-            self._judged, self._tasks = _basis_of(self._folder, state), []
-        self._tasks = rest_of(self._tasks, state) or tasks_for(self._folder, state, command, skip, self._verdict)
+        if self._validated_inputs != _inputs_of(self._folder, state):
+            self._validation = validate(self._folder, state, command, skip)
+            self._validated_inputs, self._tasks = _inputs_of(self._folder, state), []
+        self._tasks = rest_of(self._tasks, state) or tasks_for(self._folder, state, command, skip, self._validation)
         return state, self._tasks
 
-    def _keep_verdict(self, old: State, new: State) -> None:
-        """Keep the verdict across this runner's own commit, so that a long plan is not validated after each step."""
-        is_lasting = self._verdict is not None and self._verdict.is_lasting
+    def _keep_validation(self, old: State, new: State) -> None:
+        """Keep the validation across this runner's own commit, so that a long plan is not checked after each step."""
+        is_lasting = self._validation is not None and self._validation.is_lasting
         has_failed = any(record.failed for record in new.records.values())
-        if is_lasting and not has_failed and self._judged == _basis_of(self._folder, old):
-            self._judged = _basis_of(self._folder, new)
+        if is_lasting and not has_failed and self._validated_inputs == _inputs_of(self._folder, old):
+            self._validated_inputs = _inputs_of(self._folder, new)
 
     async def start(self) -> bool:
         """Plan and validate the command, and log warnings, without any change. Return True if there is work to do."""
@@ -300,7 +300,7 @@ class Runner:
         new = stopped_runs.recorded(self._folder, old, new, self._options.command)
         # A drop must get through when the disks are almost full, and the records are small.
         await commit(for_deleting(self._db), self._folder, old, new)
-        self._keep_verdict(old, new)
+        self._keep_validation(old, new)
         return new
 
     async def _complete_first(self, state: State, tasks: Sequence[Task]) -> None:

@@ -14,11 +14,11 @@ from typing import Literal, NamedTuple
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.principles import Principle
-from pytikv.model.migrations.runner.dependence import blockers, checks_in_the_way, may_reorder
+from pytikv.model.migrations.runner.dependence import blockers, blocking_checks, may_reorder
+from pytikv.model.migrations.runner.destructive_steps import blocked_by, refuse_data_loss, with_destructive_steps_last
 from pytikv.model.migrations.runner.early_steps import early_keys, new_tables
 from pytikv.model.migrations.runner.effects import announced, is_being_created
 from pytikv.model.migrations.runner.history import check_history, is_ahead, is_later_use, is_superseded
-from pytikv.model.migrations.runner.losses import blocked_by, refuse_losses, with_losses_last
 from pytikv.model.migrations.runner.records import file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.stopped_runs import ended_runs, refuse_plain_apply
@@ -28,7 +28,7 @@ from pytikv.model.migrations.steps.tables import CreateTable
 Command = Literal["apply", "stopped", "finish"]
 
 
-class Verdict(NamedTuple):
+class Validation(NamedTuple):
     """The result of validating a command. It is kept, because validation takes most of the time of planning.
 
     Attributes:
@@ -46,10 +46,10 @@ class Verdict(NamedTuple):
 
 def plan(folder: Folder, state: State, command: Command, skip: Collection[str] = ()) -> list[Task]:
     """Return the ordered tasks of `command`, or raise SchemaError. `skip` names data migrations to leave out."""
-    return tasks_for(folder, state, command, skip, judge(folder, state, command, skip))
+    return tasks_for(folder, state, command, skip, validate(folder, state, command, skip))
 
 
-def judge(folder: Folder, state: State, command: Command, skip: Collection[str]) -> Verdict | None:
+def validate(folder: Folder, state: State, command: Command, skip: Collection[str]) -> Validation | None:
     """Validate `command`, or raise SchemaError. Return None if the database is ahead, so that nothing is to be done."""
     if state.is_past_folder or (folder.later and state.folder.position.applied > len(folder.names)):
         return None
@@ -59,9 +59,9 @@ def judge(folder: Folder, state: State, command: Command, skip: Collection[str])
             return None
     check_history(folder, state, skip)
     if command != "apply":
-        return Verdict(len(folder.names))
+        return Validation(len(folder.names))
     pending = pending_tasks(folder, state, len(folder.names), _keys_to_skip(folder, state, command, skip))
-    return _judge_apply(folder, state, pending)
+    return _validate_apply(folder, state, pending)
 
 
 def _files_to_apply(folder: Folder, state: State, command: Command) -> int:
@@ -70,15 +70,19 @@ def _files_to_apply(folder: Folder, state: State, command: Command) -> int:
 
 
 def tasks_for(
-    folder: Folder, state: State, command: Command, skip: Collection[str], verdict: Verdict | None
+    folder: Folder, state: State, command: Command, skip: Collection[str], validation: Validation | None
 ) -> list[Task]:
-    """Like `plan`, but reuse `verdict`. It must be for `state`, or be a lasting one from earlier in the same call."""
-    if verdict is None:
+    """Like `plan`, but reuse `validation`. It must be for `state`, or be a lasting one of the same call."""
+    if validation is None:
         return []
     applies = _files_to_apply(folder, state, command)
-    finishes = min(applies, verdict.finishes)
-    pending = _rescheduled(pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip)), verdict)
-    tasks = with_losses_last(state, _with_marks_last(state, list(_in_order(folder, state, pending, applies, finishes))))
+    finishes = min(applies, validation.finishes)
+    pending = _rescheduled(
+        pending_tasks(folder, state, applies, _keys_to_skip(folder, state, command, skip)), validation
+    )
+    tasks = with_destructive_steps_last(
+        state, _with_marks_last(state, list(_in_order(folder, state, pending, applies, finishes)))
+    )
     for task in tasks:
         _refuse_partial(folder, state, task)
     if announced(folder, state) != state:
@@ -139,7 +143,7 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
         # the target's schema.
         return task.is_data or task.file >= state.folder.initial
     # Skip a removal even if its canceller is not applied yet, because it could not be undone in time.
-    removes = bool(task.loss or (task.step and task.step.frees))
+    removes = bool(task.deleted_data or (task.step and task.step.frees))
     return canceller is not None and (canceller.file < files or removes)
 
 
@@ -172,14 +176,14 @@ def _in_order(folder: Folder, state: State, pending: Sequence[Task], applies: in
             yield Task(Kind.MARK_FINISHED, file)
 
 
-def _rescheduled(pending: Sequence[Task], verdict: Verdict) -> list[Task]:
-    """Return `pending` with the early and moved tasks of `verdict` turned into tasks of `before`."""
+def _rescheduled(pending: Sequence[Task], validation: Validation) -> list[Task]:
+    """Return `pending` with the early and moved tasks of `validation` turned into tasks of `before`."""
     tasks = []
     for task in pending:
-        if task.kind is Kind.STEP and task.key in verdict.early:
+        if task.kind is Kind.STEP and task.key in validation.early:
             tasks.append(task.as_early())
         else:
-            tasks.append(dataclasses.replace(task, is_after=False) if task.key in verdict.moved else task)
+            tasks.append(dataclasses.replace(task, is_after=False) if task.key in validation.moved else task)
     return tasks
 
 
@@ -206,19 +210,19 @@ def _reached_by_all(state: State) -> tuple[int, int]:
 # --- what `apply` must refuse -----------------------------------------------------------------------------------------
 
 
-def _judge_apply(folder: Folder, state: State, pending: Sequence[Task]) -> Verdict:
+def _validate_apply(folder: Folder, state: State, pending: Sequence[Task]) -> Validation:
     """Validate `apply`. Use early steps if the schemas stay the same; otherwise leave them to `finish`, or refuse."""
     first = min(state.folder.initial, len(folder.names))
-    moved = checks_in_the_way(folder, state, pending)
-    pending = _rescheduled(pending, Verdict(first, moved))
+    moved = blocking_checks(folder, state, pending)
+    pending = _rescheduled(pending, Validation(first, moved))
     if early := early_keys(folder, state, pending):
-        reordered = _rescheduled(pending, Verdict(first, early=early))
+        reordered = _rescheduled(pending, Validation(first, early=early))
         with contextlib.suppress(SchemaError):
             finishes = _files_to_finish(folder, state, reordered)
             if may_reorder(state, _unskipped(pending), _unskipped(reordered)):
-                return Verdict(finishes, moved, early, is_lasting=finishes == first)
+                return Validation(finishes, moved, early, is_lasting=finishes == first)
     finishes = _files_to_finish(folder, state, pending)
-    return Verdict(finishes, moved, is_lasting=finishes == first and not early)
+    return Validation(finishes, moved, is_lasting=finishes == first and not early)
 
 
 def _unskipped(tasks: Sequence[Task]) -> list[Task]:
@@ -229,13 +233,13 @@ def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> i
     """Return for how many migrations `apply` also runs `after`. Raises SchemaError if the deployment is unsafe."""
     count = min(state.folder.initial, len(folder.names))
     due = [task for task in _unskipped(pending) if task.file >= count]
-    while (needed := _restored_drop_in_the_way(folder, state, due, count)) is not None:
+    while (needed := _blocking_restored_drop(folder, state, due, count)) is not None:
         count = needed.file + 1
-    refuse_losses(folder, state.replace(existing=state.existing - new_tables(folder, state)), due)
+    refuse_data_loss(folder, state.replace(existing=state.existing - new_tables(folder, state)), due)
     return count
 
 
-def _restored_drop_in_the_way(folder: Folder, state: State, due: Sequence[Task], count: int) -> Task | None:
+def _blocking_restored_drop(folder: Folder, state: State, due: Sequence[Task], count: int) -> Task | None:
     """Return the last drop that a restore has undone and that an already applied migration depends on, or None.
 
     The first `count` migrations are finished anyway. Raises SchemaError if any other unfinished step blocks `apply`.
@@ -249,7 +253,7 @@ def _restored_drop_in_the_way(folder: Folder, state: State, due: Sequence[Task],
         for task in due
     ]
     # An error must name a drop if there is one, because its advice to finish would delete values.
-    found = sorted(blockers(folder, state, due, opening), key=lambda pair: (not pair[0].loss, pair[0].file))
+    found = sorted(blockers(folder, state, due, opening), key=lambda pair: (not pair[0].deleted_data, pair[0].file))
     for task, blocked in found:
         if task.file >= finished or blocked >= applied:
             raise blocked_by(folder, state, task, blocked)

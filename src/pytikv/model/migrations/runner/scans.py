@@ -18,7 +18,7 @@ from pytikv.jobs.splitting import Within
 from pytikv.model.binding.binding import shared_rows
 from pytikv.model.binding.message_merging import Purger
 from pytikv.model.errors import RowError, SchemaError, shown
-from pytikv.model.migrations.runner.members import nested_records, surplus_in
+from pytikv.model.migrations.runner.undeclared_keys import nested_records, undeclared_keys_in
 from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.schema.definition.schema import StoredSchema
@@ -161,7 +161,7 @@ class Purge(TableJob):
         kept = {name: raw for name, raw in members.items() if name not in self._dropped}
         for name in kept.keys() & self._nested.keys():
             nested = library.decode(kept[name])
-            for one in [one for one in surplus_in(self._nested[name], nested, {}) if one.is_dropped]:
+            for one in [one for one in undeclared_keys_in(self._nested[name], nested, {}) if one.is_dropped]:
                 del one.members[one.name]
                 kept[name] = nested
         return value if kept == members else codec.framed(library.encode(kept), codec.version_of(value))

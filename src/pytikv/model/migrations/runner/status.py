@@ -6,9 +6,9 @@ import dataclasses
 from collections.abc import Iterable
 from typing import Final
 
+from pytikv.model.migrations.runner.destructive_steps import awaited_releases
 from pytikv.model.migrations.runner.effects import has_work
 from pytikv.model.migrations.runner.history import check_history
-from pytikv.model.migrations.runner.losses import awaited_releases
 from pytikv.model.migrations.runner.planning import pending_tasks, upkeep_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task

@@ -49,7 +49,7 @@ class Task:
     key: str = ""
     job: str = ""
     """For a backfill, the name of its job. Unlike `key`, it stays the same when the function is corrected."""
-    loss: str = ""
+    deleted_data: str = ""
     """For a destructive step, a description of the data that later data migrations no longer find."""
     is_early: bool = False
     """Whether `apply` runs the step although it is in `after`; see `early_steps`."""
@@ -79,7 +79,7 @@ class Task:
 
     def as_early(self) -> Task:
         """Return a copy that `apply` runs as an early step. That deletes no data from before the deployment."""
-        return dataclasses.replace(self, is_after=False, loss="", is_early=True)
+        return dataclasses.replace(self, is_after=False, deleted_data="", is_early=True)
 
     def __str__(self) -> str:
         return self.kind.value.format(step=self.step, table=", ".join(one.name for one in self.places), job=self.job)
@@ -184,7 +184,7 @@ def needs_rule_gone(later: Task, removal: Task) -> bool:
         return True
     if step.is_data:
         tables = {subject.table for subject in subjects}
-        return not removal.loss and not tables.isdisjoint(step.tables)
+        return not removal.deleted_data and not tables.isdisjoint(step.tables)
     if isinstance(step, DropTable) and later.place == removal.place:
         return True
     if isinstance(step, AddIndex) and not isinstance(removal.step, DropIndex):
@@ -210,4 +210,6 @@ def _tasks_of(migrations: Sequence[Migration]) -> Iterator[Task]:
                 job = numbered(f"{migration.name}/{step.table}.{step.function.__name__}")
             own = tuple(places[table] for table in step.tables)
             key = numbered(f"{migration.name}/{step.digest}")
-            yield Task(Kind.STEP, number, own, at >= len(migration.before), step, key, job, migration.loss_of(step))
+            yield Task(
+                Kind.STEP, number, own, at >= len(migration.before), step, key, job, migration.data_deleted_by(step)
+            )

@@ -14,7 +14,7 @@ from pytikv.model.migrations.steps.base import Deletion, MigrationStep, RowWork
 from pytikv.model.schema.definition.schema import StoredSchema
 from pytikv.model.storage.table_schema import check_name
 
-OWN_FILE: Final = (
+EMPTY_MIGRATION_ADVICE: Final = (
     "If a release relies on its result, mark that release with pytikv schema make NAME --empty, so that apply refuses "
     "it until the step is finished"
 )

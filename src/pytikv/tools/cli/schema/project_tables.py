@@ -12,8 +12,8 @@ from typing import Any
 from pytikv import TransactionClient
 from pytikv.model import Table
 from pytikv.model.migrations.files import load, replay
+from pytikv.model.migrations.runner.downtime import PREFIX_ADVICE, misfit, other_prefixes, stopped_by_finish
 from pytikv.model.migrations.runner.planning import plan
-from pytikv.model.migrations.runner.stops import PREFIX_ADVICE, misfit, other_prefixes, stopped_by_finish
 from pytikv.model.migrations.runner.store import folder_and_state
 from pytikv.model.migrations.runner.tasks import Folder
 from pytikv.model.storage.dispatch import in_client

@@ -24,20 +24,20 @@ from pytikv.model.migrations.steps.tables import AlterTable, DropTable
 from pytikv.model.storage.location import TableLocation
 
 
-def with_losses_last(state: State, tasks: Sequence[Task]) -> list[Task]:
+def with_destructive_steps_last(state: State, tasks: Sequence[Task]) -> list[Task]:
     """Return `tasks` with each destructive `after` step moved behind its table's data migrations, where possible."""
     ordered, with_function = list(tasks), set[TableLocation]()
     for task in reversed(tasks):
         if task.is_data:
             with_function.update(state.existing.intersection(task.places))
-        if task.kind is Kind.STEP and task.loss and task.is_after and task.place in with_function:
+        if task.kind is Kind.STEP and task.deleted_data and task.is_after and task.place in with_function:
             at = ordered.index(task)
             ordered[at:] = _postponed(task, ordered[at + 1 :])
     return ordered
 
 
-def _postponed(loss: Task, later: Sequence[Task]) -> list[Task]:
-    ordered, ahead, held, steps = [loss, *later], list[Task](), [loss], [loss]
+def _postponed(deletion: Task, later: Sequence[Task]) -> list[Task]:
+    ordered, ahead, held, steps = [deletion, *later], list[Task](), [deletion], [deletion]
     for at, task in enumerate(later):
         must_follow = any(_must_follow(task, one) for one in steps)
         # The drop of the old expiry index can wait too. Any other step may be one that the data migration needs.
@@ -49,7 +49,7 @@ def _postponed(loss: Task, later: Sequence[Task]) -> list[Task]:
             held.append(task)
         else:
             ahead.append(task)
-        if task.is_data and loss.place in task.places:
+        if task.is_data and deletion.place in task.places:
             ordered = [*ahead, *held, *later[at + 1 :]]
     return ordered
 
@@ -71,17 +71,21 @@ def _needs_field_gone(step: FieldStep, drop: DropField) -> bool:
     return not step.touches.isdisjoint(drop.touches) and (name in drop.path or step.path[-1] in drop.path)
 
 
-def refuse_losses(folder: Folder, state: State, due: Sequence[Task]) -> None:
+def refuse_data_loss(folder: Folder, state: State, due: Sequence[Task]) -> None:
     """Raise SchemaError if a rolling deployment of the pending tasks `due` could lose data."""
     functions = [(at, task) for at, task in enumerate(due) if task.is_data and not state.is_applied(folder, task.file)]
     for at, task in enumerate(due):
-        if not (task.is_drop or task.loss) or state.is_finished(folder, task.file) or task.place not in state.existing:
+        if (
+            not (task.is_drop or task.deleted_data)
+            or state.is_finished(folder, task.file)
+            or task.place not in state.existing
+        ):
             continue
         for position, function in functions:
             if task.place in function.places and position < at and task.is_drop:
                 raise _drop_behind_function(folder, function, task)
             if task.place in function.places and position > at and _needs_own_release(folder, task, function):
-                raise _function_behind_loss(folder, state, task, function)
+                raise _function_after_deletion(folder, state, task, function)
         if task.is_drop and not state.is_applied(folder, task.file):
             _refuse_skipped_release(folder, state, task)
 
@@ -92,7 +96,7 @@ def _needs_own_release(folder: Folder, earlier: Task, function: Task) -> bool:
     That is so if the step is in `before`, or drops a field while the data migration gets a new field or table to fill.
     """
     if not earlier.is_after:
-        return bool(earlier.loss)
+        return bool(earlier.deleted_data)
     added = [task for task in folder.tasks if task.step and task.step.adds_storage]
     has_target = any(earlier.file <= task.file <= function.file and task.place in function.places for task in added)
     return isinstance(earlier.step, DropField) and has_target
@@ -108,11 +112,12 @@ def _drop_behind_function(folder: Folder, function: Task, drop: Task) -> SchemaE
     )
 
 
-def _function_behind_loss(folder: Folder, state: State, loss: Task, function: Task) -> SchemaError:
+def _function_after_deletion(folder: Folder, state: State, deletion: Task, function: Task) -> SchemaError:
     return Principle.DROP_LAST.refusal(
-        f"{folder.names[function.file]} cannot be applied, because {folder.names[loss.file]} has yet to {loss}. That "
-        f"deletes {loss.loss}: if `{function}` needs them, move the destructive step after it",
-        _how_to_finish(folder, state, loss.file),
+        f"{folder.names[function.file]} cannot be applied, because {folder.names[deletion.file]} has yet to "
+        f"{deletion}. That deletes {deletion.deleted_data}: if `{function}` needs them, move the destructive step "
+        "after it",
+        _how_to_finish(folder, state, deletion.file),
         UNLESS_STOPPED,
     )
 
@@ -134,7 +139,7 @@ def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
             )
 
 
-def doubted_drops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
+def drop_warnings(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
     """Yield a warning for each new drop that might be too early for a conversion, which has probably ended long ago."""
     for drop in pending:
         if drop.is_drop and not state.is_applied(folder, drop.file) and drop.place in state.existing:
@@ -257,9 +262,10 @@ def blocked_by(folder: Folder, state: State, waiting: Task, file: int) -> Schema
         caution = f". That deletes its values: to keep them, give cancels={name!r} to the later AddField"
     elif isinstance(step, (DropIndex, DropTable)):
         caution = ". To keep it, remove the drop and the step that adds it again, unless a database has run them"
-    elif isinstance(step, AlterTable) and waiting.loss:
+    elif isinstance(step, AlterTable) and waiting.deleted_data:
         earlier = step.replaced["expires"]
-        caution = f". That deletes {waiting.loss}: to keep them, let the next migration go back to expires={earlier!r}"
+        remedy = f"let the next migration go back to expires={earlier!r}"
+        caution = f". That deletes {waiting.deleted_data}: to keep them, {remedy}"
     drops = [task for task in folder.tasks if task.file == file and task.is_drop and task.place in waiting.places]
     principle = Principle.DROP_LAST if waiting.is_data and drops else Principle.FINISH_FIRST
     return principle.refusal(

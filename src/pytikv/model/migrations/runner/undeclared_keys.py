@@ -10,7 +10,7 @@ from pytikv.model.schema.definition.types import Type, arms_of, inner_types, kin
 from pytikv.model.schema.definition.values import Scope, fault_of
 
 
-class Surplus(NamedTuple):
+class UndeclaredKey(NamedTuple):
     """The undeclared key `name` in the decoded record `members`. It belongs to a dropped field, or is unknown."""
 
     members: dict[str, Any]
@@ -28,7 +28,7 @@ def nested_records(field: Field) -> list[Record]:
     return list(map(Record.of, definitions_in(field.type).values()))
 
 
-def surplus_in(type_: Type, value: Any, scope: Scope) -> Iterator[Surplus]:
+def undeclared_keys_in(type_: Type, value: Any, scope: Scope) -> Iterator[UndeclaredKey]:
     """Yield the undeclared keys in `value`. In a union, a key counts only if no matching type declares it."""
     if not isinstance(value, (dict, list)):
         return
@@ -41,22 +41,22 @@ def surplus_in(type_: Type, value: Any, scope: Scope) -> Iterator[Surplus]:
             yield one._replace(is_dropped=any(others[identity].is_dropped for others in found))
 
 
-def _of_arm(arm: Type, value: Any, scope: Scope) -> Iterator[Surplus]:
+def _of_arm(arm: Type, value: Any, scope: Scope) -> Iterator[UndeclaredKey]:
     if kind_of(arm) == "record" and isinstance(value, dict):
         yield from _of_record(scope[record_name(arm)] if "$ref" in arm else arm, value, scope)
     elif kind_of(arm) == "dict" and isinstance(value, dict):
         for element in value.values():
-            yield from surplus_in(arm["additionalProperties"], element, scope)
+            yield from undeclared_keys_in(arm["additionalProperties"], element, scope)
     elif arm.get("type") == "array" and isinstance(value, list):
         types = arm["prefixItems"] if "prefixItems" in arm else [arm["items"]] * len(value)
         for type_, element in zip(types, value, strict=False):
-            yield from surplus_in(type_, element, scope)
+            yield from undeclared_keys_in(type_, element, scope)
 
 
-def _of_record(arm: Type, members: dict[str, Any], scope: Scope) -> Iterator[Surplus]:
+def _of_record(arm: Type, members: dict[str, Any], scope: Scope) -> Iterator[UndeclaredKey]:
     record, scope = Record.of(arm), {**scope, record_name(arm): arm}
     dropped = {one.stored_name for one in record.dropped}
     for name in members.keys() - names_in(record):
-        yield Surplus(members, name, name in dropped)
+        yield UndeclaredKey(members, name, name in dropped)
     for field in record.fields.values():
-        yield from surplus_in(field.type, members.get(field.stored_name), scope)
+        yield from undeclared_keys_in(field.type, members.get(field.stored_name), scope)
