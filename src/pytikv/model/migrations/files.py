@@ -274,7 +274,9 @@ def _in_order(migrations: list[Migration]) -> Iterator[Migration]:
         yield child
         name = child.name
     if children:
-        raise SchemaError(f"the parents of {', '.join(one.name for one in children.values())} form a circle")
+        raise SchemaError(
+            f"the parents of {', '.join(one.name for one in children.values())} form a cycle: correct one `parent`"
+        )
 
 
 def _present_parent(migration: Migration, squashes: Mapping[str, Migration]) -> str | None:

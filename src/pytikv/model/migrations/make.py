@@ -147,7 +147,7 @@ class Maker:
         try:
             self._check_fit(read_text(path.absolute(), text))
         except SchemaError as error:
-            raise SchemaError(f"no migration was written, because Python cannot spell these changes: {error}") from None
+            raise SchemaError(f"no migration was written, because its source code would be invalid: {error}") from None
         save(path, text)
         return path
 

@@ -425,5 +425,5 @@ def test_notes_say_what_other_programs_will_notice(folder):
     folder.make(table({"n": int, "items": list[record(a=int)]}))
     owner = table({"n": int, "items": list[record(a=int, b=(int, 0))], "slug": (str, "")}, unique=[("n", "slug")])
     folder.make(owner, table({"n": int | None}), table({}, "made-here", prefix=b"dev/"))
-    for note in ("cannot read it either", "cannot edit an element", "binds the old release", "all environments"):
+    for note in ("cannot read it either", "cannot edit an element", "the old release too", "all environments"):
         assert note in folder.text.replace("\n    #", "")

@@ -174,7 +174,7 @@ def test_rows_must_store_the_values_of_a_default_factory(folder, db, hint):
     described["fields"]["required"] = ["id", "email"]
     remove_schema(db, new, described)
     folder.make([new], "initial")
-    with pytest.raises(SchemaError, match="lacks the field 'token', so a function has given it a value"):
+    with pytest.raises(SchemaError, match="lacks the field 'token', so it got its value from a default factory"):
         folder.apply(db)
 
 

@@ -118,7 +118,7 @@ class Answers:
         for path in self.drops:
             raise SchemaError(f"cannot drop {path!r}: name a TABLE or TABLE.FIELD that only the migrations still have")
         for path in self.values:
-            raise SchemaError(f"{path!r} needs no value: it is no TABLE.FIELD that is added or dropped")
+            raise SchemaError(f"{path!r} needs no value: name a TABLE.FIELD that this migration adds or drops")
 
 
 def _listed(questions: Sequence[str]) -> str:

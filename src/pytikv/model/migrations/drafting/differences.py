@@ -111,7 +111,7 @@ def _parents_first(tables: Mapping[str, StoredSchema]) -> list[StoredSchema]:
 _WAITS: Final = "The table keeps its present rule until finish."
 _NO_DELETES: Final = "Until finish, the new release cannot delete a parent that has such children."
 _NO_EFFECT: Final = (
-    "Until finish, this has no effect, even in the new release. To bind both releases from apply on, move it to the "
+    "Until finish, this has no effect, even in the new release. To enforce it from apply on, move it to the "
     "end of `before`."
 )
 
@@ -164,11 +164,13 @@ class RuleChanges:
             indexes[named.name] = named
             notes = []
             if index.is_unique and not self._read_by(rules.part_paths(index), self._added_empty):
-                notes.append("From apply on, this also binds the old release.")
+                notes.append("From apply on, this is enforced for the old release too.")
             if named is dropped and named.name != index.name:
-                notes.append(f'The index gets its earlier name in the store, but classes can call it "{index.name}".')
+                notes.append(
+                    f'The index gets its earlier name in the database, but classes can call it "{index.name}".'
+                )
             elif named.name != index.name:
-                notes.append(f'The name "{index.name}" is taken in the store, but classes can go on using it.')
+                notes.append(f'The name "{index.name}" is taken in the database, but classes can go on using it.')
             self._draft.add(Stage.EXPAND, AddIndex(table, named), " ".join(notes))
 
     def _check_buildable(self, index: IndexSchema) -> None:

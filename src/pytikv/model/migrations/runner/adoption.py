@@ -385,7 +385,7 @@ class EarlierRows:
         for name in self._unknown(members):
             raise RowError(
                 f"it stores the field {name!r}, which the migration leaves out. Declare it there, and drop it in a "
-                "later one"
+                "later migration"
             )
         self._defaults.check(members)
         if not self._knows_key:

@@ -37,7 +37,7 @@ class EarlierDefaults:
         if old.default:
             return "" if field.missing == old.default else f"that field needs missing={old.default[0]!r}"
         if not old.may_be_absent and field.missing in ((), (None,)):
-            return "a function has given it a value: set missing= to that"
+            return "it got its value from a default factory: set missing= to that value"
         return ""
 
     def _strict(self, arm: Type) -> Type:

@@ -30,9 +30,9 @@ class Kind(enum.Enum):
     WITHDRAW = "take back the interrupted step on {table}"
     CANCEL_JOB = "give up the backfill {job}"
     ANNOUNCE = "announce the steps that wait for finish"
-    MARK_APPLIED = "mark the file as applied"
-    MARK_FINISHED = "mark the file as finished"
-    WAIT = "wait until all programs have the new schemas"
+    MARK_APPLIED = "mark the migration as applied"
+    MARK_FINISHED = "mark the migration as finished"
+    WAIT = "wait until all processes have the new schemas"
     END_STOPPED_RUN = "delete the record of the stopped run on {table}"
     END_CREATION = "wait for all processes, and check the rows of the new database"
 
