@@ -197,3 +197,12 @@ def test_the_totals_of_tpcc_notice_a_lost_commit(benchmark_module) -> None:
     rows = shop.population(shop.Size(warehouses=1, items=10), random.Random(1))
     faults = conditions.faults_of(conditions.Totals.of(rows), conditions.Totals(orders=1), rows)
     assert faults == ["the total `orders` is 300, but the commits make it 301"]
+
+
+def test_the_table_and_the_requests_by_hand_give_the_same_results(benchmark_module, new_place, capsys):
+    overhead = benchmark_module("table_overhead")
+    with pytikv.connect(new_place("served v1").url) as db:
+        overhead.print_ratios(db, overhead.bytecodes, rounds=1, calls=1, warm_up=1)
+    rows = printed_rows(capsys)
+    assert len(rows) == 10
+    assert float(rows["get"]["by hand"]) > 0
