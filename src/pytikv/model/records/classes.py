@@ -235,6 +235,10 @@ class Records(ABC, Generic[R]):
         except Exception as error:
             raise self.error(f"cannot be computed for {shown(record)}: {error!r}", name) from error
 
+    def column(self, records: Iterable[R], name: str) -> list[Any]:
+        """Return the value that each record has in a stored field. A class that overrides `get` overrides this too."""
+        return list(map(operator.attrgetter(name), records))
+
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
         """Return a function that extracts the values of `names` from a record, as a tuple."""
         if any(name not in self.fields and self.part(name) for name in names):

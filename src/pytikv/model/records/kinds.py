@@ -45,7 +45,9 @@ class ReconstructedRecords(Records[R]):
             if not changes:
                 return self._read_again(record)
             new = self._reconstructed(record, changes, changes.keys())
-            if others := _differing(record, new, self.fields.keys() - changes.keys()):
+            # Only a validator or the code of the class can change a field that `changes` does not name.
+            may_derive = self.runs_code or self.checks_itself
+            if may_derive and (others := _differing(record, new, self.fields.keys() - changes.keys())):
                 new = self._assigned(new, self._underived(record, others, changes.keys()))
         except REJECTIONS as error:
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
@@ -303,6 +305,9 @@ class _Protobuf(Records[R]):
         if field.has_presence and not message.HasField(name):
             return None
         return getattr(message, name)
+
+    def column(self, records: Iterable[R], name: str) -> list[Any]:
+        return [self.get(record, name) for record in records]
 
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
         return lambda record: tuple([self.get(record, name) for name in names])

@@ -141,7 +141,7 @@ def _changed_references(write: Write[Any], link: Link) -> dict[RowChange[Any], t
         # A row that replaces an expired one is new.
         old = None if row.is_expired else row.old
         # The key of a row never changes, and `Indexes` has found out which rows keep all their entries.
-        if old is not None and paths and (None in paths or row.before is row.new.entries):
+        if old is not None and paths and (None in paths or row.new.omits_entries or row.before is row.new.entries):
             continue
         key = _new_reference(write, link, paths, row.new)
         if old is None or key != _stored_reference(link, paths, old.key, row.before):

@@ -197,10 +197,11 @@ Stamp = Callable[[Write[Any], Any], Any]
 Rule = Callable[[Write[Any]], None]
 
 
-def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
+def apply_updates(write: Write[R], limit_bytes: int | None = None, may_omit_entries: bool = False) -> None:
     """Make the new rows of an update from the old ones, and leave out those that `compute` does not change.
 
     Raises TransactionTooLarge as soon as the rows exceed `limit_bytes`, since all of them may not fit into memory.
+    For `may_omit_entries`, see `Encoder.updated`.
     """
     encoder, options, changed = write.encoder, write.options, []
     size_bytes = 0
@@ -215,7 +216,9 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None) -> None:
             if computed is None or not (computed or changes):
                 continue
             changes = {**changes, **computed}
-        row.new, row.old = encoder.updated(row.old, write.seen, changes, write.stamped, options.refreshed)
+        row.new, row.old = encoder.updated(
+            row.old, write.seen, changes, write.stamped, options.refreshed, may_omit_entries
+        )
         changed.append(row)
         if limit_bytes is not None and len(write.rows) > 1:
             size_bytes += _written_bytes(write, row.old, row.new)

@@ -16,9 +16,8 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import operator
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
 from pytikv.client.txn.for_tables.access import backend_of, guard_read, snapshot_at
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
@@ -28,9 +27,6 @@ from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
-
-_EXACT: Final = frozenset({int, str, bytes, type(None)})
-"""Equal values of these classes have equal entries. That is not true of 1 and 1.0, for example."""
 
 
 def violation(table: str, entry: Entry) -> UniqueViolation:
@@ -63,10 +59,13 @@ class Indexes(Participant):
         return [entry.key for row in write.rows if row.new for entry in row.new.entries if entry.is_exclusive]
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        replacing = [row for row in write.rows if row.old is not None]
+        rows = [row for row in write.rows if row.new is None or not row.new.omits_entries]
+        if not rows:
+            return
+        replacing = [row for row in rows if row.old is not None]
         before = await _old_entries(write, pending, replacing) if replacing else {}
         keys = []
-        for row in write.rows:
+        for row in rows:
             row.compare(before.get(row.row_key, ()))
             for entry in row.claims:
                 if entry.key not in write.seen:
@@ -103,8 +102,7 @@ def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[by
     for row in rows:
         if row.new is None or row.old is None or row.old.record is None:
             continue
-        old, new = layout.indexed_values(row.old.record), layout.indexed_values(row.new.record)
-        if all(map(operator.is_, old, new)) or (_EXACT.issuperset(map(type, old + new)) and old == new):
+        if layout.has_same_entries(row.old.record, row.new.record):
             found[row.row_key] = row.new.entries
     return found
 
@@ -122,6 +120,8 @@ def _probable_claims(write: Write[Any], fields: Mapping[str, Any]) -> Iterator[b
     """Yield the keys of the unique entries that the changes of an update alone determine."""
     encoder = write.encoder
     layout, fields = encoder.entry_layout, encoder.in_entry_names(fields)
+    if fields.keys().isdisjoint(layout.indexed_fields):
+        return
     for index in layout.schema.indexes.values():
         if not index.is_unique or index.each is not None or index.parts[0].field not in fields:
             continue

@@ -53,6 +53,8 @@ class NewRow(Generic[R]):
     """For a load: gets the record that this row replaces, in the transaction that writes, and may raise."""
     entries_from: tuple[bytes, Layout] | None = None
     """The main value and the layout of its entries, if these were not computed from the record."""
+    omits_entries: bool = False
+    """Whether `entries` and `puts` lack the index entries, because an update leaves them all as they are."""
 
     def copy(self) -> NewRow[R]:
         """Return the row with `puts` of its own. This is faster than `dataclasses.replace`."""
@@ -108,10 +110,11 @@ class Encoder(Generic[R]):
         """Return the changes of an update by the names that their fields have in `entry_layout`."""
         return fields
 
-    def new_row(self, record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
+    def new_row(self, record: R, key: tuple[Any, ...] | None = None, replaced: R | None = None) -> NewRow[R]:
         """Check a record and encode it with the entries of the declared indexes. Raises RowError.
 
-        `key` keeps a row under its former key; see `former_keys`.
+        `key` keeps a row under its former key; see `former_keys`. If `replaced` is given and has the same indexed
+        values as the record, the row `omits_entries`.
         """
         layout, schema = self.layout, self.schema
         record, value = self.codec.check_for_write(record, layout.sees_records)
@@ -126,14 +129,18 @@ class Encoder(Generic[R]):
         else:
             value = value or self.codec.encode(record)
             puts, size = {row_key: value}, len(row_key) + len(value)
-        entries = layout.entries(record, encoded, key) if schema.indexes else []
+        omits_entries = replaced is not None and layout.has_same_entries(replaced, record)
+        entries = layout.entries(record, encoded, key) if schema.indexes and not omits_entries else []
         for entry in entries:
             puts[entry.key] = entry.value
             size += len(entry.key) + len(entry.value)
         # No key can be too long if all keys and values together are not.
         if size > MAX_KEY:
             self.check_lengths(key, row_key, entries)
-        return NewRow(record, key, encoded, row_key, puts, entries, size)
+        new = NewRow(record, key, encoded, row_key, puts, entries, size)
+        if omits_entries:
+            new.omits_entries = True
+        return new
 
     def again(self, row: NewRow[R], record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
         """Encode a row anew, with a corrected record or under another key."""
@@ -147,7 +154,7 @@ class Encoder(Generic[R]):
         self.check_lengths(row.key, row.row_key, entries)
         puts = {place: row.puts[place] for place in self.stored.places(row.encoded_key)}
         puts.update((entry.key, entry.value) for entry in entries)
-        return dataclasses.replace(row, puts=puts, entries=entries)
+        return dataclasses.replace(row, puts=puts, entries=entries, omits_entries=False)
 
     def check_lengths(self, key: tuple[Any, ...], row_key: bytes, entries: Sequence[Entry]) -> None:
         """Raise RowError if the key of the row or of an entry is too long."""
@@ -184,8 +191,12 @@ class Encoder(Generic[R]):
         changes: Mapping[str, Any],
         stamped: Callable[[R], R],
         refreshed: Collection[str] = (),
+        may_omit_entries: bool = False,
     ) -> tuple[NewRow[R], StoredRow]:
-        """Return a row after a change, and the old row, with its record if that is the stored one."""
+        """Return a row after a change, and the old row, with its record if that is the stored one.
+
+        With `may_omit_entries`, a change of fields that are in no index computes no entries.
+        """
         places = self.stored.places(row.encoded_key)
         stored = values = list(map(seen.get, places))
         changes, old = self.records.typed_changes(changes), row.record
@@ -200,7 +211,8 @@ class Encoder(Generic[R]):
             record = stamped(self.records.replace(second, _copied(changes)))
         else:
             record = stamped(self.records.replace(old, changes))
-        new = self.new_row(record)
+        is_unindexed = may_omit_entries and values is stored and changes.keys().isdisjoint(self.layout.indexed_fields)
+        new = self.new_row(record, None, old if is_unindexed else None)
         if new.row_key != row.row_key:
             stored_key = self.layout.key_of_row(row.row_key)
             if not self.layout.is_former_key(stored_key, new.key):

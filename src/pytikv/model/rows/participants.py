@@ -89,11 +89,22 @@ class Participant:
         """Make further writes `within` the call. `pending` has the changes of this one, and the transaction none."""
 
 
+def _has_plain_indexes(write_plan: WritePlan) -> bool:
+    """Tell whether there are indexes, all ready, whose entries follow from the values of the indexed fields alone."""
+    layout, schema = write_plan.layout, write_plan.layout.schema
+    # An expired row gives up its unique values, which `Expiry` finds among the new entries.
+    if layout.sees_records or schema.expires is not None:
+        return False
+    return bool(schema.indexes) and write_plan.ready.issuperset(schema.indexes)
+
+
 class Steps:
     """The hooks that the participants of a write plan override, so that a write calls no others."""
 
     def __init__(self, participants: Sequence[Participant], write_plan: WritePlan) -> None:
         self.write_plan = write_plan
+        self.may_omit_entries = _has_plain_indexes(write_plan) and all(one.allows_plain_updates for one in participants)
+        """Whether no rule needs the index entries of a row whose update changes no indexed value."""
         self.participants = used = tuple(participants)
         self.old_fields = tuple(one.old_field for one in used if one.old_field is not None)
         self.prepare = [one.prepare for one in used if type(one).prepare is not Participant.prepare]

@@ -107,7 +107,9 @@ class Way:
             return []
 
         write.write_plan = catalog.known_write_plan(txn) or await catalog.write_plan(txn)
-        steps = way._steps_for(write.write_plan)
+        expected, steps = steps, way._steps_for(write.write_plan)
+        if steps is not expected and write.kind == UPDATE:
+            _add_omitted_entries(write)
         write.foresights = steps.keys_ahead
         if replaces:
             if not write.records:
@@ -200,7 +202,9 @@ class Way:
             await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
             write.find_old_rows()
         if write.kind == UPDATE:
-            apply_updates(write, write_limit_bytes(pending.txn))
+            is_declared = steps.write_plan.layout is write.encoder.layout and write.encoder.is_direct
+            may_omit_entries = steps.may_omit_entries and is_declared and not write.is_pessimistic
+            apply_updates(write, write_limit_bytes(pending.txn), may_omit_entries)
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""
@@ -222,6 +226,13 @@ async def _encode(write: Write[Any], steps: Steps, pending: Pending) -> None:
     for prepare in steps.prepare:
         await prepare(write, pending)
     write.rows = write.rows or list(map(write.encoded, write.records))
+
+
+def _add_omitted_entries(write: Write[Any]) -> None:
+    """Give all rows of an update their entries, because its write plan is not the one under which it was encoded."""
+    for row, new in write.written():
+        if new.omits_entries:
+            row.new = write.encoder.with_entries(new, write.encoder.layout)
 
 
 def _first_keys(txn: AsyncTransaction, write: Write[Any], steps: Steps) -> list[bytes]:

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
 import operator
 import zlib
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
@@ -48,6 +49,8 @@ _FEW_ROWS: Final = 8
 _INSTANT_BYTES: Final = 9
 ENTRY_HEAD: Final = b"\x01"
 BARE_ENTRY: Final = ENTRY_HEAD + encode((None,))
+_EXACT: Final = frozenset({int, str, bytes, type(None)})
+"""Equal values of these classes have equal entries. That is not true of 1 and 1.0, for example."""
 
 
 class Span(NamedTuple):
@@ -108,7 +111,7 @@ class Layout:
         self.catalog_key = place.catalog_key
         self._rows_head = place.rows_head
         self._groups_head = schema.prefix + encode((schema.name,)) + GROUPS
-        self._index_heads = {name: place.index_head(name) for name in schema.indexes}
+        self.index_heads = {name: place.index_head(name) for name in schema.indexes}
         self._indexes = tuple(schema.indexes.values())
         self._bare = {name: dataclasses.replace(index, covering=()) for name, index in schema.indexes.items()}
         self._conditions = {one.name: index_test(one.condition, records.get) for one in self._indexes if one.condition}
@@ -145,6 +148,15 @@ class Layout:
         for name, fields in [(None, self._key_fields), *((index.name, index.fields) for index in self._indexes)]:
             for size in range(1, len(fields) + 1):
                 found.setdefault(fields[:size], set()).add(name)
+        return found
+
+    @cached_property
+    def unique_by_fields(self) -> dict[frozenset[str], list[IndexSchema]]:
+        """The unique indexes over each set of fields."""
+        found: dict[frozenset[str], list[IndexSchema]] = {}
+        for index in self._indexes:
+            if index.is_unique:
+                found.setdefault(frozenset(index.fields), []).append(index)
         return found
 
     def is_computed(self, index: IndexSchema) -> bool:
@@ -211,8 +223,9 @@ class Layout:
 
     def row_keys(self, encoded_keys: Iterable[bytes]) -> list[bytes]:
         """Like `row_key`, for many rows."""
-        head = self._rows_head
-        return list(map(self.row_key, encoded_keys)) if self._shards else [head + key for key in encoded_keys]
+        if self._shards:
+            return list(map(self.row_key, encoded_keys))
+        return list(map(operator.add, itertools.repeat(self._rows_head), encoded_keys))
 
     def group_key(self, encoded_key: bytes, group: str) -> bytes:
         """Return the database key under which the row with `encoded_key` stores the field group `group`."""
@@ -247,12 +260,12 @@ class Layout:
 
     def spans(self, index: str | None, start: bytes, end: bytes) -> list[Span]:
         """Return one span per shard between two encoded bounds, over the entries of `index` or the rows (None)."""
-        head = self._rows_head if index is None else self._index_heads[index]
+        head = self._rows_head if index is None else self.index_heads[index]
         return [Span(head + shard, start, end) for shard in self._shards or [b""]]
 
     def groups_of(self, index: str | None, ranges: Iterable[Range], points: Container[bytes]) -> list[list[Span]]:
         """Return the `spans` of each of `ranges`. A range that starts at one of `points` is one key, in one shard."""
-        head = self._rows_head if index is None else self._index_heads[index]
+        head = self._rows_head if index is None else self.index_heads[index]
         if not self._shards:
             return [[Span(head, start, end)] for start, end in ranges]
         return [
@@ -266,15 +279,15 @@ class Layout:
 
     def everything(self) -> list[tuple[bytes, bytes]]:
         """Return the key ranges of the rows, the field groups and the declared indexes, with the rows first."""
-        return [prefix_range(self._rows_head), self.group_range(), *map(prefix_range, self._index_heads.values())]
+        return [prefix_range(self._rows_head), self.group_range(), *map(prefix_range, self.index_heads.values())]
 
     def store_indexes_as(self, names: Mapping[str, str]) -> None:
         """Store each index under the name that `names` maps it to. Call this before the layout's first use."""
-        self._index_heads = {name: self.schema.place.index_head(stored) for name, stored in names.items()}
+        self.index_heads = {name: self.schema.place.index_head(stored) for name, stored in names.items()}
 
     def index_head(self, name: str) -> bytes:
         """Return the first bytes of the keys of a declared index."""
-        return self._index_heads[name]
+        return self.index_heads[name]
 
     def index_range(self, name: str) -> tuple[bytes, bytes]:
         """Return the range of all entries of an index, declared or not."""
@@ -288,7 +301,7 @@ class Layout:
 
     def row_of_timed_entry(self, index: IndexSchema, key: bytes) -> bytes:
         """Return the row key for an entry of the expiry index, which is not unique and has only a datetime."""
-        return self.row_key(key[len(self._index_heads[index.name]) + self._shard_bytes + _INSTANT_BYTES :])
+        return self.row_key(key[len(self.index_heads[index.name]) + self._shard_bytes + _INSTANT_BYTES :])
 
     def _late_part(self, part: int) -> bytes:
         return encode((part,))
@@ -322,6 +335,13 @@ class Layout:
             else:
                 found += [self._entry(index, record, one, encoded_key, key) for one in self._values(index, record)]
         return found
+
+    def has_same_entries(self, old: Any, new: Any) -> bool:
+        """Return True if two versions of a row surely have the same entries. `sees_records` must be False."""
+        before, after = self.indexed_values(old), self.indexed_values(new)
+        if all(map(operator.is_, before, after)):
+            return True
+        return _EXACT.issuperset(map(type, before + after)) and before == after
 
     def entry_keys(self, name: str, record: Any, encoded_key: bytes, key: tuple[Any, ...]) -> list[bytes]:
         """Return the keys of the entries of `record` in the index `name`, ignoring its `where` condition.
@@ -378,7 +398,7 @@ class Layout:
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
         name = index.name
-        head, encoded = self._index_heads[name], self.encoding.encode(index, values)
+        head, encoded = self.index_heads[name], self.encoding.encode(index, values)
         is_exclusive = index.is_unique and None not in values
         if self._shards:
             head += self._shard(encoded if is_exclusive else encoded_key)
@@ -397,7 +417,7 @@ class Layout:
     def unique_key(self, index: IndexSchema, values: Sequence[Any]) -> bytes:
         """Return the stored key of a unique entry. None of the values may be None."""
         encoded = self.encoding.encode(index, values)
-        return self._index_heads[index.name] + self._shard(encoded) + encoded
+        return self.index_heads[index.name] + self._shard(encoded) + encoded
 
     # --- reading entries ----------------------------------------------------------------------------------------------
 
@@ -407,7 +427,7 @@ class Layout:
             held = (None,) if value == BARE_ENTRY else decode(value[len(ENTRY_HEAD) :])
             row_key = held[0]
             if row_key is None:
-                parts = decode(key[len(self._index_heads[index.name]) + self._shard_bytes :])
+                parts = decode(key[len(self.index_heads[index.name]) + self._shard_bytes :])
                 row_key = without_desc(parts[len(index.parts) :])
             if not isinstance(row_key, tuple) or len(row_key) != len(self.schema.key):
                 raise InvalidArgument("it contains no key of a row")

@@ -281,7 +281,7 @@ class TextLayout(Layout):
 
     def everything(self) -> list[tuple[bytes, bytes]]:
         """Implements `Layout.everything`."""
-        return [(head, head + END) for head in (self._rows_head, *self._index_heads.values())]
+        return [(head, head + END) for head in (self._rows_head, *self.index_heads.values())]
 
     def index_range(self, name: str) -> tuple[bytes, bytes]:
         """Implements `Layout.index_range`. Raises SchemaError if it contains entries of a declared index."""
@@ -301,7 +301,7 @@ class TextLayout(Layout):
 
     def row_of_timed_entry(self, index: IndexSchema, key: bytes) -> bytes:
         """Implements `Layout.row_of_timed_entry`."""
-        return self.row_key(key[len(self._index_heads[index.name]) :].partition(b"_")[2])
+        return self.row_key(key[len(self.index_heads[index.name]) :].partition(b"_")[2])
 
     def _late_part(self, part: int) -> bytes:
         return b"_%020d" % part
@@ -319,7 +319,7 @@ class TextLayout(Layout):
         self, index: IndexSchema, record: Any, values: tuple[Any, ...], encoded_key: bytes, key: tuple[Any, ...]
     ) -> Entry:
         text = self.encoding.joined(index, values, is_end=index.is_unique)
-        where = self._index_heads[index.name] + text
+        where = self.index_heads[index.name] + text
         if not index.is_unique:
             where += b"_" + encoded_key
         return Entry(where, encoded_key, index.name, values, index.is_unique)
@@ -339,7 +339,7 @@ class TextLayout(Layout):
         return self.encoding.values_of(index.parts, self._entry_texts(index, key)[: len(index.parts)], index.each)
 
     def _entry_texts(self, index: IndexSchema, key: bytes) -> list[str]:
-        tail = key[len(self._index_heads[index.name]) :]
+        tail = key[len(self.index_heads[index.name]) :]
         if index.is_unique:
             return self.encoding.split(tail, len(index.parts))
         # The row's key follows the values, as one more part.
