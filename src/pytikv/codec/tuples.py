@@ -43,6 +43,7 @@ from __future__ import annotations
 
 import decimal
 import enum
+import operator
 import struct
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
@@ -60,7 +61,12 @@ _MANY_ROWS: Final = 6
 """From so many tuples on, encoding them column by column is quicker."""
 _DESCENDING: Final = 0xFE
 _DESCENDING_CODES: Final = tuple(bytes((_DESCENDING - code,)) for code in range(_DESCENDING + 1))
-_POSITIVE_DESCENDING: Final = _DESCENDING_CODES[_ZERO : _ZERO + 9]
+_ENCODED_SIZES: Final = [1 + (bits + 7) // 8 for bits in range(65)]
+"""The bytes that a positive int takes with its type code, by its bit length."""
+_DESCENDING_ZEROS: Final = [
+    int.from_bytes(_DESCENDING_CODES[_ZERO + size - 1] + b"\xff" * (size - 1)) for size in _ENCODED_SIZES
+]
+"""By bit length: the descending type code and an inverted zero. Subtracting an int from it inverts that int."""
 _DAMAGE: Final = (IndexError, struct.error, ArithmeticError, ValueError)
 """Raised while bytes that are no tuple are decoded."""
 _LONE_SURROGATES: Final = "a key cannot contain a str with lone surrogates"
@@ -137,8 +143,9 @@ def _inverted(ascending: bytes) -> bytes:
 def _encode_each_descending(parts: Sequence[Any]) -> list[bytes]:
     kinds = set(map(type, parts))
     if kinds == {int} and min(parts) >= 0 and max(parts).bit_length() <= 64:
-        codes = _POSITIVE_DESCENDING
-        return [codes[size := (part.bit_length() + 7) // 8] + part.to_bytes(size).translate(_INVERT) for part in parts]
+        bits = list(map(int.bit_length, parts))
+        inverted = map(operator.sub, map(_DESCENDING_ZEROS.__getitem__, bits), parts)
+        return list(map(int.to_bytes, inverted, map(_ENCODED_SIZES.__getitem__, bits)))
     if kinds <= _ENCODERS.keys():
         return list(map(_inverted, encode_each(parts)))
     return [_encode_part(Desc(part), 0) for part in parts]

@@ -281,7 +281,9 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
 
         It takes the arguments of `Select.where`. Nothing is read until an ending such as `all` runs the query.
         """
-        return Select(self, with_conditions(self.queries.types, Select(self), ALL_ROWS, conditions, fields))
+        # Only a condition can have a subquery, which needs its outer query.
+        outer = Select(self) if conditions else None
+        return Select(self, with_conditions(self.queries.types, outer, ALL_ROWS, conditions, fields))
 
     @overload  # generated
     def get(self, txn: Readable, key: object) -> R | None: ...

@@ -204,3 +204,48 @@ def test_an_accepted_keyword_does_not_let_later_values_skip_their_checks():
         for wrong in ({"id": "1"}, {"state": "lost"}, {"price": "2"}):
             with pytest.raises(RowError):
                 orders.select(**wrong)
+
+
+@pytest.mark.parametrize("options", [{}, {"shards": 3}, {"keys": "text"}])
+def test_a_prepared_plan_equals_a_new_plan(options):
+    @dataclasses.dataclass
+    class Part:
+        id: int
+        code: str
+        bin: int | None
+        kind: str
+
+    def parts():
+        index = ["bin", ("kind", "bin"), Index("id", name="spare", where=columns(Part).kind == "spare")]
+        return Table("part", Part, key="id", unique=["code"], index=index, **options)
+
+    def plan_of(table, fields, order, limit):
+        query = table.select(**fields).order_by(*order).limit(limit).allow_scan().allow_sort()
+        plan = table.queries.plan(query._query)
+        searches = {field: search[:2] for field, search in plan.searches.items()}
+        return plan.identity(), plan.spans, plan.points, repr(plan.filters), searches, plan.has_choices, plan.shape
+
+    rng, used = random.Random(0), parts()
+    values = {"id": [1, 2, 300], "code": ["a", "b", "\ud800"], "bin": [None, 1, 2], "kind": ["spare", "new", "old"]}
+    for _ in range(150):
+        fields = {name: rng.choice(values[name]) for name in rng.sample(list(values), rng.randint(1, 2))}
+        shape = rng.choice([((), None), (("bin",), 2)])
+        used_outcome, new_outcome = (
+            outcome_of(table, lambda one, given: plan_of(one, *given), (fields, *shape)) for table in (used, parts())
+        )
+        assert used_outcome == new_outcome
+
+
+def test_later_values_of_an_equality_query_are_bound_without_planning(db, tickets, monkeypatch):
+    plans = counted(monkeypatch, planner.Planner, "without_fallback")
+    assert [ids(tickets.select(owner=owner), db) for owner in range(3)] == [[0, 1, 2], [3, 4, 5], [6, 7, 8]]
+    assert len(plans) == 1
+
+
+def test_an_update_of_unindexed_fields_encodes_no_entries(db, tickets, monkeypatch):
+    tickets.update(db, 3, day=1)
+    encoded = counted(monkeypatch, type(tickets.rows.layout), "entries")
+    assert tickets.update(db, 3, day=c.day + 1).day == 2
+    assert not encoded
+    tickets.update(db, 3, owner=c.owner + 1)
+    assert [ids(tickets.select(owner=owner), db) for owner in (1, 2)] == [[4, 5], [3, 6, 7, 8]]

@@ -143,6 +143,8 @@ def _keys(kind: ValueType, value: object, *, is_text: bool) -> Sequence[object]:
 
 async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]) -> IndexSchema:
     indexes = unique_indexes(rows, fields)
+    if len(indexes) == 1 and rows.catalog.may_search(txn, indexes[0].name):
+        return indexes[0]
     index = await built_index(txn, rows, indexes)
     if index.condition is not None and any(one.condition not in (None, index.condition) for one in indexes):
         raise rows.records.error(
@@ -154,9 +156,9 @@ async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]
 
 def unique_indexes(rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:
     """Return the unique indexes with exactly these fields. Raises RowError if there is none."""
-    unique = [one for one in rows.schema.indexes.values() if one.is_unique]
-    found = [one for one in unique if set(fields) == set(one.fields)]
-    if not found:
+    found = rows.layout.unique_by_fields.get(frozenset(fields))
+    if found is None:
+        unique = [one for one in rows.schema.indexes.values() if one.is_unique]
         names = "; ".join(" and ".join(one.fields) for one in unique)
         known = f"its unique indexes are: {names}" if unique else "it has no unique index"
         raise rows.records.error(f"has no unique index over {', '.join(fields) or 'no fields'}; {known}")

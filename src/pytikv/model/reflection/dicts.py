@@ -45,6 +45,9 @@ class DictRecords(Records[Row]):
             return super().get(record, name)
         return record.get(name)
 
+    def column(self, records: Iterable[Row], name: str) -> list[Any]:
+        return [self.get(record, name) for record in records]
+
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
         if any(map(self._is_term, names)):
             return super().picker(names)

@@ -29,6 +29,9 @@ SIMPLE: Final = frozenset({int, str, bytes})
 _ADDRESS_MODULES: Final = ("ipaddress", "pydantic.networks")
 
 
+_COMPARED_AS_THEY_ARE: Final = frozenset({type(None), bool, int, float, str, bytes})
+
+
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Leaf(Condition):
     """A condition on the value of one field."""
@@ -66,6 +69,12 @@ class OneOf(Leaf):
             return value in self.values
         except TypeError:  # it has no hash
             return value in tuple(self.values)
+
+    def accepts_each(self, column: Sequence[object]) -> Iterable[bool]:
+        """Tell for each of some field values whether it meets the condition. They need not be `comparable`."""
+        if _COMPARED_AS_THEY_ARE.issuperset(map(type, column)):
+            return map(self.values.__contains__, column)
+        return map(self.accepts, map(comparable, column))
 
     def constant(self) -> bool | None:
         if self.values:

@@ -44,6 +44,7 @@ from pytikv.model.queries.planning.plans import (
     cheapest_of,
     gives_order,
 )
+from pytikv.model.queries.planning.prepared import PreparedPlans
 from pytikv.model.storage.table_schema import Part
 
 R = TypeVar("R")
@@ -70,6 +71,7 @@ class Optimizer(Generic[R]):
     def __init__(self, planner: Planner[R], key_fields: Sequence[str]) -> None:
         self._planner = planner
         self._key_fields = frozenset(key_fields)
+        self._prepared = PreparedPlans(planner.types, planner.partial_fields)
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_asked: bool = False) -> QueryPlan:
         """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
@@ -82,18 +84,22 @@ class Optimizer(Generic[R]):
                 return self._planner.plan(query)
         if query.named is not None:
             return self._with_named_index(query)
-        try:
-            plan = self._planner.without_fallback(query, left_out)
-        except RowError:
-            plan = self._planner.whole_table(query)
-            if self._tree(query, plan.sort is not None, False, left_out) is None:
-                if query.max_sorted is None and _is_narrowed_by_subquery(plan):
-                    return self.plan(query._replace(max_sorted=sys.maxsize), left_out)
-                self._refuse_order_of_terms(query, left_out)
-                raise
-            plan.is_stand_in = True
+        if left_out or (plan := self._prepared.bound(query)) is None:
+            try:
+                plan = self._planner.without_fallback(query, left_out)
+            except RowError:
+                plan = self._planner.whole_table(query)
+                if self._tree(query, plan.sort is not None, False, left_out) is None:
+                    if query.max_sorted is None and _is_narrowed_by_subquery(plan):
+                        return self.plan(query._replace(max_sorted=sys.maxsize), left_out)
+                    self._refuse_order_of_terms(query, left_out)
+                    raise
+                plan.is_stand_in = True
+            plan.has_choices = plan.is_stand_in or self._has_choices(query, plan)
+            if not left_out:
+                self._prepared.keep(query, plan)
 
-        if plan.is_stand_in or self._has_choices(query, plan):
+        if plan.has_choices:
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, not plan.is_stand_in)
             # Whether any other query may run, or must sort and count its rows, depends on all its ways.
             if plan.sort is None and not (plan.is_stand_in or plan.has_subqueries):
@@ -102,9 +108,9 @@ class Optimizer(Generic[R]):
             plan.pending = plan.pending._replace(plan_with=functools.partial(self._with_results, query, left_out))
         if plan.index is not None:
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
+            is_whole_index = not plan.path.served and plan.index.condition is not None
             # A subquery may be asked about single rows instead, and the others are not the query as it was written.
-            is_as_written = not (may_be_asked or query.has_results or left_out)
-            if not plan.path.served and plan.index.condition is not None and is_as_written and not query.scan:
+            if is_whole_index and not (query.scan or may_be_asked or query.has_results or left_out):
                 self._planner.warn_of_scan(query, plan.index.name, functools.partial(self._can_search, query))
         return plan
 

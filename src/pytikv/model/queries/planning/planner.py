@@ -60,13 +60,14 @@ class Planner(Generic[R]):
 
     def __init__(self, layout: Layout, types: FieldTypes[R]) -> None:
         self._layout = layout
-        self._types = types
+        self.types = types
         self._records = types.records
         self._is_text = layout.schema.is_text
         self._builder = PlanBuilder(layout, types)
         self._partial = self._builder.partial
         self._compiled: dict[Shape, Compiled] = {}
         self.along = self._builder.along
+        self.partial_fields = self._partial.fields
         self.warn_of_scan = self._partial.warn_of_scan
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> QueryPlan:
@@ -113,7 +114,7 @@ class Planner(Generic[R]):
 
     def _request(self, query: Query, asks_subqueries: bool, left_out: frozenset[str] = _NOTHING) -> Request:
         # With text keys, each field of a key has a single class.
-        searches = searches_of(query.conditions, self._types, trusts_types=self._is_text)
+        searches = searches_of(query.conditions, self.types, trusts_types=self._is_text)
         return Request(query, searches, asks_subqueries, left_out)
 
     def candidates(self, query: Query, left_out: frozenset[str], one_of: frozenset[str] = _NOTHING) -> list[QueryPlan]:
@@ -136,7 +137,7 @@ class Planner(Generic[R]):
         """Return the searches that may be cheaper than those of the fixed plan, each with its field."""
         if query.named is not None:
             return []
-        return further_searches(query.conditions, self._types, trusts_types=self._is_text)
+        return further_searches(query.conditions, self.types, trusts_types=self._is_text)
 
     def _candidate_plans(self, request: Request, one_of: frozenset[str]) -> list[QueryPlan]:
         plans = []
@@ -161,8 +162,8 @@ class Planner(Generic[R]):
     def searched_fields(self, condition: Condition) -> frozenset[str]:
         """Return the fields that a condition reads, and the terms in it that indexes contain."""
         subjects = list(condition.subjects())
-        if self._types.terms:
-            subjects += on_terms(condition, self._types.terms).subjects()
+        if self.types.terms:
+            subjects += on_terms(condition, self.types.terms).subjects()
         return frozenset([subject.field for subject in subjects])
 
     def may_need_union(self, condition: Condition) -> bool:
@@ -174,7 +175,7 @@ class Planner(Generic[R]):
         """Return the fields for which a query allows a single value, with that value as keys have it."""
         searches = self._request(query, False).searches.items()
         single = {field: search.values[0] for field, search in searches if search.kind in SINGLE}
-        return {field: value for field, value in single.items() if field not in self._types.by_element}
+        return {field: value for field, value in single.items() if field not in self.types.by_element}
 
     def _best(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> QueryPlan:
         plan = self._with_fewest_ranges(self._request(query, asks_subqueries, left_out))
@@ -265,7 +266,7 @@ class Planner(Generic[R]):
         )
 
     def _may_be_none(self, searches: Mapping[str, Search]) -> frozenset[str]:
-        types = self._types
+        types = self.types
         indexed = [field for index in self._layout.schema.indexes.values() for field in index.fields]
         optional = {field for field in (*self._records.fields, *indexed) if types.of(field).allows_none}
         # A row without elements has no entry either, but it also meets no condition on elements.

@@ -52,7 +52,7 @@ class Pending(NamedTuple):
     """As in the `Query` that has the subqueries."""
 
 
-@dataclasses.dataclass(slots=True)
+@dataclasses.dataclass
 class QueryPlan:
     """How to run a query. A *position* is a stored key of its ranges, without the head."""
 
@@ -96,6 +96,8 @@ class QueryPlan:
     shape: Shape | None = dataclasses.field(default=None, compare=False)
     has_alternatives: bool = False
     """Whether another path may be cheaper."""
+    has_choices: bool = dataclasses.field(default=False, compare=False)
+    """Whether the optimizer gives this plan `choices`. A prepared plan keeps the answer, but not the function."""
     choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
     """If this is set, the plan itself does not run. The function gets the indexes to avoid, and returns the `Tree`."""
     single_choice: Callable[[QueryPlan, AccessPath], Tree] | None = dataclasses.field(default=None, compare=False)
@@ -105,6 +107,12 @@ class QueryPlan:
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
     _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
     _terms: int | None = dataclasses.field(default=None, compare=False)
+
+    def copy(self) -> QueryPlan:
+        """Return a shallow copy. Most queries need one, and `copy.copy` takes several times as long."""
+        plan = object.__new__(QueryPlan)
+        plan.__dict__ = self.__dict__.copy()
+        return plan
 
     @property
     def index_name(self) -> str | None:
@@ -123,7 +131,7 @@ class QueryPlan:
 
     def in_layout(self, layout: Layout) -> QueryPlan:
         """Return the plan for a layout that may store its index under another name, as a stored schema can."""
-        if layout is self.layout or self.index is None:
+        if self.index is None or layout.index_heads == self.layout.index_heads:
             return self
         old, new = self.layout.index_head(self.index.name), layout.index_head(self.index.name)
         if old == new:

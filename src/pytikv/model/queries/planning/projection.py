@@ -27,6 +27,7 @@ class Projection(NamedTuple):
 
 
 RECORDS: Final = Projection(None)
+_ENTRY_KEYS: Final = Projection((), from_entries=True, keys_only=True)
 
 
 def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entries: bool = True) -> Projection:
@@ -37,6 +38,8 @@ def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entrie
     wants_nothing = not query.fields and plan.sort is None and not may_drop_rows(rows, plan, query)
     if index is None and wants_nothing:
         return Projection((), keys_only=True)
+    if wants_nothing and trusts_entries and rows.has_exact_fields:
+        return _ENTRY_KEYS
 
     # A validator may change any field, and a function or a property may read any.
     fields = query.fields

@@ -75,18 +75,24 @@ def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts
 
     With `trusts_types`, each value is searched only in its own class, whatever the field's type is.
     """
-    found: dict[str, Search] = {}
+    found = equality_searches(conditions, types.plain)
+    return _combined_searches(conditions, types, trusts_types=trusts_types) if found is None else found
+
+
+def equality_searches(conditions: Sequence[Condition], plain_fields: Set[str]) -> dict[str, Search] | None:
+    """Return the searches if each condition compares another of `plain_fields` with one value that is not None.
+
+    Most queries have this form, in which there is nothing to combine or convert. For any other, return None.
+    """
+    found = {}
     for condition in conditions:
-        # Most conditions give one value for a field with one class, and there is nothing to combine or convert.
         if type(condition) is not OneOf or len(condition.values) != 1:
-            break
+            return None
         field, [value] = condition.subject.field, condition.values
-        if field in found or field not in types.plain:
-            break
-        found[field] = Search("none" if value is None else "value", [value], None, [condition])
-    else:
-        return found
-    return _combined_searches(conditions, types, trusts_types=trusts_types)
+        if value is None or field in found or field not in plain_fields:
+            return None
+        found[field] = tuple.__new__(Search, ("value", [value], None, [condition], False))
+    return found
 
 
 def _combined_searches(

@@ -10,6 +10,7 @@ import contextlib
 import copy
 import functools
 import operator
+import types
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any, Final, Generic, TypeVar, cast
 
@@ -65,6 +66,16 @@ class RowPages(Generic[R]):
         reads: The `Reads` of an outer query, if this query is a part of it.
     """
 
+    # The initial values are in the class, because every query makes such an object.
+    runs: Sequence[IndexScan[R]] = ()
+    """The paths that were read. There are several if the plan has choices."""
+    results: Results = types.MappingProxyType({})
+    """If the plan still waits for subqueries: those that were read whole."""
+    rows_returned = 0
+    _tree: Tree | None = None
+    _step: QueryStep | None = None
+    _usage: Usage | None = None
+
     def __init__(
         self,
         txn: Reader,
@@ -82,11 +93,6 @@ class RowPages(Generic[R]):
         self.schema = rows.schema
         self.plan = plan
         """After the first read, this is another plan if the given one has subqueries or an unbuilt index."""
-        self.runs: Sequence[IndexScan[R]] = ()
-        """The paths that were read. There are several if the plan has choices."""
-        self.results: Results = {}
-        """If the plan still waits for subqueries: those that were read whole."""
-        self.rows_returned = 0
         self._rows = rows
         self._query = query
         self._after = after
@@ -95,9 +101,6 @@ class RowPages(Generic[R]):
         self._reads_all = reads_all
         self._reads = reads
         self._errors = RowErrors()
-        self._tree: Tree | None = None
-        self._step: QueryStep | None = None
-        self._usage: Usage | None = None
 
     @property
     def reads(self) -> Reads:
@@ -184,7 +187,7 @@ class RowPages(Generic[R]):
         self._reads_all = True
         step = await self._begin(counts=True)
         if isinstance(step, IndexScan) and step.projection.keys_only:
-            while not self.is_done and (pairs := await self.next_stored()):
+            while self._left != 0 and not step.is_done and (pairs := await step.next_stored()):
                 self.accept(len(pairs))
         else:
             while await self.next_page():
@@ -237,8 +240,9 @@ class RowPages(Generic[R]):
                 page = self._within_slice(page)
             if page.rows:
                 break
-        if not page.rows and self._takes_any_rows():
-            self._errors.raise_any()
+        else:
+            if self._takes_any_rows():
+                self._errors.raise_any()
         self.rows_returned += len(page.rows)
         self._usage = page.usage
         if page.usage is not None:
@@ -303,7 +307,9 @@ class RowPages(Generic[R]):
         if place is None or (path := last.paths[place]) is None:
             return None
         try:
-            self._tree = plan.single_choice(plan, path)
+            # Without an order, there is nothing that a tree would add to the plan itself.
+            is_own = path is plan.path and not self._query.needs_order
+            self._tree = None if is_own else plan.single_choice(plan, path)
             if path.index is not None and path.index is not plan.index:
                 await self._rows.catalog.require(txn, path.index.name, asks_again=False)
             step = await self._make_steps(counts=False)
@@ -318,9 +324,9 @@ class RowPages(Generic[R]):
 
     def _can_start_again(self) -> bool:
         """Tell whether the query can read all its rows by one path, and give them up unnoticed."""
-        reads = self.reads
         if not self._reads_all or self._to_skip or self._query.where is not None:
             return False
+        reads = self.reads
         return reads.meter is None and not reads.is_explained and can_read_ahead(self.txn)
 
     async def renew(self, *, counts: bool = False) -> None:

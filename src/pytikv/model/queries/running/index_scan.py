@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import operator
 import traceback
-from collections.abc import Iterable, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 
 from pytikv.client.pages import Paging
 from pytikv.client.txn.for_tables.access import Reader, has_writes, is_serializable, reads_newest
@@ -22,7 +23,7 @@ from pytikv.errors import TikvError
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, RowValues
 from pytikv.model.queries.language.field_comparisons import FieldComparison
-from pytikv.model.queries.language.leaves import Leaf, Partial
+from pytikv.model.queries.language.leaves import Leaf, OneOf, Partial
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.subqueries import subqueries_of
@@ -111,6 +112,24 @@ def paging_for(plan: QueryPlan, demand: Demand, *, keys_only: bool, meter: Meter
 class IndexScan(Generic[R]):
     """The rows of a plan that follow the position `after`, in the order of its path and in the form `query.fields`."""
 
+    # The initial values are in the class, because every query makes such an object.
+    rows_read = 0
+    """The number of stored rows or index entries that were looked at."""
+    last_pairs: Sequence[Found] = ()
+    """The last pairs that `next_stored` has returned."""
+    rows_found = 0
+    projection = RECORDS
+    usage: Usage | None = None
+    _keys_only = False
+    _filter: Filter | ColumnFilter | None = None
+    _loader: Loader[R] | None = None
+    """Created for the first rows, so a count of keys needs none."""
+    _stored: StoredPages | None = None
+    _size = 0
+    _in_work = 0
+    _cached_rows = 0
+    _cached_bytes = 0
+
     def __init__(
         self,
         reads: Reads,
@@ -124,41 +143,30 @@ class IndexScan(Generic[R]):
         assert plan.pending is None, "the plan lacks the values of its subqueries"
         txn = self._txn = reads.txn
         self.plan = plan
-        self.rows_read = 0
-        """The number of stored rows or index entries that were looked at."""
-        self.last_pairs: Sequence[Found] = ()
-        """The last pairs that `next_stored` has returned."""
-        self.rows_found = 0
-        self.projection = RECORDS
         if query.fields is not None:
             self.projection = projection_of(rows, plan, query, trusts_entries=trusts_entries(txn))
+            self._keys_only = demand.counts and self.projection.keys_only
         self._rows = rows
         self._query = query
         self._demand = demand
         self._after = after
-        self._keys_only = demand.counts and self.projection.keys_only
         self._meter = reads.meter
         self._is_tried = reads.meter is not None
         """Whether another path takes over if this one fails."""
-        self._may_drop_rows = may_drop_rows(rows, plan, query)
         self._wanted = demand.rows
+        self._ahead: list[Found] = []
+        """In a trial: the pairs that were read before their turn, to learn where the ranges end."""
 
-        self._filter: Filter | None = None
         if plan.filters:
-            self._filter = Filter(reads, rows.records, plan, query, self.projection.fields, errors)
-        self.usage: Usage | None = None
+            fields = self.projection.fields
+            if _are_lists_of_values(plan.filters, rows.records):
+                self._filter = ColumnFilter(cast("Sequence[OneOf]", plan.filters), rows.records, fields)
+            else:
+                self._filter = Filter(reads, rows.records, plan, query, fields, errors)
         if reads.own is not None and reads.own.reads is not None:
             self.usage = Usage(plan)
             reads = followed(reads, self.usage, rows, self.projection)
         self._reads = reads
-        self._loader = Loader(txn, rows, plan, self.projection, reads)
-        self._stored: StoredPages | None = None
-        self._size = 0
-        self._ahead: list[Found] = []
-        """In a trial: the pairs that were read before their turn, to learn where the ranges end."""
-        self._in_work = 0
-        self._cached_rows = 0
-        self._cached_bytes = 0
 
     @property
     def is_done(self) -> bool:
@@ -217,6 +225,8 @@ class IndexScan(Generic[R]):
 
     async def decoded(self, pairs: Sequence[Found]) -> RowBatch:
         """Return the rows of some pairs of `next_stored` that meet all conditions."""
+        if self._loader is None:
+            self._loader = Loader(self._txn, self._rows, self.plan, self.projection, self._reads)
         try:
             page = await self._loader.load(pairs)
         except Exception as error:
@@ -237,6 +247,7 @@ class IndexScan(Generic[R]):
 
     async def read_again(self, pairs: Sequence[Found]) -> RowBatch:
         """Return rows that `next_page` has returned before. The reader must have a fixed timestamp."""
+        assert self._loader is not None
         if self.plan.index is None:
             values = await self._reads.read([key for key, _ in pairs])
             pairs = [(key, values[key]) for key, _ in pairs if key in values]
@@ -290,6 +301,9 @@ class IndexScan(Generic[R]):
             table = self._rows.schema.name
             by_table[table] = by_table.get(table, 0) + len(pairs)
 
+    def _may_drop_rows(self) -> bool:
+        return may_drop_rows(self._rows, self.plan, self._query)
+
     def _fetches_rows(self) -> bool:
         return self.plan.index is not None and not self.projection.from_entries
 
@@ -297,7 +311,7 @@ class IndexScan(Generic[R]):
         """Return how many stored pairs to work on next. None: all that the scan has."""
         if self._wanted is not None:
             # Without filters, each pair is a row, so the limit says how many are needed.
-            is_exact = self._wanted > 0 and not (self._may_drop_rows or self._demand.drops_rows)
+            is_exact = self._wanted > 0 and not (self._demand.drops_rows or self._may_drop_rows())
             return min(self._wanted, MAX_FETCHED) if is_exact else self._size
         if self.projection.keys_only or self.projection.from_entries:
             return None
@@ -322,7 +336,7 @@ class IndexScan(Generic[R]):
 
     def _open(self, after: bytes | None, demand: Demand, meter: Meter | None, *, keys_only: bool) -> StoredPages:
         plan = self.plan
-        if self._query.anchor and demand.rows is not None and not self._may_drop_rows:
+        if self._query.anchor and demand.rows is not None and not self._may_drop_rows():
             # This query runs for each of many values, and its limit says exactly what it needs.
             meter = None
         elif meter is not None and demand.takes_all and not self._query.anchor:
@@ -405,6 +419,35 @@ class Filter:
                 errors.setdefault(page.encoded_keys()[len(kept)], _without_frames(error))
                 kept.append(True)
         return page.only(kept)
+
+
+class ColumnFilter:
+    """Filters that are all `==` or `in_` on stored fields. They cannot fail, so each tests a whole page at once."""
+
+    __slots__ = ("_column", "_filters")
+
+    def __init__(self, filters: Sequence[OneOf], records: Records[Any], fields: Fields) -> None:
+        self._filters = filters
+        self._column: Callable[[Sequence[Any], str], Sequence[object]]
+        self._column = records.column if fields is None else _column_of_dicts
+
+    async def matching(self, page: RowBatch) -> RowBatch:
+        """Return the rows that no filter drops."""
+        for condition in self._filters:
+            page = page.only(condition.accepts_each(self._column(page.rows, condition.subject.field)))
+        return page
+
+
+def _column_of_dicts(rows: Sequence[Any], field: str) -> Sequence[object]:
+    return list(map(operator.itemgetter(field), rows))
+
+
+def _are_lists_of_values(conditions: Sequence[Condition], records: Records[Any]) -> bool:
+    """Tell whether each condition is `==` or `in_` on a stored field."""
+    for condition in conditions:
+        if type(condition) is not OneOf or condition.subject.field not in records.fields:
+            return False
+    return True
 
 
 def _without_frames(error: RowError) -> RowError:

@@ -145,7 +145,8 @@ class History:
     def note_short_again(self, paths: Sequence[AccessPath | None], searches: Mapping[str, Search]) -> None:
         """Take note of a query that the `short_winner` has answered. `paths` are those of `LastTrial`."""
         self._until_full_trial -= 1
-        for place, (seen, path) in enumerate(zip(self._values, paths, strict=True)):
+        for place, path in enumerate(paths):
+            seen = self._values[place]
             if len(seen) < _MAX_VALUES and path is not None and (values := _values_in(searches, path)):
                 seen.add(hash(repr(values)))
             if len(seen) > len(self._values[self._preferred]):
@@ -255,7 +256,11 @@ def _searched_values(option: Node) -> list[object]:
 
 
 def _values_in(searches: Mapping[str, Search], path: AccessPath) -> list[object]:
-    return [value for field in path.searched for value in _values_of(searches[field])]
+    found: list[object] = []
+    for field in path.searched:
+        search = searches[field]
+        found += map(repr, search.values) if search.kind == "value" else _values_of(search)
+    return found
 
 
 def _values_of(search: Search) -> Sequence[object]:
