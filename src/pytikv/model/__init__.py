@@ -1,9 +1,45 @@
-"""Tables of typed records on top of transactions, with unique and secondary indexes.
+"""Tables of typed records on top of transactions, with indexes, constraints, queries and migrations.
 
-`Table` declares a table. Tables need the extra `model` (msgspec).
+    users = Table("user", User, key="id", unique=["email"], index=["age"])
+    users.insert(db, User(id=1, email="a@b", age=30))
+    users.select(users.c.age >= 18).limit(10).all(db)
 
-More tools are in modules of their own: `batch` (write records of several tables), `bulk` (load files), `export`,
-`regions` (read a table in parallel parts) and `patterns` (retry strategies, counters, sequences, leases).
+Tables need the extra `model` (msgspec). These terms are used throughout:
+
+- A *record* is an instance of the table's class, and a *row* is its stored form. An *entry* is a key-value pair of an
+  index. A *field group* is a set of large fields that is stored under its own key.
+- The *declaration* is the `Table` in the application's code. The *stored schema* is what the database knows about the
+  table. It comes from migrations, or from the first write as an *automatic schema*.
+- A *reference* is a foreign key, from a *child* row to its *parent*.
+- The *catalog row* of a table names its current schema and the states of its indexes. Each client caches it for the
+  short time of a *lease*.
+- A *terminal method*, such as `all` or `count`, runs a query.
+
+The modules here are the public interface. `table` and `whole_table` define `Table`, and `select`, `grouped` and `has`
+its queries. `batch` reads and writes several tables at once, `bulk` loads files, `export` writes them, and `regions`
+reads a table in parallel parts. `errors` has the exceptions, and `typed` the bases of generated types.
+
+The folders do the work:
+
+    records      converts between records and bytes
+    storage      maps a table to key-value pairs, and runs calls in transactions
+    rows         reads rows by key, and writes them with their entries
+    references   enforces foreign keys and cascades
+    expressions  has the stored conditions of partial indexes and checks
+    queries      plans and runs queries
+    schema       defines stored schemas, and keeps the catalog
+    binding      lets a class use a table whose stored schema differs from it
+    migrations   writes and runs migrations
+    upkeep       builds, checks, sweeps and drops indexes and rows
+    formats      converts records to and from CSV, JSON, workbooks, Parquet and Arrow
+    transfer     runs loads and exports
+    reflection   reads a table without its class
+    watch        streams the changes of a table
+    patterns     has counters, sequences, leases and group commits
+
+In the example, `insert` first stores the automatic schema (`binding`, `schema`). Then `rows` encodes the record with
+`records`, checks that its key and email are free, and writes the row and two entries under the keys that `storage`
+defines. For `all`, `queries` chooses the index on `age`, scans its entries, and gets the records from `rows`.
 """
 
 from __future__ import annotations
@@ -126,7 +162,7 @@ _LAZY = {
     "Sweeper": "pytikv.model.patterns.sweeper",
     "multi_get": "pytikv.model.batch",
 }
-"""Names that few programs need. They are imported when they are first used."""
+"""Names that few applications need. They are imported when they are first used."""
 _MODULES = frozenset({"batch", "bulk", "export", "migrations", "patterns", "regions"})
 
 # A type checker that saw `__getattr__` would accept every misspelt name.

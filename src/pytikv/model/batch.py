@@ -96,13 +96,14 @@ def multi_get(
     *,
     fields: Mapping[Table[Any], Sequence[str]] | None = None,
 ) -> Any:
-    """Read rows of several tables in one round trip, and return them in the order of their keys, None if missing.
+    """Read rows of several tables in one round trip. `wanted` maps each table to a list of keys.
 
-    `fields` limits some tables to the named fields, whose rows are returned as dicts. Return a coroutine if the
-    transaction is asynchronous.
+    The result maps each table to its records, in the order of the keys, with None for missing rows. `fields` limits
+    some tables to the named fields, and their rows are returned as dicts. If the transaction is asynchronous, this
+    returns a coroutine.
 
-    An optimistic transaction does not fetch these rows again, whether it reads or writes them or adds their children.
-    A pipelined transaction, or one with isolation RC, takes a trip for each table.
+    An optimistic transaction does not fetch these rows again, whether it reads or writes them or adds their children. A
+    pipelined transaction, or one with isolation RC, takes a round trip for each table.
     """
     keys = {table: listed("keys", of_table) for table, of_table in wanted.items()}
     names = {table: listed("fields", of_table) for table, of_table in (fields or {}).items()}
@@ -129,7 +130,7 @@ async def _multi_get(txn: AsyncReader, wanted: _Keys, fields: _Fields) -> dict[T
 
 
 async def _read_all_ahead(txn: AsyncReader, wanted: _Keys, fields: _Fields) -> None:
-    """Fetch the rows of all tables together, beside the catalog rows whose leases are due."""
+    """Prefetch the rows of all tables in one request, and renew the leases that are due at the same time."""
     tables = [table for table, keys in wanted.items() if keys]
     due = due_among([table.rows.bindings.leases(txn) for table in tables], await read_ts(txn))
     stored_keys: list[bytes] = []
@@ -144,7 +145,7 @@ async def _read_all_ahead(txn: AsyncReader, wanted: _Keys, fields: _Fields) -> N
 
 
 def _marks(txn: AsyncReader, rows: Rows[Any], encoded_keys: Sequence[bytes]) -> list[bytes]:
-    """Return the keys that the write of a child reads with these rows, if they can be parents."""
+    """Return the mark keys that inserting children of these rows would read, so that they are prefetched too."""
     # A pessimistic transaction checks a parent at a later timestamp.
     if not isinstance(txn, AsyncTransaction) or txn.is_pessimistic:
         return []

@@ -21,11 +21,11 @@ missing parent an error. While a row waits, the acknowledged number does not gro
 
 *Errors.* Rows that do not fit the class or that the table refuses (UniqueViolation) are reported with their line (with
 their number, from 1, for an iterable) and skipped, up to `max_errors`. One more stops the load, and so does an error of
-the store. A load that stops raises IncompleteWrite, whose `result` is the report. One that has skipped rows logs a
+the database. A load that stops raises IncompleteWrite, whose `result` is the report. One that has skipped rows logs a
 warning. Ctrl-C is raised as usual; the checkpoint then holds the last complete wave.
 
-*Losses.* A load also stops before it drops a column, resets a stored value that its source lacks, or replaces a row of
-its source by a later one with the same key. `drop_columns`, `reset_fields` and `keep_last` allow that.
+*Data loss.* A load also stops before it drops a column, resets a stored value that its source lacks, or replaces a row
+of its source by a later one with the same key. `drop_columns`, `reset_fields` and `keep_last` allow that.
 
 *Notes.* What may be a mistake, such as a field that has no column, is in `notes`, and is logged as a warning.
 
@@ -34,7 +34,7 @@ the table has `ids`, its sequence is moved past the ids of each wave, or gives t
 
 *Workers.* With an `executor`, the load is a job whose parts are the files (`formats.sources.file_sets`). Each worker
 writes waves as described above, and sends its report and its keys to the caller (`transfer.load.parallel_load`). The
-positions of the parts are in the `checkpoint`, or without one in the store.
+positions of the parts are in the `checkpoint`, or without one in the database.
 
 *Pre-split.* `split=n` first reads the whole source to take a sample. It then splits the regions of the table, rows and
 each index, into n parts of about equal size, so that all stores have work from the first wave on. An embedded store has
@@ -190,7 +190,7 @@ def load(
         format: "csv", "jsonl", "parquet", "xlsx", "xlsb", "xls", "ods", or "dump", as `COPY` writes it. None: detected.
         delimiter: Separator in CSV or a dump. None: detected, or a tab for "dump".
         columns: Names of the columns, for CSV or a sheet without a header.
-        null: The only text that means None in CSV; "" is the empty cell. None: an empty cell, `NULL` or `\\N`.
+        null: The only string that means None in CSV; "" is the empty cell. None: an empty cell, `NULL` or `\\N`.
         escapes: "backslash" if a backslash begins an escape, as in MySQL's CSV, or "none". None: detected.
         encoding: Character encoding, such as "cp1252" or "utf-16". None: UTF-8, with or without a BOM.
         decimal: Decimal mark, `.` or `,`. None: detected per column.
@@ -208,13 +208,14 @@ def load(
         reset_fields: Fields that may lose their stored values if the source lacks them, such as "address.zip", or True.
             Naming the field of `updated=` lets the load move the time of an unchanged row back.
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
-        defer_fields: Fields that get None, also in stored rows. After their parents, load the source again without it.
+        defer_fields: Referring fields to write as None, also in stored rows, because their parents are not loaded yet.
+            After loading the parents, load the source again without this option.
         executor: Its workers load files and row groups of Parquet in any order, so not with `keep_last`, new ids or a
             table that refers to itself. They must see the same paths. The same call continues after an interruption.
         rate: The most rows per second, of all workers together. None: no limit.
 
     Raises:
-        IncompleteWrite: It has stopped at a bad row, an error or a loss that was not allowed. `result` is the report.
+        IncompleteWrite: The load stopped at a bad row, an error, or to prevent data loss. `result` is the report.
         InvalidArgument: The columns do not fit the class, or the load allows no `checkpoint` or no `executor`.
         WorkerFailed: A worker has died.
         ConfigError: The format needs an extra that is not installed. An unreadable file raises OSError.
@@ -226,7 +227,7 @@ def load(
 
 
 class _Course(NamedTuple):
-    """The arguments of `load` that concern only the caller."""
+    """The arguments of `load` that control how it runs, as opposed to how rows are read and written."""
 
     checkpoint: str | Path | None
     split: int
@@ -274,7 +275,7 @@ def _load_in_caller(
     resume: Callable[[Path, ResumeConditions], Awaitable[CheckpointedStream]],
     replaced_job: str = "",
 ) -> Any:
-    """Load `source`, or with a progress file, what `resume` leaves of it."""
+    """Load `source` in this process. With a checkpoint file, `resume` returns the part that is left to do."""
 
     async def prepare() -> Loader | None:
         if replaced_job:
@@ -286,7 +287,7 @@ def _load_in_caller(
             conditions = await _resume_conditions(shared, reading)
             state = await resume(course.progress_file, conditions)
         except TikvError as error:
-            # A progress file that does not fit is a wrong argument. Errors of the store belong in the report.
+            # A checkpoint file that does not fit is a wrong argument. Errors of the database belong in the report.
             if conditions is not None and isinstance(error, InvalidArgument):
                 raise
             shared.report.error = error
@@ -317,7 +318,7 @@ def _checked(options: LoadOptions) -> LoadOptions:
 
 
 def _has_parts(rows: object, checkpoint: Path | None) -> bool:
-    """Tell whether a source is a folder, or a file that a later call may continue."""
+    """Return True if `rows` names a folder, or a file that is loaded with a `checkpoint`."""
     if not isinstance(rows, (str, Path)) or str(rows) == "-":
         return False
     return os.path.isdir(rows) or (checkpoint is not None and os.path.isfile(rows))

@@ -1,7 +1,7 @@
-"""The catalog that a `Table` makes for its class. It serves the reads of a table that has no stored schema yet.
+"""The catalog that a `Table` uses to read a table that has no stored schema yet.
 
-Such a table is new, or an earlier version of pytikv wrote it. A write first stores a schema (`automatic`), and then
-uses the catalog of `binding.rows`.
+Such a table is new, or an earlier version of pytikv wrote it. A write first stores a schema (`binding.automatic`), and
+then uses the catalog of `binding.rows`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class DeclaredCatalog(Catalog):
-    """`options` are the arguments of the `Table`."""
+    """The catalog of a declared table without a stored schema. `options` are the arguments of the `Table`."""
 
     _ends_with_adoption = True
 
@@ -40,7 +40,7 @@ class DeclaredCatalog(Catalog):
 
 
 class _UnstoredRules(Rules):
-    """Lets a class read a table without a schema, unless the catalog row or the description shows that it must not."""
+    """Lets a class read a table without a schema, unless older metadata shows that it would misread the rows."""
 
     def __init__(self, catalog: Catalog, options: Mapping[str, Any]) -> None:
         self._catalog = catalog
@@ -51,7 +51,7 @@ class _UnstoredRules(Rules):
 
     @cached_property
     def _schema(self) -> StoredSchema | None:
-        """The fields and options of the class, or None if no schema can express even these."""
+        """The fields and options of the class as a schema, or None if no schema can express them."""
         from pytikv.model.schema.definition.declared import schema_of_fields
 
         own = self._declaration

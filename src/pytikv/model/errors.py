@@ -37,15 +37,19 @@ def explained(error: Exception) -> str:
 
 
 class SchemaError(ConfigError):
-    """The declaration of a table contradicts itself, its class or an earlier declaration of the same table."""
+    """A table's declaration contradicts itself, its class, another declaration or the stored schema.
+
+    It is also raised for a migration that is refused, and for a call that needs an index which is not built.
+    """
 
     _quotes_values = True
 
 
 class RowError(InvalidArgument):
-    """A record or a stored row does not fit its table. Nothing was written.
+    """A record, a stored row or a query does not fit its table. Nothing was written.
 
-    `field` may be empty. `key` is the key of the stored row that cannot be read, or None.
+    `table` and `field` name what does not fit; `field` may be empty. `key` is the key of the stored row that cannot be
+    read, or None.
     """
 
     def __init__(self, message: str = "", *, table: str = "", field: str = "", key: Any = None) -> None:
@@ -56,7 +60,7 @@ class RowError(InvalidArgument):
 
 
 class RowMissing(RowError):
-    """A call needs a row, and there is none."""
+    """A call that requires a row, such as `Select.one`, found none."""
 
 
 class StaleRow(RowError):
@@ -72,8 +76,8 @@ class StaleRow(RowError):
 class ReferenceViolation(RowError):
     """A row's parent is missing, or a row to delete has children. Nothing was written. The transaction can continue.
 
-    `table` is the name of the child table, and `field` its field that refers; several are joined by ", ". `parent` is
-    the name of the parent table, and `key` the key of the parent row.
+    `table` is the name of the child table, and `field` the referring field; several are joined by ", ". `parent` is the
+    name of the parent table, and `key` the key of the parent row.
     """
 
     _orphans: Mapping[bytes, tuple[bytes, ReferenceViolation]] = {}
@@ -104,9 +108,9 @@ class CursorError(InvalidArgument):
 
 
 class RowExists(KeyExists):
-    """A row with the same key exists, so it was not inserted. `table` is the table's name.
+    """A row with the same key exists, so the record was not inserted. `table` is the table's name.
 
-    It is `retryable` if the row is newer than the pessimistic transaction that met it, so `run` starts again.
+    The error is `retryable` if a pessimistic transaction met a row that is newer than its start. `run` then retries.
     """
 
     _quotes_values = True
@@ -141,5 +145,5 @@ class UniqueViolation(KeyExists):
 
 
 def read_only(table: str) -> WrongType:
-    """Return the error for anything that needs the table's class."""
+    """Return the error for using the reflected `table` in a write, or in another call that needs its class."""
     return WrongType(f"the reflected table {table!r} is read-only: declare the table with its class for this")

@@ -6,7 +6,7 @@
 The table is read in parallel parts (see `regions`), by the caller or by the workers of an `executor`. Each part is
 written in pieces into the working directory `.NAME.export` beside the target. The pieces are then joined, and the
 target appears only when it is complete. If the target is a directory, each part becomes a file in it (`00000.jsonl`,
-...). Rows are ordered by key within a shard. An export writes nothing to the store.
+...). Rows are ordered by key within a shard. An export writes nothing to the database.
 
 An interrupted export leaves the working directory. The same call then reads only the missing pieces, at the same
 timestamp. A GC barrier keeps that timestamp readable during the export, and for ten minutes after an interruption. If
@@ -103,12 +103,12 @@ def export(
             compressed if the name ends in `.gz` or `.zip`, and `-` writes them to standard output.
         format: "csv", "jsonl" or "parquet". None: by the name of the file.
         delimiter: Separator in CSV. By default a tab in a `.tsv` file, otherwise a comma.
-        null: Text for None in CSV.
+        null: The string that stands for None in CSV.
         types: Other types for some columns of Parquet, as for `Select.arrow`.
         ts: Timestamp of the data. None: now.
         concurrency: Number of parts that are read at once, 1 to 64.
         on_progress: Function that is called with the report as it grows.
-        spreadsheet: Whether to put an apostrophe before each text of CSV that would run as a formula. `load` removes it
+        spreadsheet: Whether to put an apostrophe before each CSV cell that would run as a formula. `load` removes it
             again. Pass False for a file that another program reads.
         executor: Runs the parts, in place of `concurrency`. Its workers must see the directory that contains the
             target, under the same path.

@@ -27,7 +27,7 @@ __all__ = ["Grouped"]
 
 
 class Grouped:
-    """The rows of a query in groups. It is immutable, so threads and tasks may share it."""
+    """A query whose rows are grouped, made by `Select.group_by`. It is immutable, so threads and tasks may share it."""
 
     _order: tuple[Part, ...] | None = None
     _limit: int | None = None
@@ -54,14 +54,14 @@ class Grouped:
     def order_by(self, *names: str | Column | Desc) -> Grouped:
         """Sort the groups by their fields, or by keywords of `aggregate`: `order_by(Desc("total"))`.
 
-        None is below all values, and ties go by the fields of `group_by`.
+        None sorts before all values. Ties are ordered by the fields of `group_by`.
         """
         changed = copy.copy(self)
         changed._order = checked_group_order(self._queries.types, names)  # noqa: SLF001 (it is a copy of this one)
         return changed
 
     def limit(self, groups: int | None) -> Grouped:
-        """Return only the first groups. All rows are still read, and `max_groups` applies. None removes the limit."""
+        """Return at most `groups` groups. All rows are still read, and `max_groups` applies. None removes the limit."""
         if groups is not None:
             check_count("limit", groups, low=0)
         changed = copy.copy(self)
@@ -75,7 +75,7 @@ class Grouped:
         self, txn: AsyncReadable, /, **aggregates: Aggregate
     ) -> Coroutine[Any, Any, list[dict[str, Any]]]: ...
     def aggregate(self, txn: object, /, **aggregates: Aggregate) -> object:
-        """Return a dict for each group, with its fields and these aggregates, in the order of the groups.
+        """Run the query, and return a dict for each group with its fields and `aggregates`, in the groups' order.
 
         Raises RowError if there are more than `max_groups` groups, or if a value cannot be computed.
         """

@@ -39,7 +39,7 @@ R = TypeVar("R")
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class TablePart:
-    """A part of a table as of `ts`. The other fields are for `scan_part`."""
+    """A key range of a table as of the timestamp `ts`, for `scan_part`. The fields after `ts` are internal."""
 
     table: str
     fingerprint: str
@@ -56,7 +56,10 @@ def regions(
     db: AsyncTransactionClient, table: Table[Any], *, ts: int | None = None
 ) -> Coroutine[Any, Any, list[TablePart]]: ...
 def regions(db: Any, table: Table[Any], *, ts: int | None = None) -> Any:
-    """Return the parts of a table, in key order within a shard, as of `ts` (None: now)."""
+    """Divide a table into parts, one per region and shard, to be read as of `ts` (None: now).
+
+    The parts are in key order within each shard.
+    """
     return in_client(db, table_parts, table, ts)
 
 
@@ -141,7 +144,7 @@ def part_pages(
 
 
 def part_plan(table: Table[Any], part: TablePart) -> QueryPlan:
-    """Return the plan that reads a part. Raises InvalidArgument."""
+    """Return the query plan that reads `part`. Raises InvalidArgument if it belongs to another declaration."""
     if (part.table, part.fingerprint) != (table.name, table.schema.fingerprint):
         raise InvalidArgument(
             f"the part belongs to table {part.table!r}, which is not declared like table {table.name!r} here"

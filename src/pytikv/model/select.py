@@ -79,12 +79,14 @@ class TableOf(Protocol[P]):
 class Select(Subquery, Generic[T]):
     """A query of one table, made by `Table.select`. It is immutable, so threads and tasks may share it.
 
-    Options such as `where` and `limit` return a new query, and may come in any order. Endings such as `all` and `count`
-    run it, with a client, a snapshot or a transaction. They raise RowError if it would read the whole table without
-    `allow_scan` or sort without `allow_sort`, and SchemaError if the only suitable index is not built.
+    Options such as `where` and `limit` return a new query, and may come in any order. Terminal methods such as `all`
+    and `count` run it, with a client, a snapshot or a transaction. They raise RowError if the query would read the
+    whole table without `allow_scan` or sort without `allow_sort`, and SchemaError if the only suitable index is not
+    built.
 
-    No index changes the answer. With `order_by`, `limit`, `offset` or `first`, rows that are otherwise equal come in
-    the order of their keys, and with `reverse` in the opposite order. Without these, rows come in any order.
+    The result does not depend on which index is used. With `order_by`, `limit`, `offset` or `first`, rows that are
+    otherwise equal come in the order of their keys, and with `reverse` in the opposite order. Without these, rows come
+    in any order.
     """
 
     def __init__(
@@ -94,7 +96,7 @@ class Select(Subquery, Generic[T]):
         self._table = table
         self._query = query
         self._value = value
-        """The field of `values`."""
+        """The field that `values` has selected, or None."""
         self._relatives = relatives
 
     @property
@@ -126,18 +128,19 @@ class Select(Subquery, Generic[T]):
     # --- options ------------------------------------------------------------------------------------------------------
 
     def where(self, /, *conditions: Condition | Callable[[Any], object], **fields: object) -> Self:
-        """Add conditions, which a row must all meet.
+        """Add conditions, all of which a row must meet.
 
         Args:
-            conditions: Expressions on the fields of `Table.c`, or functions of a record, which no index can search.
-            fields: The value that each of these fields must equal. A keyword has no other meaning.
+            conditions: Expressions on the fields of `Table.c`, or functions of a record, which cannot use an index.
+            fields: The value that each of these fields must equal. A keyword is always the name of a field.
         """
         return self._with(with_conditions(self._table.queries.types, self, self._query, conditions, fields))
 
     def order_by(self, *fields: str | Column | Desc) -> Self:
-        """Replace the order. `Desc(field)` sorts downward. None is below all values, and ties go by the table's key.
+        """Sort by `fields`, replacing any earlier order. `Desc(field)` sorts in descending order.
 
-        The key or an index must give this order, unless the query has `allow_sort`.
+        None sorts before all values, and ties are ordered by the table's key. The key or an index must give this order,
+        unless the query has `allow_sort`.
         """
         types = self._queries.types
         check_choice(types, "order_by", fields, takes_properties=True)
@@ -146,22 +149,23 @@ class Select(Subquery, Generic[T]):
     def reverse(self) -> Self:
         """Return the rows in the reverse order of their stored keys, or with `using` in that of the index.
 
-        It serves tables with `keys="text"`, whose stored order `order_by` cannot always express: as texts, the ids 9,
-        10 and 11 are stored as 10, 11, 9. The offset and the limit count from the end. A second call undoes the first.
+        This is for tables with `keys="text"`, whose stored order `order_by` cannot always express: as strings, the ids
+        9, 10 and 11 are stored as 10, 11, 9. The offset and the limit count from the end. A second call undoes the
+        first.
 
-        It cannot be combined with `order_by` or `distinct`, where `Desc(field)` sorts downward. The query reads a
-        single key or index, so `|` across fields is only a filter.
+        It cannot be combined with `order_by` or `distinct`; use `Desc(field)` there. The query reads a single key or
+        index, so `|` across fields is only a filter.
         """
         return self._with(_with_one_order(self._query._replace(reverse=not self._query.reverse)))
 
     def limit(self, rows: int | None) -> Self:
-        """Return at most so many rows. None removes the limit."""
+        """Limit the result to `rows` rows. None removes the limit."""
         if rows is not None:
             check_count("limit", rows, low=0)
         return self._with(self._query._replace(limit=rows))
 
     def offset(self, rows: int) -> Self:
-        """Skip so many rows first. Only their keys are read, unless a filter, expiry or a validator needs the rows."""
+        """Skip the first `rows` rows. Only their keys are read, unless a filter, expiry or a validator needs more."""
         return self._with(self._query._replace(offset=check_count("offset", rows, low=0)))
 
     def allow_scan(self) -> Self:
@@ -171,18 +175,25 @@ class Select(Subquery, Generic[T]):
     def allow_sort(self, max_rows: int = 10_000) -> Self:
         """Allow sorting in memory if no key or index gives the order.
 
-        More than `max_rows` matching rows raise RowError, whatever the limit is. With a limit, only the best are kept.
+        If more than `max_rows` rows match, the query raises RowError, whatever its limit is. With a limit, only the
+        first rows of the order are kept in memory.
         """
         return self._with(self._query._replace(max_sorted=check_count("max_rows", max_rows)))
 
     def using(self, index: str) -> Self:
-        """Read this index and try no other: only its rows if it is partial, and in its order if the query has none."""
+        """Force the query to use the index called `index`.
+
+        A partial index returns only the rows that it contains. If the query has no order, it gets that of the index.
+        """
         if not isinstance(index, str):
             raise WrongType(f"using takes the name of an index, not {type(index).__name__}")
         return self._with(self._query._replace(named=index))
 
     def only(self, *fields: str | Column) -> Select[dict[str, Any]]:
-        """Return dicts of these fields. If the index contains them and the class is plain, no rows are read."""
+        """Return dicts of `fields` instead of records.
+
+        If the index contains these fields and the class has no validators or other code, no rows are read.
+        """
         self._refuse_relatives("only")
         if not fields:
             raise InvalidArgument("only needs at least one field")
@@ -198,18 +209,19 @@ class Select(Subquery, Generic[T]):
         return self._with_results(self._query._replace(fields=names), name_of(field))
 
     def distinct(self, max_rows: int = 100_000) -> Self:
-        """Return equal rows of `values` or `only` once, sorted by their fields.
+        """Remove duplicates from the results of `values` or `only`, and sort them by their fields.
 
         `order_by`, `offset` and `limit` apply to the distinct rows, and the order can use only their fields. More than
-        `max_rows` of them raise RowError, whatever the limit is.
+        `max_rows` distinct rows raise RowError, whatever the limit is.
         """
         return self._with(_with_one_order(self._query._replace(max_distinct=check_count("max_rows", max_rows))))
 
     def group_by(self, *fields: str | Column | Desc, max_groups: int = 100_000) -> Grouped:
-        """Divide the rows by the values of some fields or properties, for `Grouped.aggregate`.
+        """Group the rows by the values of `fields`, which may be properties, for `Grouped.aggregate`.
 
-        The groups are sorted by these fields, and `Desc(field)` sorts downward. The query's own order comes first,
-        unless it chooses the rows for an offset or a limit. More than `max_groups` groups raise RowError.
+        The groups are sorted by these fields, and `Desc(field)` sorts in descending order. An `order_by` of the query
+        takes precedence, unless it selects the rows for an offset or a limit. More than `max_groups` groups raise
+        RowError.
         """
         from pytikv.model.grouped import Grouped
 
@@ -273,7 +285,7 @@ class Select(Subquery, Generic[T]):
         if self._relatives:
             raise InvalidArgument(f"{method} cannot follow with_related or with_children")
 
-    # --- endings that read --------------------------------------------------------------------------------------------
+    # --- terminal methods that read -----------------------------------------------------------------------------------
 
     @overload  # generated
     def all(self, txn: Readable) -> list[T]: ...
@@ -288,7 +300,7 @@ class Select(Subquery, Generic[T]):
     @overload
     def iter(self, txn: AsyncReadable) -> AsyncIterator[T]: ...
     def iter(self, txn: object) -> object:
-        """Iterate over the rows, which are fetched in pages. Writes during the loop do not change them."""
+        """Iterate over the rows, which are fetched in pages. Writes during the loop do not affect the result."""
         return self._queries.iterate(txn, self._query, self._finish)
 
     @overload  # generated
@@ -312,7 +324,7 @@ class Select(Subquery, Generic[T]):
     @overload
     def exists(self, txn: AsyncReadable) -> Coroutine[Any, Any, bool]: ...
     def exists(self, txn: object) -> object:
-        """Return whether there is a row."""
+        """Return True if the query has at least one row."""
         return self._read("exists", txn, self._queries.exists, self._query.for_counting())
 
     @overload  # generated
@@ -342,9 +354,10 @@ class Select(Subquery, Generic[T]):
     @overload
     def aggregate(self, txn: AsyncReadable, /, **aggregates: Aggregate) -> Coroutine[Any, Any, dict[str, Any]]: ...
     def aggregate(self, txn: object, /, **aggregates: Aggregate) -> object:
-        """Return totals of the rows that `all` would return: `aggregate(db, n=Count(), total=Sum("price"))`.
+        """Compute aggregates over the rows that `all` would return: `aggregate(db, n=Count(), total=Sum("price"))`.
 
-        The result has the same keys. None is skipped, and without values a `Count` is 0 and the others are None.
+        The result is a dict with the same keywords. Values that are None are skipped. If there are no values, a `Count`
+        is 0 and the other aggregates are None.
         """
         from pytikv.model.queries.language.aggregates import checked_aggregates
         from pytikv.model.queries.running.accumulation import Totals
@@ -358,11 +371,12 @@ class Select(Subquery, Generic[T]):
     @overload
     def page(self, txn: AsyncReadable, cursor: str | None = None) -> Coroutine[Any, Any, Page[T]]: ...
     def page(self, txn: object, cursor: str | None = None) -> object:
-        """Return up to `limit` rows and a cursor for the next page, or None as the cursor of the last one.
+        """Return up to `limit` rows, and a cursor for the next page. The cursor of the last page is None.
 
-        Without a cursor, or with an empty one, this is the first page, which begins at the offset. A cursor is text
-        that can be sent to a browser. If it was changed, or belongs to other conditions or another order, it raises
-        CursorError. Functions are not compared. Each page may be read in another transaction or process.
+        Without a cursor, or with an empty one, this is the first page, which begins at the offset. A cursor is a string
+        that can be sent to a browser. A cursor that was changed, or belongs to other conditions or another order,
+        raises CursorError. Conditions that are functions are not compared. Each page may be read in another transaction
+        or process.
         """
         self._refuse_distinct("page")
         if not self._query.limit:
@@ -378,8 +392,8 @@ class Select(Subquery, Generic[T]):
     def explain(self, txn: object = None) -> object:
         """Describe how the query runs, such as "1 range of index 'age', filtered by city".
 
-        Without an argument it reads nothing, assumes that all indexes are built, and lists the paths that it would try.
-        With one it runs the query, and tells which path won and how many rows were read and returned.
+        Without `txn`, this reads nothing, assumes that all indexes are built, and lists the candidate access paths.
+        With `txn`, it runs the query, and reports which path was chosen and how many rows were read and returned.
         """
         return self._queries.explain(txn, self._query, self._finish)
 
@@ -417,25 +431,26 @@ class Select(Subquery, Generic[T]):
         return reading_long(self._table.queries.rows.schema, operation, txn, work, *args)
 
     async def _finish(self, reads: Reads, rows: Sequence[Any]) -> Sequence[Any]:
-        """Turn rows into results."""
+        """Convert fetched rows to the query's results: add related rows, or pick the field of `values`."""
         if self._relatives:
             return await with_relatives(self._queries, self._relatives, reads, rows)
         if self._value is None:
             return rows
         return [row[self._value] for row in rows]
 
-    # --- endings that write -------------------------------------------------------------------------------------------
+    # --- terminal methods that write ----------------------------------------------------------------------------------
 
     @overload  # generated
     def update(self, txn: Writable, /, **changes: object) -> int: ...
     @overload
     def update(self, txn: AsyncWritable, /, **changes: object) -> Coroutine[Any, Any, int]: ...
     def update(self, txn: object, /, **changes: object) -> object:
-        """Change fields of all rows, or of none if one is refused. Return the number of rows.
+        """Change fields of all matching rows atomically, and return the number of these rows.
 
-        A row must meet the conditions in the version that is replaced, and a value such as `c.stock - 1` is computed
-        from that version. Without a condition, the query needs `allow_scan`. Raises the errors of `Table.update`, and
-        TransactionTooLarge if the rows take more than `max_txn_bytes`: `backfill` has no such limit.
+        The conditions are checked on the version of a row that is replaced, and a value such as `c.stock - 1` is
+        computed from that version. Without a condition, the query needs `allow_scan`. Raises the errors of
+        `Table.update`, and TransactionTooLarge if the rows take more than `max_txn_bytes`: `backfill` has no such
+        limit.
 
         This is how a worker claims a row: of all workers that run `jobs.select(id=7, worker=None).update(db,
         worker=me)` at once, only one gets 1.
@@ -447,11 +462,14 @@ class Select(Subquery, Generic[T]):
     @overload
     def delete(self, txn: AsyncWritable) -> Coroutine[Any, Any, int]: ...
     def delete(self, txn: object) -> object:
-        """Delete all rows or none, by the rules of `update`. Return their number."""
+        """Delete all matching rows atomically, and return their number. The rules of `update` apply."""
         return self._writes("delete").delete(txn)
 
     def returning(self) -> Returning[T]:
-        """Let `update` return the new rows and `delete` the old ones, instead of their number. It comes last."""
+        """Make `update` return the new rows and `delete` the old ones, instead of their number.
+
+        Call it after all other options: `query.returning().delete(db)`.
+        """
         return Returning(self._writes("returning"), self._queries.rows.records, self._query.fields, self._value)
 
     @overload  # generated
@@ -495,21 +513,21 @@ class Select(Subquery, Generic[T]):
         executor: Executor | None = None,
         once: bool = False,
     ) -> object:
-        """Store the changes that `function` returns for each record, in many transactions. None leaves a row as it is.
+        """Update the matching rows in many transactions. `function` returns a dict of changes for a record, or None.
 
         A change to the record itself is not stored. If the function does not return that field, the call raises
         WrongType, and keeps the changes of its earlier transactions.
 
-        The table may be in use, but rows that others write meanwhile may be missed. One call changes a row only
-        once, though a repeated transaction calls `function` again. Without a `name`, the next call starts from the
-        beginning, also after an error. The conditions cannot have a subquery.
+        The table may be in use, but rows that others write meanwhile may be missed. One call changes a row only once,
+        though a repeated transaction calls `function` again. Without a `name`, the next call starts from the beginning,
+        also after an error. The conditions cannot have a subquery.
 
-        The result is false if no row was changed. A step that is repeated after a lost response counts only its last
-        attempt, so claim a row with `update`, which raises an error if its outcome is unknown.
+        The result is false if no row was changed. A transaction that is repeated after a lost response counts only its
+        last attempt, so claim a row with `update`, which raises an error if its outcome is unknown.
 
-        With a `name`, the job keeps its positions in the store. The same call then continues after an interruption, and
-        each row is changed once. Such a job walks the table's key, and uses no index. When it has finished, the name is
-        free again. Until then, a call with this name and other conditions raises InvalidArgument. Functions
+        With a `name`, the job stores its progress in the database. The same call then continues after an interruption,
+        and each row is changed once. Such a job scans the table in key order, and uses no index. When it has finished,
+        the name is free again. Until then, a call with this name and other conditions raises InvalidArgument. Functions
         cannot be compared, so a job with a name cannot have one as a condition.
 
         With `once`, the name stays taken until `pytikv jobs forget`, and backups of the table include the job. Calling
@@ -558,7 +576,10 @@ class Select(Subquery, Generic[T]):
         executor: Executor | None = None,
         once: bool = False,
     ) -> object:
-        """Delete any number of rows, in the way of `backfill`. Without a condition, the query needs `allow_scan`."""
+        """Delete the matching rows in many transactions, with the options and guarantees of `backfill`.
+
+        Without a condition, the query needs `allow_scan`.
+        """
         pace = Pace(batch, jobs, rate, executor)
         return self._writes("delete_in_steps").delete_in_steps(db, pace, on_progress, name, once)
 

@@ -18,8 +18,8 @@ A table is only a declaration, without data or a connection: create it once, nex
 transaction or snapshot as its first argument. With a blocking one it returns the result, with an asynchronous one a
 coroutine or an asynchronous iterator; type checkers know both. Changes are written when the transaction commits.
 
-A client can take their place. `users.get(db, 1001)` reads the newest data, and `users.put(db, user)` runs a transaction
-of its own, with retries.
+A client can be passed instead. `users.get(db, 1001)` reads the newest data, and `users.put(db, user)` runs a
+transaction of its own, with retries.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ _DELETE: Final = WriteNeeds("delete", deletes=True, takes_key=True)
 _DELETE_MANY: Final = WriteNeeds("delete_many", deletes=True, has_many_rows=True)
 
 _DERIVED: Final = ("schema", "upgrades", "rows", "queries", "references", "_registration")
-"""The attributes that an unpickled table makes anew from its declaration."""
+"""The attributes that an unpickled table rebuilds from its declaration."""
 
 
 def _also_by_name(update: F) -> F:
@@ -125,7 +125,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     Args:
         name: A letter, then up to 63 letters, digits, `_`, `-` or `.`. It is a part of every key.
         cls: A dataclass, a msgspec struct, a pydantic model or a generated protobuf message.
-        key: The field that identifies a row, or a tuple of fields. `Desc("field")` sorts downward.
+        key: The field that identifies a row, or a tuple of fields. `Desc("field")` is in descending order.
         unique: Unique indexes, each a field, a tuple of fields or an `Index`.
         index: Other indexes, likewise.
         codec: How values are stored: "json", "msgpack" or "protobuf". Default: protobuf for messages, otherwise JSON.
@@ -133,19 +133,19 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
             groups it needs.
         shards: Number of parts (2 to 4096) over which rows are spread by a hash. This avoids hot spots if keys ascend.
             Scans merge the parts.
-        keys: "tuple", or "text" for keys such as `user_1001` and `idx_email_a@b`, which other programs may use. The
+        keys: "tuple", or "text" for keys such as `user_1001` and `idx_email_a@b`, which other clients may use. The
             module `text_layout` describes their limits.
         version: The version that is stored with each value. Keep that of an existing table; a new table needs none.
         renamed: Maps the old names that stored rows have to the fields. To rename a field, write a migration.
         upgrade: Reads a table of pytikv 0.6 or earlier whose rows still await these functions, by version. The table
             cannot be written until a migration has converted the rows; see `CreateTable`.
-        expires: A datetime field with the time at which a row expires, or None in it for never. No read returns an
+        expires: A datetime field with the time at which a row expires; None means never. No read returns an
             expired row, and `sweep` deletes it. The table gets an index over the field.
         compress: Whether values are compressed with zstd.
-        prefix: Bytes before all keys of the table, to separate programs that share a key space.
+        prefix: Bytes before all keys of the table, to separate applications that share a key space.
         secret: Signs the cursors of pages. Without it, only accidental changes are detected; see `cursors`.
         ids: A `Sequence` that fills the last field of the key, an int, if it is None or has its default.
-        revision: An int field that every write of a row raises. `put` then refuses a record that is out of date.
+        revision: An int field that every write of a row increments. `put` then refuses a stale record.
         refs: Maps a field, or a tuple of fields, to a `Ref` to the key of another table. The key or an index must
             begin with these fields. A write that would leave a row without its parent raises ReferenceViolation.
         updated: A datetime field that every write of a row sets to PD's time. Maintenance keeps it.
@@ -211,7 +211,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
         self._add_references(refs)
 
     def _add_references(self, refs: Refs | None) -> None:
-        """Connect the table with its relatives. This needs the finished table, because it may be its own parent."""
+        """Register the table's references. This comes last, because the table may be its own parent."""
         if refs is not None:
             self._options["refs"] = checked_refs(refs, self.rows)
         self.references = Relations(self, self._options["refs"])
@@ -244,9 +244,9 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     ) -> Coroutine[Any, Any, ReflectedTable]: ...
     @staticmethod
     def reflect(db: object, name: str, *, prefix: bytes = b"") -> object:
-        """Return a read-only table of dicts, by the schema in the store. It needs no class.
+        """Return a read-only table whose rows are dicts, from the schema in the database. No class is needed.
 
-        Raises SchemaError if the store has no such table, and ConfigError without the extra `model`.
+        Raises SchemaError if the database has no such table, and ConfigError without the extra `model`.
         """
         require_msgspec("reflected tables")
         return in_client(db, _reflected, name, prefix)
@@ -258,7 +258,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
 
     @property
     def description(self) -> Description:
-        """The declaration as data."""
+        """The fields, key, indexes and options of the declaration, as a `Description`."""
         from pytikv.model.reflection.from_schema import declared_description
 
         return declared_description(self.schema, self.rows.records, {**self._options, "version": self.version})
@@ -279,7 +279,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     def select(self, /, *conditions: Condition | Callable[[R], object], **fields: object) -> Select[R]:
         """Return a query for the rows that meet all conditions: `users.select(users.c.age >= 18, city="Oslo")`.
 
-        It takes the arguments of `Select.where`. Nothing is read until an ending such as `all` runs the query.
+        It takes the arguments of `Select.where`. Nothing is read until a terminal method such as `all` runs the query.
         """
         # Only a condition can have a subquery, which needs its outer query.
         outer = Select(self) if conditions else None
@@ -296,10 +296,9 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
         self, txn: AsyncReadable, key: object, *, fields: Sequence[str]
     ) -> Coroutine[Any, Any, dict[str, Any] | None]: ...
     def get(self, txn: object, key: object, *, fields: Sequence[str] | None = None) -> object:
-        """Return the row with this key, or None.
+        """Return the row with this key, or None. A key of several fields is a tuple.
 
-        `fields` returns a dict of these fields only and reads no group it does not need. A key of several fields is a
-        tuple.
+        With `fields`, return a dict of only these fields, and read only the field groups that contain them.
         """
         if fields is None:
             return reading(self.schema, "get", txn, self.rows.get, key)
@@ -341,11 +340,11 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
         """Return a row that this transaction will change, or None.
 
         A pessimistic transaction locks the row and reads its newest version. `get` would read an older one, and writing
-        that back could undo another transaction. An optimistic transaction fails to commit (WriteConflict) if
-        somebody else changes the row meanwhile, even if it does not write the row itself.
+        that back could undo another transaction. An optimistic transaction fails to commit (WriteConflict) if somebody
+        else changes the row meanwhile, even if it does not write the row itself.
 
-        `wait` limits the seconds to wait for another transaction's lock. Then LockTimeout is raised, and with 0
-        KeyLocked at once. The transaction stays usable.
+        `wait` is the most seconds to wait for another transaction's lock, after which LockTimeout is raised. With 0,
+        KeyLocked is raised at once. The transaction stays usable.
         """
         return locking(self.schema, "get_for_update", txn, self._get_for_update, key, wait)
 
@@ -379,9 +378,9 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
     def by(self, txn: object, **fields: object) -> object:
         """Return the row with these values in a unique index, or None: `users.by(txn, email="a@b")`.
 
-        The fields of the key work too. For an index over elements, pass one element. Raises RowError if no unique
-        index has exactly these fields, or parts that are computed from them, as `c.email.lower()` is. A partial index
-        is used only if no full one over these fields is built.
+        The fields of the key work too. For an index over the elements of a collection, pass one element. Raises
+        RowError unless a unique index has exactly these fields, or expressions of them such as `c.email.lower()`. A
+        partial index is used only if no full one over these fields is built.
         """
         check_unique_values(self.queries.types, fields)
         return reading(self.rows.schema, "by", txn, row_by, self.rows, self.queries.types, fields)
@@ -461,8 +460,8 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
 
         A value such as `table.c.views + 1` is computed from the row that is replaced.
 
-        Stored fields that the class does not have stay as they are. A program of another release may need them. A
-        named field is stored even if a validator already shows its new value.
+        Stored fields that the class does not have stay as they are, because another release may need them. A field in
+        `changes` is written even if the class's validators already turn its stored value into the new one.
 
         Raises RowError for an unknown field, a wrong value or a change of the key or the revision, and UniqueViolation.
         """
@@ -499,7 +498,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
 
 
 def _reduced(relations: Relations, arguments: dict[str, Any]) -> tuple[Any, ...]:
-    """Let another process declare a table's rows again, with the tables that its references and cascades need."""
+    """Pickle a table's `Rows` for another process, with the tables that its references and cascades need."""
     forget_decoders(arguments["cls"])
     family = relations.family()
     own = [table for table in family if table.rows is relations.rows]
@@ -507,7 +506,7 @@ def _reduced(relations: Relations, arguments: dict[str, Any]) -> tuple[Any, ...]
 
 
 def _bound(relations: Relations, arguments: dict[str, Any], schema: StoredSchema) -> Rows[Any]:
-    """Return a table's rows under a stored schema. Raises SchemaError."""
+    """Return the `Rows` of a declared table, bound to the stored `schema`. Raises SchemaError."""
     from pytikv.model.binding.binding import bound
 
     return bound(relations, arguments, schema)
@@ -532,10 +531,11 @@ def _rows_of(family: list[Table[Any]], own: Table[Any] | dict[str, Any]) -> Rows
 
 
 class ReflectedTable(Table[dict[str, Any]]):
-    """A table without its class, returned by `Table.reflect`. Its rows are dicts, and it only reads.
+    """A read-only table without its class, returned by `Table.reflect`. Its rows are dicts.
 
-    Values have the described types. One that does not fit, and a member that is no field, stay as they are stored. A
-    row that waits for an upgrade function gets no defaults, and has its version under `"@version"`.
+    Values are converted to the types in the stored schema. Values that do not fit, and undeclared fields, are returned
+    as they are stored. A row that still needs an upgrade function gets no defaults, and has its version under
+    `"@version"`.
 
     Methods that write or need the class raise WrongType.
 
@@ -560,7 +560,7 @@ class ReflectedTable(Table[dict[str, Any]]):
 
     @property
     def description(self) -> Description:
-        """The stored schema, the description of an earlier version, or else what the rows show."""
+        """The table's `Description`: from its stored schema, from older metadata, or else inferred from its rows."""
         return self._reflection.description
 
     def __reduce__(self) -> tuple[Any, ...]:

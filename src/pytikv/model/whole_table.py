@@ -2,7 +2,7 @@
 """The methods of `Table` that work on a whole table: build, check and drop indexes, and delete rows.
 
 They take a client, blocking or asynchronous, and run many transactions. The package `upkeep` does the work. The first
-call imports it, because most programs make none.
+call imports it, because most processes make none.
 """
 
 from __future__ import annotations
@@ -74,18 +74,18 @@ class TableUpkeep(Generic[R]):
         rate: float | None = None,
         executor: Executor | None = None,
     ) -> Any:
-        """Build an index of a table in use, in transactions of `batch` rows. After an interruption, call it again.
+        """Build an index while the table is in use, in transactions of `batch` rows. Call it again to resume.
 
-        On a cluster it first waits about 2 s, until all programs have noticed the index. Queries can use the index as
-        soon as this returns. It adds the index to the table's stored schema, unless a migration owns the table: then it
-        raises SchemaError.
+        On a cluster it first waits about 2 s, until all processes have noticed the index. Queries can use the index as
+        soon as this returns. The index is added to the table's stored schema. If the table has migrations, this raises
+        SchemaError; use `AddIndex` instead.
 
         `jobs` transactions run at once, up to 64. With an `executor`, such as a `ProcessPoolExecutor` or that of Dask,
-        each of its workers runs one instead. Together they take at most `rate` rows per second.
+        each of its workers runs one instead. Together they process at most `rate` rows per second.
 
         Raises UniqueViolation if two rows have the same value, and RowError if the index cannot hold a row. The index
-        is then missing again, and the next build starts over. Raises SchemaError if another program changes the
-        schema meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
+        is then missing again, and the next build starts over. Raises SchemaError if another process changes the schema
+        meanwhile, JobCancelled after `pytikv jobs cancel`, and WorkerFailed if a worker process dies.
         """
         from pytikv.model.upkeep.automatic_indexes import build_index
 
@@ -140,17 +140,16 @@ class TableUpkeep(Generic[R]):
         executor: Executor | None = None,
         name: str | None = None,
     ) -> Any:
-        """Compare the rows with the entries of all indexes. `repair` corrects the entries.
+        """Compare the rows with the entries of all built indexes, and return a report. `repair` corrects the entries.
 
-        The table may be in use. Indexes that are not built are skipped. The report contains the differences, the
-        rows that do not fit the class, and those whose parent is missing. `repair` changes neither of these. Expired
-        rows count until they are swept. The report also lists the rows whose key or indexed values a validator changes.
-        `repair` moves a row whose stored key has a number of another class than the field declares. `jobs`, `rate` and
-        `executor` are those of `build_index`.
+        The table may be in use. Expired rows count until they are swept. The report also lists rows that `repair`
+        cannot correct: those that do not fit the class, lack their parent, or have a key or indexed value that a
+        validator changes. `repair` does move a row whose stored key has another numeric type than the field declares.
+        `jobs`, `rate` and `executor` are those of `build_index`.
 
-        A check with a `name` stores its positions and findings. After an interruption, the same call continues, and
-        its report covers all calls. Without a name, a check writes nothing but its repairs. To continue it, pass the
-        last `position` that `on_progress` got as `after`. That position stays before the first problem that was not
+        A check with a `name` stores its progress and findings. After an interruption, the same call continues, and its
+        report covers all calls. Without a name, a check writes nothing but its repairs. To continue it, pass the last
+        `position` that `on_progress` got as `after`. That position stays before the first problem that was not
         repaired. The report then counts from there.
 
         A check starts again if it finds a problem after a migration has changed the table.
@@ -181,9 +180,11 @@ class TableUpkeep(Generic[R]):
     def truncate(self, db: Any, *, batch: int = BATCH, on_progress: OnProgress | None = None) -> Any:
         """Delete all rows with their index entries, in transactions of `batch` rows.
 
-        Rows that are written meanwhile may remain. Raises SchemaError if rows of another table refer to this one. A
-        reference within the table is first set to None in all rows, or to the row's own key if a rule refuses None. If
-        its type does not allow None, or rules refuse both, it needs `on_delete="cascade"`.
+        Rows that are written meanwhile may remain. Raises SchemaError if rows of another table refer to this one.
+
+        If the table refers to itself, that reference is first set to None in all rows, or to the row's own key if a
+        constraint refuses None. If its type does not allow None, or constraints refuse both values, the reference needs
+        `on_delete="cascade"`.
         """
         from pytikv.model.upkeep.truncation import Truncation
 
@@ -206,13 +207,13 @@ class TableUpkeep(Generic[R]):
         on_progress: OnProgress | None = None,
     ) -> Coroutine[Any, Any, Progress]: ...
     def sweep(self, db: Any, *, full: bool = False, batch: int = BATCH, on_progress: OnProgress | None = None) -> Any:
-        """Delete the expired rows, in transactions of `batch` rows. `changed` of the result is their number.
+        """Delete the expired rows, in transactions of `batch` rows. The result has their number in `changed`.
 
         The table may be in use, and a row whose time is extended meanwhile stays. A sweep continues where the last one
-        ended, and now and then goes further back. With `full` it starts at the beginning of the index on the time, so
-        it finds all rows that a program without `expires` has written with a past time.
+        ended, and occasionally goes further back. With `full` it starts at the beginning of the expiry index, so it
+        also finds all rows that a class without `expires` has written with a past time.
 
-        Raises InvalidArgument if the table has no `expires`, and SchemaError if that index is not built.
+        Raises InvalidArgument if the table has no `expires`, and SchemaError if the expiry index is not built.
         """
         from pytikv.model.upkeep.sweep import Sweep, expiry_index
 
@@ -235,9 +236,9 @@ class TableUpkeep(Generic[R]):
         self, db: AsyncTransactionClient, name: str, *, batch: int = BATCH, on_progress: OnProgress | None = None
     ) -> Coroutine[Any, Any, Progress]: ...
     def drop_index(self, db: Any, name: str, *, batch: int = BATCH, on_progress: OnProgress | None = None) -> Any:
-        """Delete the entries of an index that no program declares any more.
+        """Drop an index that no running release declares any more, and delete its entries.
 
-        On a cluster it first waits about 4 s, until all programs have stopped using the index. Raises InvalidArgument
+        On a cluster it first waits about 4 s, until all processes have stopped using the index. Raises InvalidArgument
         if this table still declares the index, and SchemaError if a stored reference needs it.
         """
         from pytikv.model.upkeep.automatic_indexes import drop_index
@@ -265,7 +266,7 @@ class TableUpkeep(Generic[R]):
     @overload
     def index_report(self, db: AsyncTransactionClient) -> Coroutine[Any, Any, dict[str, IndexStatus]]: ...
     def index_report(self, db: Any) -> Any:
-        """Return the status of each declared index, and of each that only the store has. Writes nothing.
+        """Return the status of each index that is declared or that the database has. Writes nothing.
 
         Raises SchemaError if the table has rows that were stored with another key or other shards.
         """
@@ -279,13 +280,13 @@ class TableUpkeep(Generic[R]):
     @overload
     def watch(self, db: AsyncTransactionClient, **options: Unpack[WatchOptions]) -> AsyncWatch[RecordChange[R]]: ...
     def watch(self, db: Any, **options: Unpack[WatchOptions]) -> Any:
-        """Return the committed changes of the rows, for a `with` statement: one for each row and transaction.
+        """Return a stream of the table's committed changes, one per row and transaction. Use it in a `with` statement.
 
         The options, methods and errors are those of the client's `watch`, except the range. Every write is a change,
         even if the record stays equal. A row that expires changes only when it is swept or replaced.
 
-        With field groups, an unordered watch reads the groups of each change from the store. If that fails, the error
-        is raised, and the next call tries again.
+        With field groups, an unordered watch reads the groups of each change from the database. If that fails, the
+        error is raised, and the next call tries again.
         """
         from pytikv.model.watch.records import watch_rows
 

@@ -1,12 +1,11 @@
-"""Choose the `Rows` that serve a declaration in a store. Every read and write asks this first.
+"""Choose the `Rows` that matches a table's stored schema in a given database. Every read and write asks this first.
 
-The class is *bound* to the stored schema of its table, which gives it other rows (`binding.binding`). The rows that a
-`Table` declares only read, in the stores in which no write has stored a schema yet (`automatic`). None of these objects
-depends on a store, so one table can serve several stores at once. The leased catalog row makes the choice, so it takes
-no request.
+Binding a class to a stored schema gives a new `Rows` (`binding.binding`). The `Rows` that a `Table` creates itself only
+reads, in databases where no write has stored a schema yet. No `Rows` depends on a database, so one table can serve
+several at once. The choice is made from the cached catalog row, so it takes no request.
 
-When the lease is due, the rows of the last view say what the call will probably read first. That is fetched beside
-the catalog row. The call then goes on as always, and finds the answers at hand unless the schema has changed its reads.
+When the lease is due for renewal, the previous `Rows` predicts the call's first read, which is then sent together with
+the read of the catalog row. The call finds the values already cached, unless the schema has changed what it reads.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ T = TypeVar("T", bound=_Rows)
 T_co = TypeVar("T_co", covariant=True)
 
 _MAX_SCHEMAS: Final = 16
-"""The most entries for which a declaration keeps its rows. An automatic schema takes two."""
+"""The most `Rows` objects that a table caches. An automatic schema takes two."""
 _STORE_ATTEMPTS: Final = 8
 """How often a write tries to store its schema while other classes store theirs."""
 _STORE_CALLS: Final = 16
@@ -45,20 +44,20 @@ _STORE_CALLS: Final = 16
 
 
 class AutomaticSchemas(Protocol[T_co]):
-    """What a declared table does where no migration owns it; see `automatic.first_use`."""
+    """Stores and extends the schema of a table that has no migrations; see `binding.automatic.first_use`."""
 
     def bind(self, stored: StoredSchema, row: CatalogRow) -> T_co:
-        """Return the rows of the class under an automatic schema, which the class may extend."""
+        """Return the class's `Rows` for the automatic schema `stored`, which the class may need to extend."""
         ...
 
     async def store(self, backend: TxnBackend, builds: str | None) -> None:
-        """Store the schema of the class, or its additions."""
+        """Store the schema of the class, or what it adds. `builds` names an index that the caller will build."""
 
     async def check_first_write(self, reader: Reader, row: CatalogRow) -> None:
-        """Raise the SchemaError that a write would get from a table without a schema."""
+        """Raise the SchemaError that the first write to a table without a schema would get."""
 
     def check_validators(self) -> None:
-        """Let the reads of a table without a schema notice a validator that changes keys or index entries."""
+        """Make reads of a table without a schema detect validators that change keys or index entries."""
 
 
 def _cache_key(row: CatalogRow) -> str:
@@ -68,9 +67,9 @@ def _cache_key(row: CatalogRow) -> str:
 
 
 class Bindings(Generic[T]):
-    """The rows of one declaration for each schema. Threads and tasks may share it.
+    """Caches a declared table's `Rows` for each stored schema. Threads and tasks may share it.
 
-    `bind` makes them, and raises SchemaError if the class does not fit. It gets None for a table without a schema.
+    `bind` creates a `Rows`, and raises SchemaError if the class does not fit. It gets None if no schema is stored.
     """
 
     def __init__(self, place: TableLocation, bind: Callable[[StoredSchema | None], T]) -> None:
@@ -81,9 +80,10 @@ class Bindings(Generic[T]):
         self._by_digest: dict[str, T] = {}
         leases = Leases(b"")
         self._last: tuple[Callable[[], object], Leases, View, int, Any] = (lambda: None, leases, leases.latest, 0, None)
-        """The backend of the last call, its leases, their view, when that is due, and the rows for it."""
+        """From the last call: its backend, its leases, their view, when that is due for renewal, and the `Rows` chosen.
+        """
         self.automatic: Callable[[], AutomaticSchemas[T]] | None = None
-        """Only a declared table sets this. Other rows follow an automatic schema like any other."""
+        """Only a declared table sets this. Without it, an automatic schema is used as it is, and never extended."""
         self.has_validators = False
         """Whether the class of a declared table runs code when a row is read."""
         self.has_schemas = False
@@ -91,19 +91,19 @@ class Bindings(Generic[T]):
 
     @property
     def latest(self) -> tuple[T, View] | None:
-        """The rows and the view of the last call, if its table had a stored schema."""
+        """The `Rows` and the view of the last call, or None if the table had no stored schema."""
         _, _, view, _, rows = self._last
         return (rows, view) if view.row.schema else None
 
     def known(self, txn: Reader) -> T | None:
-        """Like `on`, if the last answer still holds and needs no renewal. Otherwise return None."""
+        """Return the cached result of `on` if it is valid for `txn` and needs no renewal. Otherwise return None."""
         backend, leases, view, due, rows = self._last
         if view is leases.latest and view.generation == leases.generation and reads_before(txn, backend(), due):
             return rows  # type: ignore[no-any-return]  # a cast would cost each call
         return None
 
     async def on(self, txn: Reader) -> T:
-        """Return the rows for the store of a transaction or snapshot. Raises SchemaError."""
+        """Return the `Rows` for the schema in the database of `txn`. Raises SchemaError if the class does not fit."""
         if (rows := self.known(txn)) is not None:
             return rows
         backend = backend_of(txn)
@@ -138,7 +138,7 @@ class Bindings(Generic[T]):
         return rows
 
     async def check_first_write(self, txn: Reader, row: CatalogRow) -> None:
-        """Raise the SchemaError that a write would get from a table without a schema. Writes nothing."""
+        """Raise the SchemaError that the first write to a table without a schema would get. Writes nothing."""
         automatic = await self._automatic(backend_of(txn))
         await automatic.check_first_write(txn, row)
 
@@ -153,20 +153,20 @@ class Bindings(Generic[T]):
         return self.automatic()
 
     def all(self) -> list[T]:
-        """Return the rows for the schemas that the declaration has met."""
+        """Return all cached `Rows` objects."""
         return list(self._by_digest.values())
 
     def leases(self, txn: Reader) -> Leases:
-        """Return the leases on the table's catalog row in the store of a transaction or snapshot."""
+        """Return the leases on the table's catalog row, for the database of `txn`."""
         return Leases.of(backend_of(txn), self._key)
 
     def probable(self, txn: Reader) -> T | None:
-        """Return the rows for the latest view, even if that has run out. None if there are none yet."""
+        """Return the `Rows` for the latest view, even if its lease has ended, or None if there is none yet."""
         view = self.leases(txn).latest
         return self._by_digest.get(_cache_key(view.row)) if view.until else None
 
     async def outdated(self, txn: Reader) -> T | None:
-        """Return the `probable` rows if the lease is due for renewal, so that they can guess the first read."""
+        """If the lease is due for renewal, return the `probable` rows, which predict the first read. Otherwise None."""
         if self.known(txn) is not None or not can_read_ahead(txn):
             return None
         # A new snapshot has had no timestamp yet.
@@ -178,7 +178,7 @@ class Bindings(Generic[T]):
     async def renew_beside(
         self, txn: Reader, read: Coroutine[Any, Any, object], if_found: Sequence[Leases] = ()
     ) -> None:
-        """Renew the view during a read that the `outdated` rows have guessed; see `renewing`. Call `on` afterwards."""
+        """Renew the lease concurrently with `read`, a prefetch; see `renewing`. Call `on` afterwards."""
         await renewing(txn, [self.leases(txn)], read, if_found)
 
     async def _bound(self, backend: TxnBackend, view: View) -> T:
@@ -203,7 +203,7 @@ class Bindings(Generic[T]):
         return self._kept(_cache_key(view.row), (await self._automatic(backend)).bind(schema, view.row))
 
     def to(self, digest: str, schema: StoredSchema | None) -> T:
-        """Return the rows for a schema with this digest. Raises SchemaError."""
+        """Return the cached `Rows` for `digest`, or bind the class to `schema`. Raises SchemaError."""
         if (rows := self._by_digest.get(digest)) is not None:
             return rows
         self.has_schemas |= schema is not None

@@ -1,9 +1,9 @@
-"""The rows of a table, and their reads by key. The asynchronous core of `Table`; `rows.writer` makes the changes.
+"""`Rows`: the asynchronous core of `Table`. It reads rows by key, and its `writer` changes them.
 
 Threads and tasks can share a table. `dispatch` runs the calls in one transaction in order.
 """
 
-# ruff: noqa: SLF001 (a read continues with the rows that serve its store)
+# ruff: noqa: SLF001 (a read continues with the `Rows` for its database)
 from __future__ import annotations
 
 import functools
@@ -52,10 +52,13 @@ _value_of: Final = operator.itemgetter(1)
 
 
 class Rows(Generic[R]):
-    """The rows of one table. Reads skip the expired ones. `ids`, `revision` and `updated` are as in `Table`."""
+    """Reads and writes one table through one class and schema. Reads skip expired rows.
+
+    `ids`, `revision` and `updated` are as in `Table`.
+    """
 
     awaits_schema = False
-    """Whether these rows can only read, because a write must first store the schema of their class."""
+    """Whether a write must first store the schema of the class, and then continue with another `Rows`."""
     omits_expiry = False
     """Whether the rows expire by a field that the class lacks."""
     never_none: Collection[str] = ()
@@ -72,9 +75,10 @@ class Rows(Generic[R]):
     ) -> None:
         self.bindings: Bindings[Rows[R]] = bindings or Bindings(encoder.schema.place, self._bound)
         self.on = self.bindings.on
-        """Returns the rows that serve a transaction or snapshot. The methods that take keys ask it themselves."""
+        """Returns the `Rows` for a transaction's or snapshot's database. The methods that take keys call it themselves.
+        """
         self.bind: Callable[[Any], Rows[R]] | None = None
-        """Returns the rows of the class under a stored schema. A declared table sets it."""
+        """Binds the class to a stored schema, and returns the new `Rows`. A declared table sets it."""
         self.schema = schema = encoder.schema
         self.records = records = encoder.records
         self.codec = codec = encoder.codec
@@ -86,13 +90,14 @@ class Rows(Generic[R]):
         self.catalog = catalog
         self._is_reflected = records.kind == "reflected"
         self._head = codec.head
-        """How the values of this version begin. With text keys, values have no version."""
+        """The prefix of values that have the class's version. With text keys, values have no version."""
         has_former_keys = not self._is_reflected and may_have_former_keys(schema, records)
         self._former_keys = FormerKeys(layout, records) if has_former_keys else None
         self._expiry = None if schema.expires is None else self._new_expiry(encoder, schema.expires)
         numbering = [name for name in numbering_fields(schema, records) if ids is None or name != schema.key[-1].field]
 
-        # Each rule relies on those above it: first where the rows are, then what they hold, then their entries.
+        # Each hook relies on those above it: first the keys of the rows are settled, then their values, then their
+        # entries.
         participants = (
             None if ids is None else Ids(ids, schema, records, revision),
             self._former_keys,
@@ -110,7 +115,9 @@ class Rows(Generic[R]):
         self.origin: Callable[[], tuple[Any, ...]] | None = None
         """Implements `__reduce__`. A declared table sets it, so that jobs can send this object to their workers."""
         self.relatives: Sequence[object] = ()
-        """In a worker, keeps the related tables alive that were unpickled with this object. References do not."""
+        """In a worker, keeps the related tables alive that were unpickled with this object. References hold them
+        weakly.
+        """
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self.origin is None:
@@ -121,7 +128,7 @@ class Rows(Generic[R]):
         return self if schema is None or self.bind is None else self.bind(schema)
 
     async def _readable(self, txn: Reader) -> Rows[R]:
-        """Like `on`, followed by `require_table`. For a table without a schema, it costs only the latter."""
+        """Return the `Rows` for the database of `txn`, after checking that the class may read the table."""
         if not self.bindings.has_schemas:
             if self.catalog.may_read(txn):
                 return self
@@ -133,19 +140,19 @@ class Rows(Generic[R]):
         return rows
 
     async def renew(self, txn: Reader, encoded_keys: Sequence[bytes], fields: Sequence[str] | None = None) -> None:
-        """If the lease is due, renew it beside a read of some rows or of their `fields`."""
+        """If the lease is due, renew it while prefetching the rows with `encoded_keys`, or only their `fields`."""
         if (last := await self.bindings.outdated(txn)) is not None:
             await self.bindings.renew_beside(txn, read_ahead(txn, last.places(encoded_keys, fields)))
 
     async def renew_to_write(
         self, txn: AsyncTransaction, encoded_keys: Sequence[bytes], wait: float | None = None
     ) -> None:
-        """Like `renew`, for rows that a pessimistic transaction locks."""
+        """Like `renew`, for rows that will be written. A pessimistic transaction locks them."""
         if (last := await self.bindings.outdated(txn)) is not None:
             await self.bindings.renew_beside(txn, read_ahead_to_write(txn, last.places(encoded_keys), wait))
 
     def places(self, encoded_keys: Sequence[bytes], fields: Sequence[str] | None = None) -> list[bytes]:
-        """Return the stored keys that a read of some rows or of their `fields` asks for first."""
+        """Return the stored keys that a read of the rows with `encoded_keys`, or of their `fields`, begins with."""
         if not self.schema.groups:
             return self.layout.row_keys(encoded_keys)
         if fields is None or not self.has_exact_fields:
@@ -153,7 +160,7 @@ class Rows(Generic[R]):
         return [place for row in self._places_in(encoded_keys, self._groups_to_read(fields)) for place in row]
 
     def encoded_if_valid(self, keys: Sequence[Any]) -> list[bytes]:
-        """Encode a caller's keys to read them ahead. If one is wrong, return none: the read itself reports that."""
+        """Encode `keys` for a prefetch. If one is invalid, return an empty list, and let the actual read report it."""
         try:
             return list(map(self.layout.encoded, keys))
         except RowError:
@@ -175,14 +182,17 @@ class Rows(Generic[R]):
         return await self._former_keys.located(part_reader(txn, existence), keys)
 
     def part_with(self, fields: Sequence[str]) -> ValuePart | None:
-        """Return what a read of some fields uses of each value of a row, or None if that may be all of it."""
+        """Return a function that extracts `fields` from a stored value, for a serializable commit's check.
+
+        Returns None if the fields may depend on the whole value.
+        """
         return part_for(self.schema, self.stored, self.codec, fields) if self.has_exact_fields else None
 
     def _fields_reader(self, txn: Reader, fields: Sequence[str]) -> Read:
         return part_reader(txn, self.part_with(fields)) if is_serializable(txn) else txn.batch_get
 
     async def get(self, txn: Reader, key: Any) -> R | None:
-        """Return the row, or None."""
+        """Return the record with `key`, or None if the row is missing or expired."""
         bindings = self.bindings
         rows = bindings.known(txn)
         if rows is None and (last := await bindings.outdated(txn)) is not None:
@@ -211,14 +221,14 @@ class Rows(Generic[R]):
         return rows.record(txn, row_key, (value,))
 
     def record(self, txn: Reader, row_key: bytes, values: Sequence[bytes]) -> R:
-        """Return the record of a row that the program reads. Raises RowError."""
+        """Decode the stored `values` of a row for the application, and check its validators. Raises RowError."""
         record = self.stored.record(row_key, values)
         if (checks := self.catalog.record_checks) is not None:
             checks.require(backend_of(txn), row_key, values, record)
         return record
 
     def check_record(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: R) -> None:
-        """Raise RowError if a client must not use a record that was decoded without `record`."""
+        """Run the checks of the method `record` on a record that was decoded elsewhere. Raises RowError."""
         if (checks := self.catalog.record_checks) is not None:
             checks.require(backend, row_key, values, record)
 
@@ -240,13 +250,13 @@ class Rows(Generic[R]):
     async def _rely_on(
         self, txn: Reader, encoded_keys: Sequence[bytes], records: Sequence[R | None], expiry: Expiry
     ) -> None:
-        """Note the records that a serializable transaction has asked for by their keys; see `rely_on`."""
+        """Make the commit of a serializable transaction fail if one of the `records` expires first; see `rely_on`."""
         for key, record in zip(encoded_keys, records, strict=True):
             if record is not None:
                 rely_on(txn, self.layout.row_key(key), self.records.get(record, expiry.field))
 
     def records_of(self, txn: Reader, found: Sequence[tuple[bytes, bytes]]) -> list[R]:
-        """Like `record`, for a page of stored keys and values of a table without groups."""
+        """Like `record`, for a list of (row key, value) pairs of a table without field groups."""
         records = self.codec.decode_page(list(map(_value_of, found)))
         if records is None:
             return [self.record(txn, row_key, (value,)) for row_key, value in found]
@@ -255,11 +265,11 @@ class Rows(Generic[R]):
         return records
 
     async def get_many(self, txn: Reader, keys: Sequence[Any]) -> list[R | None]:
-        """Return rows in the order of their keys, None if missing."""
+        """Return the records in the order of `keys`, with None for missing rows."""
         return await self.load(txn, await self._encoded(txn, keys))
 
     async def load(self, txn: Reader, encoded_keys: Sequence[bytes], read: Read | None = None) -> list[R | None]:
-        """Return the rows of encoded keys, None if missing. A query passes its own `read`."""
+        """Like `get_many`, by encoded keys. A query passes its own `read` function in place of `txn.batch_get`."""
         if not encoded_keys:
             return []
         if self.bindings.known(txn) is not self or not self.catalog.may_read(txn):
@@ -288,7 +298,7 @@ class Rows(Generic[R]):
         return [next(rest) if key in found else None for key in row_keys]
 
     async def _values(self, read: Read, encoded_keys: Sequence[bytes]) -> list[Sequence[bytes]]:
-        """Return the values of rows, the main one first. A missing row has none."""
+        """Read the stored values of each row, the main value first. A missing row gets an empty list."""
         if not encoded_keys:
             return []
         places = [self.stored.places(key) for key in encoded_keys]
@@ -317,7 +327,7 @@ class Rows(Generic[R]):
         return rows
 
     async def get_fields(self, txn: Reader, keys: Sequence[Any], fields: Sequence[str]) -> list[dict[str, Any] | None]:
-        """Return some fields of rows, and read only the values that contain them."""
+        """Return a dict of `fields`, or None, for each of `keys`. Only the field groups that are needed are read."""
         self.records.check_fields(fields)
         encoded = await self._encoded(txn, keys)
         await self.renew(txn, encoded, fields)
@@ -333,7 +343,7 @@ class Rows(Generic[R]):
     async def _fields_relied_on(
         self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str], expires: str
     ) -> list[dict[str, Any] | None]:
-        """Like `_rely_on`, and load the fields."""
+        """Like `load_fields`, and make the serializable commit fail if one of the rows expires first."""
         read = self._fields_reader(txn, fields)
         rows = await self.load_fields(txn, read, encoded, fields if expires in fields else (*fields, expires))
         for key, row in zip(encoded, rows, strict=True):
@@ -361,7 +371,7 @@ class Rows(Generic[R]):
         return groups
 
     def _places_in(self, encoded: Sequence[bytes], groups: Sequence[str | None]) -> list[list[bytes]]:
-        """Return for each row the stored keys of some groups."""
+        """Return for each encoded key the stored keys of `groups`, in which None stands for the main value."""
         if groups == [None]:
             return [[place] for place in self.layout.row_keys(encoded)]
         row_key, group_key = self.layout.row_key, self.layout.group_key
@@ -377,11 +387,11 @@ class Rows(Generic[R]):
         *,
         has_main: bool,
     ) -> list[dict[str, Any] | None]:
-        """Return some fields of rows from the values that should hold them. None for missing rows.
+        """Decode `fields` from the already fetched `values` of each row. Return a dict, or None if missing or expired.
 
-        All values of a row are read if it needs an upgrade, or if a field is not there: the row may have been stored
-        when the field belonged to another group or to none. `encoded_key` returns the key of the nth row, `has_main`
-        tells whether each row's values begin with the main one, which they must if the table has upgrades.
+        The rest of a row is read if it needs an upgrade, or if a field is not in `values`: the row may have been stored
+        when the field belonged to another group or to none. `encoded_key(n)` returns the key of the nth row. `has_main`
+        says whether each row's values begin with the main one, which they must if the table has upgrades.
         """
         if self._expiry is None:
             return await self._fields_of(read, encoded_key, values, fields, has_main)
@@ -436,14 +446,14 @@ class Rows(Generic[R]):
         return rows
 
     def groups_of(self, fields: Sequence[str]) -> list[str | None]:
-        """Return the groups that contain some fields. None stands for the main value."""
+        """Return the names of the field groups that contain `fields`. None stands for the main value."""
         if not self.schema.groups:
             return [None]
         owner = {field: group for group, listed in self.schema.groups.items() for field in listed}
         return list(dict.fromkeys(owner.get(field) for field in fields)) or [None]
 
     def fields_of_entries(self, entries: EntryPage, fields: tuple[str, ...]) -> list[dict[str, Any]]:
-        """Return fields from index entries alone (see `Plan.held`), in the order of `fields`."""
+        """Return a dict of `fields` for each index entry, without reading the rows. The index must hold the fields."""
         covered = tuple(filter(entries.index.covering.__contains__, fields))
         rows = self._covered(entries, fields, covered) if covered else list(map(dict.fromkeys, [fields] * len(entries)))
         for field, column in entries.columns(tuple(itertools.filterfalse(covered.__contains__, fields))).items():
@@ -467,7 +477,7 @@ class Rows(Generic[R]):
         return rows
 
     async def exists(self, txn: Reader, key: Any) -> bool:
-        """Tell whether the row exists."""
+        """Return True if the row with `key` exists and is not expired."""
         row_key = self.layout.row_key((await self._encoded(txn, [key]))[0])
         if await self.bindings.outdated(txn) is not None:
             await self.bindings.renew_beside(txn, read_ahead(txn, [row_key]))
@@ -487,7 +497,7 @@ class Rows(Generic[R]):
         return not await self._expiry.expired(read, rows, await time_of(txn), relier=txn)
 
     async def expired(self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime) -> set[bytes]:
-        """Return the stored keys of the rows that are expired, even if they do not fit the class."""
+        """Return the row keys of those `rows` that are expired at `now`, even if they do not fit the class."""
         return set() if self._expiry is None else await self._expiry.expired(read, rows, now)
 
 
@@ -498,14 +508,14 @@ class Rows(Generic[R]):
 
 
 class FieldsPart(NamedTuple):
-    """A `ValuePart`: some fields of a row's main value or of one of its groups."""
+    """A `ValuePart` that extracts the fields `names` from a row's main value, or from one of its groups."""
 
     stored: StoredRows[Any]
     codec: RowCodec[Any]
     names: tuple[str, ...]
 
     def __call__(self, value: bytes) -> bytes | None:
-        """Return the stored form of the fields, or None if all of the value may matter."""
+        """Return the bytes of the fields in `value`, or None if all of the value may matter."""
         try:
             # An upgrade may compute a field from any other.
             if self.stored.is_old(value):
@@ -518,7 +528,7 @@ class FieldsPart(NamedTuple):
 def part_for(
     schema: DeclaredTable, stored: StoredRows[Any], codec: RowCodec[Any], fields: Iterable[str]
 ) -> FieldsPart | None:
-    """Return the part for a read that decodes these fields alone, or None if whole values must be compared."""
+    """Return the `FieldsPart` for a read of only `fields`, or None if a commit must compare whole values."""
     # The value of a group does not show whether its row needs an upgrade.
     if schema.groups and stored.upgrades is not None:
         return None

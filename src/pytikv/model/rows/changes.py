@@ -1,4 +1,4 @@
-"""A write as data, and the decision of what it changes: old and new rows in; changes or a refusal out. No I/O."""
+"""The state of a write, and the pure functions that turn old and new rows into key-value changes. No I/O."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ PUT, INSERT, UPDATE, DELETE = "put", "insert", "update", "delete"
 PROGRAM: Final = "program"
 LOAD: Final = "load"
 UPKEEP: Final = "upkeep"
-"""The source of a write that stores the same records in another form or place."""
+"""The source of a write by maintenance, which stores the same records in another encoding or under another key."""
 
 
 class RowChange(Generic[R]):
-    """One row of a write. The defaults are in the class, because every write makes such objects."""
+    """One row of a write, with its old and new state. Defaults are class attributes, to keep creation cheap."""
 
     given: Any = None
     """The key as the caller of an update or delete has passed it."""
@@ -34,13 +34,13 @@ class RowChange(Generic[R]):
     is_expired = False
     """Whether the old row is expired."""
     is_time_kept = False
-    """See `NewRow`."""
+    """See `NewRow.is_time_kept`."""
     before: Sequence[Entry] = ()
     """The entries that the old row has."""
     deletes: Collection[bytes] = ()
-    """The keys of the entries that the row loses."""
+    """The keys of the old entries that must be deleted."""
     kept: Collection[bytes] = ()
-    """The keys of its new entries that must not be written."""
+    """The keys of the new entries that need no write, usually because the old row has them too."""
     claims: Sequence[Entry] = ()
     """The unique entries that are new to the row. No other row may have them."""
 
@@ -50,7 +50,7 @@ class RowChange(Generic[R]):
         self.new = new
 
     def compare(self, before: Sequence[Entry]) -> None:
-        """Note how the entries of the new row differ from those of the old one."""
+        """Set `deletes`, `kept` and `claims` by comparing the new row's entries with the old ones, `before`."""
         new_entries = () if self.new is None else self.new.entries
         # The usual cases create few containers, because each one adds to the work of the garbage collector.
         if not before:
@@ -75,10 +75,10 @@ class RowChange(Generic[R]):
 
 
 class Write(Generic[R]):
-    """One write to one table. `kind`, `source`, `records` and `options` are the request. Its steps learn the rest."""
+    """One write to one table. `kind`, `source`, `records` and `options` are the request; the pipeline adds the rest."""
 
     class Options(NamedTuple):
-        """What a caller asks of a write, beside its kind, its source and its rows."""
+        """The optional parts of a write's request."""
 
         fields: Mapping[str, Any] = {}
         """The changes of an update that are the same for all rows."""
@@ -88,13 +88,13 @@ class Write(Generic[R]):
         """The fields that an update stores as the class reads them, even if it does not change them."""
         judges_expiry: bool = True
         if_expired: bool | None = None
-        """Limits a write to the rows that are expired (True), or are not (False). An update must not revive a row."""
+        """If True, only expired rows are written, and if False, only live ones. An update must not revive a row."""
         reads_groups: bool = False
         """Whether a delete or a put reads the whole old rows, because its caller needs them."""
         may_assume_new: bool = False
         """Whether the commit may check that the keys of an inserted row are free, in place of a read."""
         has_revisions: bool = False
-        """Whether rows that come encoded have got their revisions already."""
+        """Whether rows that were passed already encoded have their new revisions."""
 
     PLAIN: Final = Options()
 
@@ -103,13 +103,13 @@ class Write(Generic[R]):
     has_old_rows_at_hand = False
     """Whether the transaction has already read or written the rows, so that reading them takes no request."""
     stamps: Sequence[Stamp] = ()
-    """The participants' hooks `stamp`."""
+    """The `stamp` methods of the write hooks."""
     foresights: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
-    """The participants' hooks `keys_ahead`."""
+    """The `keys_ahead` methods of the write hooks."""
     start_ts = 0
-    """0 while a batch collects its records."""
+    """The transaction's timestamp, or 0 while a batch collects its records."""
     now_ts = 0
-    """The timestamp by which rows expire, once it is needed."""
+    """The timestamp against which expiry is judged, or 0 until it is needed."""
     is_pessimistic = False
     is_serializable = False
 
@@ -125,26 +125,26 @@ class Write(Generic[R]):
         self.write_plan = write_plan
         self.rows: list[RowChange[R]] = []
         self.seen: dict[bytes, bytes | None] = {}
-        """The values that were read. None: the key does not exist."""
+        """The values that were read, with None for keys that do not exist."""
         self.changes: dict[bytes, bytes | None] = {}
-        """The pairs that participants put or delete (None) beside the rows and their entries."""
+        """Further pairs that write hooks put or delete (None), besides the rows and their entries."""
         self.locks: list[bytes] = []
-        """The keys that participants lock without writing them."""
+        """The keys that write hooks lock without writing them."""
 
     def stamped(self, record: R) -> R:
-        """Return a record with the fields that the table sets itself."""
+        """Return `record` with the fields that the table sets itself, such as the revision."""
         for stamp in self.stamps:
             record = stamp(self, record)
         return record
 
     def encoded(self, record: R, has_new_id: bool = False) -> RowChange[R]:
-        """Return the row of a record that is put or inserted. Raises RowError."""
+        """Stamp and encode a record that is put or inserted. Raises RowError."""
         new = self.encoder.new_row(self.stamped(record) if self.stamps else record)
         new.has_new_id = has_new_id
         return RowChange(new.encoded_key, new.row_key, new)
 
     def find_old_rows(self) -> None:
-        """Give each row whose key was read its old form."""
+        """Set `old` in each row whose stored value is in `seen`."""
         encoder, decodes = self.encoder, bool(self.write_plan.layout.schema.indexes)
         decodes = decodes and (encoder.is_direct or self.kind == UPDATE)
         seen = self.seen
@@ -166,7 +166,7 @@ class Write(Generic[R]):
         return [place for row in self.rows for place in self.encoder.stored.places(row.encoded_key)]
 
     def keys_ahead(self) -> list[bytes]:
-        """Return the keys that later steps will probably read, as far as the write knows them by now."""
+        """Return the keys that later phases will probably read, so that they can be prefetched."""
         return [key for foresight in self.foresights for key in foresight(self)]
 
     def given_changes(self) -> list[Mapping[str, Any]]:
@@ -174,11 +174,14 @@ class Write(Generic[R]):
         return [row.fields for row in self.rows if row.fields is not None] or [self.options.fields]
 
     def written(self) -> list[tuple[RowChange[R], NewRow[R]]]:
-        """Return the rows that are not deleted, each with its new form."""
+        """Return (change, new row) for each row that is not deleted."""
         return [(row, row.new) for row in self.rows if row.new is not None]
 
     def owner(self, index: str, key: bytes, value: bytes) -> bytes:
-        """Return the encoded key of an entry's row. It is empty if the entry cannot be read."""
+        """Return the encoded key of the row to which an entry of `index` points.
+
+        If the entry is unreadable, this raises RowError for a ready index, and otherwise returns empty bytes.
+        """
         layout = self.write_plan.layout
         try:
             return layout.encoded_key(layout.read_entry(layout.schema.indexes[index], key, value)[0])
@@ -188,7 +191,7 @@ class Write(Generic[R]):
             return b""  # the entry was written for another declaration
 
     def is_foreign(self, entry: Entry, row: RowChange[R]) -> bool:
-        """Tell whether a unique entry was read, and belongs to another row."""
+        """Return True if the unique `entry` was read, and points to another row than `row`."""
         value = self.seen.get(entry.key)
         return value is not None and self.owner(entry.index_name, entry.key, value) != row.encoded_key
 
@@ -198,7 +201,7 @@ Rule = Callable[[Write[Any]], None]
 
 
 def apply_updates(write: Write[R], limit_bytes: int | None = None, may_omit_entries: bool = False) -> None:
-    """Make the new rows of an update from the old ones, and leave out those that `compute` does not change.
+    """Compute the new rows of an update from the old ones, and remove the rows that `compute` does not change.
 
     Raises TransactionTooLarge as soon as the rows exceed `limit_bytes`, since all of them may not fit into memory.
     For `may_omit_entries`, see `Encoder.updated`.
@@ -232,7 +235,7 @@ def apply_updates(write: Write[R], limit_bytes: int | None = None, may_omit_entr
 
 
 def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
-    """Return at least how many bytes the update of a row writes. An entry that the row keeps is not written."""
+    """Return a lower bound of the bytes that updating `old` to `new` writes. Unchanged entries are not written."""
     if write.encoder.schema.groups:
         size_bytes = sum([len(new.puts[place]) for place in write.encoder.stored.places(new.encoded_key)])
     else:
@@ -247,7 +250,10 @@ def _written_bytes(write: Write[R], old: StoredRow, new: NewRow[R]) -> int:
 
 
 def revise(write: Write[R], rules: Iterable[Rule]) -> list[NewRow[R]]:
-    """Make the new rows final, one for each key, or raise a refusal. Return them all in the order of the request."""
+    """Let `rules` correct or refuse the new rows, and then keep only the last row for each key in `write`.
+
+    Return all new rows in the order of the request, including those that a later one replaces.
+    """
     encoder, write_plan = write.encoder, write.write_plan
     if write.kind == INSERT:
         _refuse_existing(write)
@@ -273,13 +279,16 @@ def _refuse_existing(write: Write[R]) -> None:
 
 
 def follow_write_plan(write: Write[R]) -> None:
-    """Give the new rows the entries that the catalog asks for, instead of the declared ones."""
+    """Give the new rows the entries for the indexes in the write plan, instead of those for the declared indexes."""
     for row, new in write.written():
         row.new = write.encoder.with_entries(new, write.write_plan.layout)
 
 
 def decide(write: Write[R], rules: Iterable[Rule]) -> dict[bytes, bytes | None]:
-    """Return all pairs to put or delete (None), or raise a refusal. Only the result counts, so rows can swap values."""
+    """Let `rules` check the final rows, and return all pairs to put or delete (None).
+
+    Only the end result is checked, so the rows of one write can exchange their unique values.
+    """
     for rule in rules:
         rule(write)
 

@@ -1,14 +1,17 @@
-"""The rule for rows that expire. Every read, write and sweep of a table with `schema.expires` judges by it.
+"""Row expiry. Every read, write and sweep of a table with `expires=` uses these functions.
 
-A row is expired if the time in that field is not after the time of the reader's timestamp. The program's clock does not
+A row is expired if the time in that field is not after the time of the reader's timestamp. The local clock does not
 matter, so a snapshot always shows the same rows. The field is read as a record has it: with its default and upgrades.
 
-A serializable transaction commits only while the rows are live that it has found by their keys, or extends. Rows that a
-query finds do not count, because in a busy table one of them would expire during each attempt.
+A serializable transaction fails to commit if a row expires meanwhile that it has read by key, or whose time it extends.
+Rows that a query finds do not count, because in a busy table one of them would expire during each attempt.
 
 A write that needs the key or a unique value of an expired row deletes that row in the same transaction, even if the row
 is one of those that it writes. So the stored rows always agree with their indexes, also for a release that does not
 declare the expiry and still sees every row.
+
+A sweep walks the index on the expiry time, and may already be past an entry that commits late. So a write of a row that
+expires very soon also stores a *late note*, which lists the entry for the next sweep.
 """
 
 from __future__ import annotations
@@ -39,9 +42,9 @@ _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
 def is_expired(until: object, now: datetime.datetime) -> bool:
-    """Tell whether a row with the value `until` in its field is expired at `now`.
+    """Return True if a row whose expiry field holds `until` is expired at `now`.
 
-    None never expires. Neither does a time without a zone, which only a program without expiry can have stored.
+    None never expires. Neither does a time without a zone, which only a class without `expires` can have stored.
     """
     return isinstance(until, datetime.datetime) and until.tzinfo is not None and until <= now
 
@@ -52,7 +55,7 @@ def time_at(ts: int) -> datetime.datetime:
 
 
 async def time_of(txn: Any) -> datetime.datetime:
-    """Return the time by which a transaction or snapshot judges rows.
+    """Return the time against which a transaction or snapshot judges expiry.
 
     A reader whose reads each see the newest data asks PD for the time, so call this once for a page of rows.
     """
@@ -60,7 +63,7 @@ async def time_of(txn: Any) -> datetime.datetime:
 
 
 def rely_on(txn: Reader, row_key: bytes, until: object) -> None:
-    """Let a serializable transaction commit only while a stored row is live that it has found by its key."""
+    """If `txn` is serializable, make its commit fail after `until`, the expiry of a row that it has read by key."""
     if is_serializable(txn) and isinstance(txn, AsyncTransaction) and not has_written(txn, row_key):
         _commit_before(txn, row_key, until)
 
@@ -74,7 +77,7 @@ def _commit_before(txn: AsyncTransaction, row_key: bytes, until: object) -> None
 
 
 def has_late(times: Iterable[datetime.datetime | None], start_ts: int) -> bool:
-    """Tell whether a transaction that stores rows with these times needs `late_notes`."""
+    """Return True if one of the expiry `times` is so close to `start_ts`, or before it, that it needs a late note."""
     return is_expired(min(filter(None, times), default=None), _late_until(start_ts))
 
 
@@ -83,9 +86,9 @@ def _late_until(start_ts: int) -> datetime.datetime:
 
 
 def late_notes(layout: Layout, start_ts: int, entries: Iterable[Entry]) -> dict[bytes, bytes]:
-    """Return the notes that a transaction stores with new index entries (see `upkeep.sweep`).
+    """Return the late notes to store with the new `entries`, as key-value pairs; see `upkeep.sweep`.
 
-    They list the entries of the index on the time that a sweep may have passed when the transaction commits.
+    They list the entries of the expiry index that a sweep may have passed by the time the transaction commits.
     """
     name, soon = layout.schema.expiry_index or "", _late_until(start_ts)
     late = [entry.key for entry in entries if entry.index_name == name and is_expired(entry.values[0], soon)]
@@ -102,7 +105,7 @@ def noted_entries(note: bytes) -> tuple[bytes, ...]:
 
 
 class Expiry(Participant):
-    """Judges the stored rows of one table. Deletes the expired ones in a write's way, and leaves late notes."""
+    """The write hook for expiry. It finds expired rows, deletes those that block a write, and stores late notes."""
 
     sees_unread_records = False
     allows_plain_rows = True
@@ -116,7 +119,7 @@ class Expiry(Participant):
         self._delete_expired = delete_expired
 
     def until(self, row: StoredRow) -> object:
-        """Return the time of a stored row, even if its other fields do not fit the class. None if it is unreadable."""
+        """Return the expiry time of `row`, even if other fields do not fit the class, or None if it is unreadable."""
         if row.record is not None and isinstance(until := getattr(row.record, self.field, None), datetime.datetime):
             return until
         try:
@@ -127,9 +130,9 @@ class Expiry(Participant):
     async def expired(
         self, read: Read, rows: Sequence[StoredRow], now: datetime.datetime, relier: Reader | None = None
     ) -> set[bytes]:
-        """Return the stored keys of the rows that are expired. Groups are read only if needed.
+        """Return the row keys of those `rows` that are expired at `now`. Field groups are read only if needed.
 
-        `relier`: the transaction that has asked for these rows by their keys.
+        `relier` is a transaction that has read these rows by key; see `rely_on`.
         """
         partial = [row for row in rows if self._stored.needs_groups(row, (self.field,))]
         whole = {row.row_key: row for row in await self._stored.whole(read, partial)}
@@ -146,7 +149,7 @@ class Expiry(Participant):
                 row.is_expired = row.row_key in expired
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        """Delete the expired rows that have the unique values of new ones, unless these are expired too."""
+        """Delete the expired rows whose unique values the new rows claim, unless the new rows are expired too."""
         if write.is_serializable:
             self._rely_on_extended(write, pending.txn)
         if not any(entry.is_exclusive for _, new in write.written() for entry in new.entries):
@@ -162,7 +165,7 @@ class Expiry(Participant):
             write.seen |= {key: None for key in taken if key in pending.writes and pending.writes[key] is None}
 
     def _rely_on_extended(self, write: Write[Any], txn: AsyncTransaction) -> None:
-        """Keep a commit from reviving a row that others have seen as expired, also if a query has found it."""
+        """If a write extends a row's time, require the commit before the old expiry, so that no row is revived."""
         for row, new in write.written():
             until = None if row.old is None else self.until(row.old)
             if not isinstance(until, datetime.datetime) or until.tzinfo is None:
@@ -188,7 +191,7 @@ class Expiry(Participant):
             write.changes |= {layout.group_key(row.encoded_key, group): None for row, _ in written if row.is_expired}
 
     def _give_way(self, write: Write[Any]) -> None:
-        """Delete the rows that are written with a past time, if another row has or gets one of their unique values."""
+        """Turn the put of an already expired row into a delete, if another row has or gets one of its unique values."""
         now = time_at(write.now_ts)
         past = [(row, new) for row, new in write.written() if is_expired(self._until_of_new(new), now)]
         if not past:

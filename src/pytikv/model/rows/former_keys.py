@@ -1,6 +1,6 @@
-"""Rows that an earlier version of pytikv has stored under a key that was not converted to its declared type.
+"""Find rows that an earlier version of pytikv stored without converting the key to its declared type.
 
-That takes a class whose own code or default puts an int into a tuple of floats, for example. Such a row has its
+This happened if a class's own code or default put an int into a tuple of floats, for example. Such a row has its
 *former* key until `check` with `repair` moves it. Meanwhile calls find it there and change it in place.
 """
 
@@ -20,7 +20,7 @@ from pytikv.model.storage.table_schema import DeclaredTable
 
 
 def may_have_former_keys(schema: DeclaredTable, records: Records[Any]) -> bool:
-    """Tell whether the conversion may change the keys of a table's records."""
+    """Return True if the types of the key fields allow a row to have a former key."""
     return not schema.is_text and any(
         records.may_misfit(name) and records.type_of(name).may_be(float, decimal.Decimal, tuple)
         for name in schema.key_fields
@@ -28,7 +28,7 @@ def may_have_former_keys(schema: DeclaredTable, records: Records[Any]) -> bool:
 
 
 class FormerKeys(Participant):
-    """Looks for a row under its former key first. That takes a read only if the conversion changes the key."""
+    """A write hook that looks for each row under its former key, if that differs from the converted key."""
 
     sees_records = False
 
@@ -37,7 +37,7 @@ class FormerKeys(Participant):
         self._unconverted = records.picker(layout.schema.key_fields)
 
     def _former(self, values: Sequence[Any], encoded: bytes) -> bytes | None:
-        """Return the encoded form of unconverted values, or None if that is the converted key `encoded`."""
+        """Encode the unconverted key `values`. Return None if that fails, or gives the converted key `encoded`."""
         try:
             former = self._layout.encoded_key(values)
         except RowError:
@@ -56,13 +56,13 @@ class FormerKeys(Participant):
         return self._former(self._unconverted(row.new.record), row.encoded_key)
 
     async def _existing(self, read: Read, formers: Sequence[bytes | None]) -> list[bytes | None]:
-        """Return encoded keys, with None in place of each one that has no row."""
+        """Return the encoded keys `formers`, with None in place of each one that has no row."""
         row_key = self._layout.row_key
         found = await read([row_key(former) for former in formers if former]) if any(formers) else {}
         return [former if former and row_key(former) in found else None for former in formers]
 
     async def located(self, read: Read, keys: Sequence[Any]) -> list[bytes]:
-        """Encode the keys of a caller, with the former key in place of each one whose row is stored there."""
+        """Encode `keys`, and use the former key for each row that is stored under one."""
         formers = await self._existing(read, list(map(self._former_of_key, keys)))
         return [former or self._layout.encoded(key) for key, former in zip(keys, formers, strict=True)]
 

@@ -1,4 +1,4 @@
-"""The ids of a `Sequence`: reserve blocks in the store, and hand their ids out. See `patterns.sequence`."""
+"""The ids of a `Sequence`: reserve blocks of them in the database, and hand them out. See `patterns.sequence`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class _Block:
     def __init__(self, rt: Runtime) -> None:
         self.next = self.end = 0
         self.floor = 0
-        """Lower ids are skipped, also those of a reservation that is still on its way."""
+        """Lower ids are skipped, including those of a reservation that is still in flight."""
         self.reservations = SharedLoads(rt, "reserving ids")
 
     def take(self, most: int) -> range:
@@ -37,11 +37,11 @@ class _Block:
 
 
 class _Blocks(weakref.WeakKeyDictionary["IdBlocks", _Block]):
-    """The blocks of one connection. Connections do not share blocks, because they may use different stores."""
+    """The blocks of one connection. Connections do not share blocks, because they may use different databases."""
 
 
 class IdBlocks:
-    """The ids under one stored key, whose value is the lowest id that nobody has reserved. Thread-safe."""
+    """Allocates the ids of one sequence. `key` stores the lowest id that nobody has reserved. Thread-safe."""
 
     def __init__(self, name: str, key: bytes, first: int, size: int) -> None:
         self.name = name
@@ -78,29 +78,30 @@ class IdBlocks:
             await block.reservations.run(self._key, refill, end_of_call(now, config, more_s))
 
     async def _refill(self, backend: TxnBackend, block: _Block, ids: list[int], count: int) -> None:
-        """Reserve the next block, and take from it what `ids` lacks to have `count` ids."""
+        """Reserve the next block, and extend `ids` from it to a length of `count`."""
         with self._lock:
             # Another thread's reservation may have ended since this one found the block empty.
             if block.next < block.end:
                 return
-        # Each reservation wakes all waiters, so one block at a time would cost a crowd quadratic time.
+        # Each reservation wakes all waiters, so reserving one block at a time would cost many waiters quadratic time.
         blocks = max(1, block.reservations.waiting // self._size)
         begin, end = await self._reserve(backend, self._first, max(blocks * self._size, count - len(ids)))
-        # A write of a table commits above its client's timestamps. So no snapshot has a row but not its block.
+        # A later write commits above this new timestamp. So no snapshot can contain a row without the reservation of
+        # its id.
         await now_ts(backend)
         with self._lock:
             block.next, block.end = begin, end
             ids.extend(block.take(count - len(ids)))
 
     async def skip(self, backend: TxnBackend, past: int) -> None:
-        """Let all blocks that are reserved from now on, and the block of this connection, begin above `past`."""
+        """Skip all ids up to `past`, in this connection's block and in all blocks that are reserved from now on."""
         await self._reserve(backend, max(self._first, past + 1), 0)
         block = self._block_of(backend)
         with self._lock:
             block.floor = max(block.floor, past + 1)
 
     async def _reserve(self, backend: TxnBackend, lowest: int, size: int) -> tuple[int, int]:
-        """Take `size` ids from the store, none of them below `lowest`. Return their range."""
+        """Reserve `size` ids in the database, none of them below `lowest`. Return (first, end)."""
 
         async def take(txn: AsyncTransaction) -> tuple[int, int]:
             value = await txn.get(self._key)

@@ -1,4 +1,4 @@
-"""The field that `ids=` fills, and the refusal of keys that nobody has set."""
+"""The option `ids=` of a table, which fills the last field of the key from a sequence."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class IdSequence(Protocol):
 
 
 class Ids(Participant, Generic[R]):
-    """Gives records the ids of a sequence. The id is the last field of the key."""
+    """The write hook that gives new records their ids from a sequence. The id is the last field of the key."""
 
     sees_records = False
     allows_plain_rows = True
@@ -49,18 +49,18 @@ class Ids(Participant, Generic[R]):
         """The values that stand for no id, such as the 0 of `id: int = 0`."""
 
     async def take(self, backend: TxnBackend, count: int) -> list[int]:
-        """Return new ids. The field's default is left out, because its row would count as new again."""
+        """Return `count` new ids. The field's default is skipped, because a record with it would seem to lack an id."""
         ids: list[int] = []
         while len(ids) < count:
             ids += itertools.filterfalse(self._unset.__contains__, await self.blocks.take(backend, count - len(ids)))
         return ids
 
     def is_missing(self, record: R) -> bool:
-        """Tell whether a record needs an id. One of another class does not: it is refused when it is encoded."""
+        """Return True if the id of `record` is None or the default. Objects of other classes are refused later."""
         return isinstance(record, self._records.cls) and self._records.get(record, self.field) in self._unset
 
     def is_needed(self, record: R) -> bool:
-        """Tell whether a put or insert gives a record an id."""
+        """Return True if a put or insert must give `record` a new id."""
         if not self.is_missing(record):
             return False
         # A record with a revision was read from a row, so a default such as 0 is its real id.
@@ -83,7 +83,7 @@ class Ids(Participant, Generic[R]):
         return [row.row_key for row in write.rows if row.new is not None and row.new.has_new_id]
 
     async def examine(self, write: Write[R], pending: Pending) -> None:
-        """Replace the new ids that a stored row or another record has. A batch has returned its ids, so they stay."""
+        """Replace each new id that a stored row or another record has. A batch has returned its ids, so they stay."""
         stride = 0
         while write.records and (taken := _taken(write.rows)):
             # Rows were stored with their own ids. Growing strides get past any number of them in a few steps.
@@ -108,7 +108,7 @@ class Ids(Participant, Generic[R]):
 
 
 def _taken(rows: list[RowChange[R]]) -> list[int]:
-    """Return the positions of the rows whose new id is not free."""
+    """Return the list positions of the `rows` whose new id belongs to a stored row or to another row of the write."""
     new, given = [], set()
     for at, row in enumerate(rows):
         if row.new is not None and row.new.has_new_id:

@@ -1,4 +1,4 @@
-"""Keep the index entries of rows right, and their unique values apart.
+"""The write hooks that maintain index entries and enforce unique indexes.
 
 A write reads the row and the unique entries that it will have, in one request. This shows which entries to delete and
 which unique values are taken. A pessimistic transaction locks the row first, and then only the entries that change.
@@ -42,7 +42,7 @@ def violation(table: str, entry: Entry) -> UniqueViolation:
 
 
 class Indexes(Participant):
-    """Finds out which entries each row loses, keeps and claims."""
+    """The write hook that determines which entries each row loses, keeps and claims."""
 
     sees_records = False
     allows_plain_rows = True
@@ -81,7 +81,7 @@ class Indexes(Participant):
 
 
 async def _old_entries(write: Write[Any], pending: Pending, rows: list[RowChange[Any]]) -> dict[bytes, list[Entry]]:
-    """Return the entries that some rows have before the write, by the stored keys of the rows."""
+    """Return the entries that `rows` have before the write, by row key."""
     found = _untouched_entries(write, rows)
     old = [row.old for row in rows if row.old is not None and row.row_key not in found]
     if not old:
@@ -91,9 +91,9 @@ async def _old_entries(write: Write[Any], pending: Pending, rows: list[RowChange
 
 
 def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[bytes, list[Entry]]:
-    """Like `_old_entries`, for those rows whose indexed fields keep their values. Their new entries are the answer."""
+    """Like `_old_entries`, but only for rows with unchanged indexed fields, whose new entries can be reused."""
     write_plan, layout = write.write_plan, write.write_plan.layout
-    # The program may have changed the record of a batch since its entries were computed.
+    # The application may have changed the record of a batch since its entries were computed.
     if (write.kind != UPDATE and not write.records) or not write.encoder.is_direct:
         return {}
     if layout.sees_records or len(write_plan.ready) < len(layout.schema.indexes):
@@ -108,7 +108,7 @@ def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[by
 
 
 def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
-    """Spare the commit a check of the unique entries that were read, and turned out to be the rows' own."""
+    """For unique entries that were read and belong to the written rows, let the commit check only the rows."""
     for row in write.rows:
         for entry in row.before:
             is_read = write.seen.get(entry.key) == entry.value and entry.key not in pending.writes
@@ -117,7 +117,7 @@ def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
 
 
 def _probable_claims(write: Write[Any], fields: Mapping[str, Any]) -> Iterator[bytes]:
-    """Yield the keys of the unique entries that the changes of an update alone determine."""
+    """Yield the keys of the unique entries that an update to `fields` will claim, whatever the old row is."""
     encoder = write.encoder
     layout, fields = encoder.entry_layout, encoder.in_entry_names(fields)
     if fields.keys().isdisjoint(layout.indexed_fields):
@@ -134,7 +134,7 @@ def _probable_claims(write: Write[Any], fields: Mapping[str, Any]) -> Iterator[b
 
 
 class UniqueValues(Participant):
-    """Refuses a claim of a unique value that another row has or gets."""
+    """The write hook that raises UniqueViolation if another row has or gets a claimed unique value."""
 
     sees_records = False
     allows_plain_rows = True
@@ -157,7 +157,7 @@ class UniqueValues(Participant):
 
 
 class UncheckedValues(Participant):
-    """Refuses a write that gives a row a value in a declared unique index that is not built."""
+    """The write hook that refuses new values in a declared unique index that is not built, and so cannot be checked."""
 
     sees_records = False
 
@@ -181,7 +181,7 @@ def _not_built(table: str, index: str) -> SchemaError:
 
 
 class UnsettledValues(Participant):
-    """In unique indexes that are not ready, leaves the entries of other rows alone, and replaces stale ones."""
+    """The write hook for unique indexes that are not ready. It keeps other rows' entries, and replaces stale ones."""
 
     sees_records = False
 
@@ -207,9 +207,9 @@ class UnsettledValues(Participant):
 
 
 async def _is_stale(write: Write[Any], pending: Pending, entry: Entry) -> bool:
-    """Tell whether the row of a unique entry does not have it any more.
+    """Return True if the stored unique `entry` points to a row that no longer has its value.
 
-    Such an entry remains if a program changes or deletes the row while the index is missing.
+    Such an entry remains if a process changes or deletes the row while the index is missing.
     """
     layout, stored = write.write_plan.layout, write.encoder.entry_rows
     owner = write.owner(entry.index_name, entry.key, write.seen[entry.key] or b"")
@@ -234,7 +234,7 @@ class OldEntries:
         self._write_plan, self._layout, self._owner = write.write_plan, write.write_plan.layout, write.owner
 
     async def of(self, rows: Sequence[StoredRow]) -> dict[bytes, list[Entry]]:
-        """Return the entries that stored rows have, by the stored keys of the rows."""
+        """Return the index entries of the stored `rows`, by row key."""
         entries: dict[bytes, list[Entry]] = {}
         guessed = []
         if not self._rows.is_direct:
@@ -250,7 +250,7 @@ class OldEntries:
         return entries
 
     async def _leave_out_refused(self, entries: dict[bytes, list[Entry]]) -> None:
-        """Leave out the long entries that do not exist. The store would refuse to delete one that it cannot hold.
+        """Remove from `entries` the very long ones that are not stored, because TiKV would refuse to delete them.
 
         Only a row that is older than an index can have such an entry.
         """
@@ -267,7 +267,7 @@ class OldEntries:
     async def _confirm(
         self, guessed: Sequence[tuple[StoredRow, Sequence[str]]], entries: dict[bytes, list[Entry]]
     ) -> None:
-        """Correct the entries of rows that do not fit their class. As the last resort, search a whole index for them.
+        """Verify the guessed `entries` of rows that do not fit their class. As a last resort, scan the whole index.
 
         An index that is not ready may lack entries anyway, and its build deletes stale ones.
         """

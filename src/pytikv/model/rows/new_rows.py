@@ -30,7 +30,7 @@ Seen = Mapping[bytes, bytes | None]
 
 @dataclasses.dataclass(slots=True)
 class NewRow(Generic[R]):
-    """A row to write. `puts` has everything to store: the values of the row, and its index entries."""
+    """An encoded row to write. `puts` has all pairs to store: the values of the row, and its index entries."""
 
     record: R
     key: tuple[Any, ...]
@@ -44,20 +44,20 @@ class NewRow(Generic[R]):
     """Whether its id comes from the table's sequence. Such a row never replaces another."""
     is_loaded: bool = False
     may_repeat: bool = False
-    """Whether its load may have written it before. If so, it must not count as a change of the row."""
+    """Whether a load may have written this row before. If so, writing it again must not count as a change."""
     may_backdate: bool = False
-    """Whether its load may move the time of a row back without another change; see `stamps`."""
+    """Whether a load may set the `updated` time of an otherwise unchanged row back; see `stamps`."""
     is_time_kept: bool = False
-    """Whether its latest write has kept the stored time instead of the earlier one that it brings."""
+    """Whether the last write of this row kept the stored `updated` time instead of the record's earlier one."""
     check_old: Callable[[R], None] | None = None
-    """For a load: gets the record that this row replaces, in the transaction that writes, and may raise."""
+    """For a load: is called in the writing transaction with the record that this row replaces, and may raise."""
     entries_from: tuple[bytes, Layout] | None = None
-    """The main value and the layout of its entries, if these were not computed from the record."""
+    """The main value and the layout from which the entries were computed, if they were not computed from `record`."""
     omits_entries: bool = False
     """Whether `entries` and `puts` lack the index entries, because an update leaves them all as they are."""
 
     def copy(self) -> NewRow[R]:
-        """Return the row with `puts` of its own. This is faster than `dataclasses.replace`."""
+        """Return a copy with its own `puts` dict. This is faster than `dataclasses.replace`."""
         new: NewRow[R] = NewRow(*_attributes_of(self))
         new.puts = self.puts.copy()
         return new
@@ -67,26 +67,26 @@ _attributes_of: Final = operator.attrgetter(*(field.name for field in dataclasse
 
 
 class Recoder(Protocol):
-    """Adapts what the encoder `source` has made to a stored schema; see `binding.recoding`."""
+    """Adapts rows that the encoder `source` has produced to a stored schema; see `binding.recoding`."""
 
     source: Encoder[Any]
     changes_rows: bool
 
     def row(self, new: NewRow[Any]) -> NewRow[Any]:
-        """Return an adapted copy of a row."""
+        """Return a copy of `new` as the stored schema encodes it."""
         ...
 
     def values(self, values: Sequence[bytes]) -> Sequence[bytes]:
-        """Adapt the values of rows without groups."""
+        """Adapt encoded row values of a table without field groups."""
         ...
 
     def entry_keys(self, index: str, keys: Sequence[bytes]) -> Sequence[bytes]:
-        """Adapt the keys of entries in a declared index."""
+        """Adapt the `keys` of entries in the declared index called `index`."""
         ...
 
 
 class Encoder(Generic[R]):
-    """Turns the records of one table into rows."""
+    """Validates the records of one table, and encodes them as rows with their index entries."""
 
     def __init__(self, records: Records[R], codec: RowCodec[R], layout: Layout, stored: StoredRows[R]) -> None:
         self.schema = layout.schema
@@ -97,17 +97,17 @@ class Encoder(Generic[R]):
         self.is_direct = True
         """Whether index entries are computed from the records; see `binding.encoders`."""
         self.declared_indexes: Mapping[str, str] = {}
-        """The names that the class has for the indexes of a stored schema."""
+        """Maps the names of indexes in the stored schema to their names in the declaration."""
         self.entry_layout = layout
         self.entry_rows: StoredRows[Any] = stored
         """Decodes the objects from which entries are computed."""
 
     def for_entries(self, row: StoredRow) -> StoredRow:
-        """Return a stored row as `entry_rows` takes it."""
+        """Return `row` in the form that `entry_rows` decodes. Only subclasses change it."""
         return row
 
     def in_entry_names(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the changes of an update by the names that their fields have in `entry_layout`."""
+        """Return the changes `fields` under the field names of `entry_layout`. Only subclasses change them."""
         return fields
 
     def new_row(self, record: R, key: tuple[Any, ...] | None = None, replaced: R | None = None) -> NewRow[R]:
@@ -143,13 +143,13 @@ class Encoder(Generic[R]):
         return new
 
     def again(self, row: NewRow[R], record: R, key: tuple[Any, ...] | None = None) -> NewRow[R]:
-        """Encode a row anew, with a corrected record or under another key."""
+        """Encode `record` as a replacement for `row`, keeping the row's flags, and its key unless `key` is given."""
         new = self.new_row(record, key or row.key)
         new.has_new_id, new.may_repeat, new.may_backdate = row.has_new_id, row.may_repeat, row.may_backdate
         return new
 
     def with_entries(self, row: NewRow[R], layout: Layout) -> NewRow[R]:
-        """Return a row with the entries of a layout, instead of the declared ones."""
+        """Return a copy of `row` with the entries for the indexes of `layout`, instead of the declared ones."""
         entries = layout.entries(row.record, row.encoded_key, row.key)
         self.check_lengths(row.key, row.row_key, entries)
         puts = {place: row.puts[place] for place in self.stored.places(row.encoded_key)}
@@ -172,7 +172,7 @@ class Encoder(Generic[R]):
         return self.stored.places(encoded_key) + others
 
     def old_row(self, key: tuple[Any, ...], encoded_key: bytes, row_key: bytes, seen: Seen, decodes: bool) -> StoredRow:
-        """Return a row that exists, with those of its values that were read. `decodes`: the rules need its record."""
+        """Build an existing row from the values in `seen`. With `decodes`, also try to decode its record."""
         if self.schema.groups:
             values = [value for place in self.stored.places(encoded_key) if (value := seen.get(place)) is not None]
             return StoredRow(key, encoded_key, row_key, values)
@@ -181,7 +181,7 @@ class Encoder(Generic[R]):
             try:  # noqa: SIM105 (quicker)
                 record = self.codec.decode_one(value)
             except RowError:
-                pass  # each rule has its way with a row that does not fit
+                pass  # each hook handles a row that does not fit in its own way
         return stored_row((key, encoded_key, row_key, (value,), record))
 
     def updated(
@@ -193,7 +193,10 @@ class Encoder(Generic[R]):
         refreshed: Collection[str] = (),
         may_omit_entries: bool = False,
     ) -> tuple[NewRow[R], StoredRow]:
-        """Return a row after a change, and the old row, with its record if that is the stored one.
+        """Apply `changes` to the stored `row`, and return (new row, old row).
+
+        The old row has its record only if that was decoded without corrections. `seen` has the stored values, `stamped`
+        sets the table's own fields, and the fields in `refreshed` are encoded again even if unchanged.
 
         With `may_omit_entries`, a change of fields that are in no index computes no entries.
         """
@@ -218,10 +221,10 @@ class Encoder(Generic[R]):
             if not self.layout.is_former_key(stored_key, new.key):
                 raise self._key_change_refused(stored_key, old, new.key)
             new = self.new_row(record, stored_key)
-        # If this class would have stored the same bytes, the row has nothing else to keep.
+        # If this class would have stored the same bytes, the row has no unknown fields to preserve.
         if len(values) > 1 or values[0] != self.codec.encode(old):
             new.puts.update(self._merged(places, values, old, new.record, {*changes, *refreshed}))
-        # If a correction has made the old record, it does not tell which entries the row has.
+        # If the old record was only readable with the changes, it does not show which entries the row has.
         return new, stored_row((new.key, row.encoded_key, row.row_key, row.values, old if values is stored else None))
 
     def _merged(
@@ -232,7 +235,7 @@ class Encoder(Generic[R]):
         new: R,
         named: Collection[str] = (),
     ) -> dict[bytes, bytes]:
-        """Return the values of a changed row by their keys. They keep their version."""
+        """Merge the change from `old` to `new` into the stored `values`, keeping unknown fields and the version."""
         parts = [self.schema.main_fields, *self.schema.groups.values(), ()][: len(values)]
         version = self.codec.version_of(values[0] or b"")
         return dict(zip(places, self.codec.updated(values, old, new, parts, version, named), strict=False))
@@ -264,7 +267,7 @@ class Encoder(Generic[R]):
 
 
 def _copied(changes: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a deep copy. A value that cannot be copied stays, so that the class converts or refuses it."""
+    """Return a deep copy of `changes`. A value that cannot be copied is left for the class to convert or refuse."""
     copies = dict(changes)
     for name, value in changes.items():
         with contextlib.suppress(TypeError, RecursionError):

@@ -1,4 +1,4 @@
-"""Order the rows of a table that refers to itself, so that each can be written when its turn comes.
+"""Order the rows of a table that refers to itself, so that parents are written before their children.
 
 This is Tarjan's search for strongly connected components. It takes linear time, and bounded memory for any number of
 rows.
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from pytikv.files.spilling import SpillList, SpillMap
 
 ParentsOf = Callable[[bytes], list[bytes]]
-"""Returns the keys of a row's parents, as far as they are among the rows to order."""
+"""Returns the keys of those parents of a row that are among the rows to order."""
 
 _FINISHED: Final = b"\xff" * 8  # above all positions
 
@@ -44,7 +44,7 @@ class _Visit(NamedTuple):
 
     position: int
     lowest: int
-    """The lowest position of an open row that it is known to reach."""
+    """The lowest position in `_open` that is known to be reachable from this row."""
     parents: list[bytes]
     """The parents that were not looked at yet."""
 
@@ -59,7 +59,7 @@ class _Search:
         self._path: SpillList[tuple[int, int, list[bytes]]] = SpillList()
 
     def groups_above(self, key: bytes) -> Iterator[Group]:
-        """Yield the groups of a row and its ancestors, except those that were yielded before."""
+        """Yield the groups of the row `key` and its ancestors, except those that were yielded before."""
         if self._positions.get(key) is not None:
             return
         visit = self._enter(key)
@@ -82,7 +82,7 @@ class _Search:
         return _Visit(position, position, self._parents_of(key))
 
     def _follow(self, visit: _Visit, parent: bytes) -> _Visit:
-        """Return the row to go on with: the parent if it is new, and otherwise the child."""
+        """Follow the reference to `parent`. Return a new visit if the parent is new, or else the updated `visit`."""
         position = self._positions.get(parent)
         if position is not None:
             return visit._replace(lowest=min(visit.lowest, int.from_bytes(position)))

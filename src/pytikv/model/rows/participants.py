@@ -1,4 +1,4 @@
-"""How a rule, such as indexes or revisions, takes part in the writes of a table. `writes` calls the hooks."""
+"""Write hooks, through which features such as indexes take part in writes, and the I/O that a call shares."""
 
 from __future__ import annotations
 
@@ -22,71 +22,77 @@ from pytikv.model.schema.catalog.write_plans import WritePlan
 
 
 class Participant:
-    """The hooks in the order of a write. Those that are not `async` do no I/O. Any of them may refuse by raising."""
+    """The base class of write hooks. A write calls the methods from `prepare` on in the order in which they stand.
+
+    Methods that are not `async` do no I/O. Any of them may refuse the write by raising an error.
+    """
 
     old_field: str | None = None
-    """A field that the rule needs from the rows that a put replaces. `StoredRows.field` can then read it."""
+    """A field that the hook needs from the rows that a put replaces. `StoredRows.field` can then read it."""
     owns: tuple[str, str] | None = None
-    """A field that an update may not name, and the reason."""
+    """(field, reason) if the hook sets a field that an update therefore may not name."""
     judges_puts = False
-    """Whether the rule may refuse a put because of the old row. A batch then drops no earlier put of that row."""
+    """Whether the hook may refuse a put because of the old row. A batch then drops no earlier put of that row."""
     sees_records = True
-    """Whether the rule looks at new records. Those of a batch are then decoded from their bytes."""
+    """Whether the hook looks at new records. Those of a batch are then decoded from their bytes."""
     sees_unread_records = True
-    """Whether the rule also looks at new records in a put that skips the read of the old rows."""
+    """Whether the hook also looks at new records in a put that skips the read of the old rows."""
     allows_plain_rows = False
-    """Whether a load may insert new rows without this rule's hooks. `transfer.load.plain_rows` checks what remains."""
+    """Whether a load may insert new rows without this hook. `transfer.load.plain_rows` checks what remains."""
     allows_plain_updates = False
-    """Whether an update that changes no key, entry or reference needs no hook but `stamp`; see `plain_updates`."""
+    """Whether an update that changes no key, entry or reference needs only `stamp`; see `plain_updates`."""
 
     def takes_part(self, write_plan: WritePlan) -> bool:
-        """Tell whether the writes for a state of the catalog need this rule."""
+        """Return True if writes under `write_plan` need this hook."""
         return True
 
     def may_skip_read(self, write: Write[Any]) -> bool:
-        """Tell whether a batch may insert rows without a read. Then only `revise` and `decide` follow."""
+        """Return True if a batch may insert the rows without a read. Then only `revise` and `decide` are called."""
         return True
 
     async def prepare(self, write: Write[Any], pending: Pending) -> None:
-        """Get what the records of a put or insert need before they can be encoded."""
+        """Fetch what the records of a put or insert need before they can be encoded, such as ids."""
 
     def stamp(self, write: Write[Any], record: Any) -> Any:
-        """Return a record that is about to be encoded, with the fields that the rule sets."""
+        """Return `record`, which is about to be encoded, with the fields that the hook sets."""
         return record
 
     def draft(self, record: Any) -> Any:
-        """Return a loaded record as an earlier state of its row, so that a later load stores the record as it is."""
+        """Return a loaded `record` with an earlier revision or time, for a provisional write.
+
+        The load's final write can then store the record with its original values.
+        """
         return record
 
     def own_parents(self, write: Write[Any], new: NewRow[Any]) -> Iterable[bytes]:
-        """Return the stored keys of the rows in the same table that a row of a batch cannot be written without."""
+        """Return the row keys of the parents that `new`, a row of a batch, has in its own table."""
         return ()
 
     def keys(self, write: Write[Any]) -> Iterable[bytes]:
-        """Return further keys for the one read. Without indexes or an `old_field`, a put reads no others.
+        """Return keys to add to the write's first read. Without indexes or an `old_field`, a put reads no others.
 
-        An update or delete gets its write plan only once it has found a row, so for them this is a mere prefetch.
+        An update or delete gets its write plan only once it has found a row, so for them this is only a prefetch.
         """
         return ()
 
     def keys_ahead(self, write: Write[Any]) -> Iterable[bytes]:
-        """Return keys that `follow` will probably read. They join any read of the write, but do not count as read."""
+        """Return keys that `follow` will probably read. They are prefetched, and stay out of the read set."""
         return ()
 
     async def examine(self, write: Write[Any], pending: Pending) -> None:
-        """Learn about the old rows."""
+        """Inspect the old rows after the first read, for example to mark those that are expired."""
 
     def revise(self, write: Write[Any]) -> None:
-        """Compare the new rows with the old ones, and correct them."""
+        """Compare the new rows with the old ones, and correct or refuse them."""
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        """Read what only the final rows can tell."""
+        """Read the keys that are known only once the new rows are final."""
 
     def decide(self, write: Write[Any]) -> None:
-        """Judge the final rows, and add to `write.changes` and `write.locks`."""
+        """Check the final rows, and add to `write.changes` and `write.locks`."""
 
     async def follow(self, write: Write[Any], pending: Pending) -> None:
-        """Make further writes `within` the call. `pending` has the changes of this one, and the transaction none."""
+        """Make further writes in the same call, such as cascades. The changes so far are only in `pending`."""
 
 
 def _has_plain_indexes(write_plan: WritePlan) -> bool:
@@ -99,7 +105,7 @@ def _has_plain_indexes(write_plan: WritePlan) -> bool:
 
 
 class Steps:
-    """The hooks that the participants of a write plan override, so that a write calls no others."""
+    """The methods of write hooks to call in each phase under one write plan. Empty inherited ones are left out."""
 
     def __init__(self, participants: Sequence[Participant], write_plan: WritePlan) -> None:
         self.write_plan = write_plan
@@ -119,7 +125,7 @@ class Steps:
         self.reads = bool(self.old_fields or self.keys or self.examine)
 
     def first_keys(self, write: Write[Any]) -> list[bytes]:
-        """Return the keys of the one read: those of the old rows, and those that the participants name."""
+        """Return the keys of the write's first read: those of the old rows, and those that the hooks ask for."""
         encoder, keys = write.encoder, []
         if write.kind != PUT or self.old_fields or self.write_plan.indexes or write.options.reads_groups:
             keys = [row.row_key for row in write.rows]
@@ -134,7 +140,7 @@ class Steps:
             return True
         if write.kind == DELETE or write.is_pessimistic:
             return False
-        # The main value is not enough if the code of the class may change what a rule needs.
+        # The main value is not enough if the code of the class may change what a hook needs.
         return write.encoder.records.runs_code or (bool(self.old_fields) and not write.encoder.stored.has_exact_fields)
 
 
@@ -155,7 +161,7 @@ def read_ahead_to_write(
 
 
 def _shows_entries(write: Write[Any], index: str) -> bool:
-    """Tell whether the transaction may take the computed entries of old rows for stored ones.
+    """Return True if the transaction may assume that the computed entries of old rows are stored in `index`.
 
     An index that is not ready may lack them, and the job that builds it must see that.
     """
@@ -163,7 +169,7 @@ def _shows_entries(write: Write[Any], index: str) -> bool:
 
 
 class Pending:
-    """What a call has decided so far. The writes that it causes, also in other tables, share it."""
+    """The changes of one call that are not yet in the transaction's buffer. Cascading writes share this object."""
 
     __slots__ = ("_assumed", "decided", "shared", "txn", "writes")
 
@@ -172,11 +178,11 @@ class Pending:
         self.decided: list[Write[Any]] = []
         self.writes: dict[bytes, bytes | None] = {}
         self.shared: dict[object, Any] = {}
-        """What participants remember during the call."""
+        """State that write hooks keep during the call."""
         self._assumed: Collection[bytes] = ()
 
     async def read(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Like `read_to_write`, as if the decided changes were made."""
+        """Like `read_to_write`, but as if the pending changes were already made."""
         found = await read_to_write(self.txn, keys)
         if not self.writes:
             return found
@@ -184,9 +190,9 @@ class Pending:
         return {key: value for key, value in values if value is not None}
 
     async def fetch(self, write: Write[Any], keys: Iterable[bytes], ahead: Sequence[bytes] = ()) -> None:
-        """Add keys to `write.seen`, with one request for those that it lacks.
+        """Read those `keys` that are not in `write.seen` yet, in one request, and add them to it.
 
-        If there is a request, it also reads ahead what the write will probably need later, and the keys in `ahead`.
+        If there is a request, it also prefetches the keys in `ahead` and those of `write.keys_ahead`.
         """
         seen = write.seen
         if missing := list(itertools.filterfalse(seen.__contains__, keys)):
@@ -203,7 +209,7 @@ class Pending:
             await read_ahead(txn, [*keys, *later])
 
     def assume_missing(self, write: Write[Any], keys: Sequence[bytes]) -> None:
-        """Like `fetch` without a request, for keys that the write will store. The commit checks that they are new.
+        """Record `keys`, which the write will store, as absent without reading them. The commit checks that they are.
 
         The transaction must be optimistic, and its owner must repeat the call with a read if that check fails.
         """

@@ -1,8 +1,8 @@
-"""Rewrite the rows of a job without making objects for their entries and changes.
+"""A fast path for the updates of a backfill, which creates no objects for entries and changes.
 
-Most rules of a table (see `Participant`) do nothing for an update that leaves the key, the indexed fields and the
-references alone. Such an update is *plain*: it only replaces the row's value. The callers pass all other rows to the
-table's writer, which also raises the errors. Both ways store the same fields.
+Most write hooks do nothing for an update that leaves the key, the indexed fields and the references alone. Such an
+update is *plain*: it only replaces the row's value. The callers pass all other rows to the table's writer, which also
+raises the errors. Both paths store the same fields.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 
 class PlainUpdates(Generic[R]):
-    """The plain updates of one step."""
+    """Makes the plain updates in one transaction of a job."""
 
     def __init__(self, rows: Rows[R], txn: AsyncTransaction) -> None:
         self._rows = rows
@@ -38,7 +38,7 @@ class PlainUpdates(Generic[R]):
         self._checked_names: tuple[str, ...] = ()
 
     def are_possible(self, write_plan: WritePlan) -> bool:
-        """Tell whether the transaction can make plain updates under its write plan."""
+        """Return True if the table, the transaction and `write_plan` allow plain updates."""
         rows, schema = self._rows, self._rows.schema
         if self._txn.is_pessimistic:
             return False
@@ -59,10 +59,10 @@ class PlainUpdates(Generic[R]):
     async def change(
         self, values: Mapping[bytes, bytes], compute: Callable[[R], Changes]
     ) -> tuple[int, dict[bytes, Changes]] | None:
-        """Make the changes that a function returns for the live rows.
+        """Apply the changes that `compute` returns to the live rows in `values`, which maps row keys to stored values.
 
-        Return the number of plain updates, and the changes that remain by the stored keys of their rows. If not all
-        rows have the present version and fit the class, do nothing and return None.
+        Return the number of plain updates, and by row key the changes that the caller must make through the writer. If
+        a row has another version or does not fit the class, do nothing and return None.
         """
         stored, rows = list(values.values()), self._rows
         records = self._codec.decode_page(stored)
@@ -106,7 +106,7 @@ class PlainUpdates(Generic[R]):
             if not all(map(operator.is_, fixed_of(old), fixed_of(new))):
                 return None
             new, value = codec.check_for_write(new)
-            # If this class would have stored the same bytes, the row has nothing else to keep.
+            # If this class would have stored the same bytes, the row has no unknown fields to preserve.
             if stored == codec.encode(old):
                 return value or codec.encode(new)
             return self._merged(stored, old, new, changes)

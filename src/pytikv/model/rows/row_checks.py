@@ -1,4 +1,4 @@
-"""The option `checks` of a table: conditions that no written row may make false. No I/O."""
+"""Evaluate the check constraints of a table on a row. No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pytikv.model.storage.layout import given_key
 
 
 class RowChecks:
-    """The checks of one table, for rows whose fields `get` reads. Immutable."""
+    """The compiled check constraints of one table. `get(row, name)` reads a field. Immutable."""
 
     def __init__(self, table: str, checks: Mapping[str, Expression], get: Get = getattr) -> None:
         self._table = table

@@ -29,7 +29,7 @@ from pytikv.model.storage.table_schema import DeclaredTable
 
 
 class Updated(Participant):
-    """Sets the field. Raises SchemaError if it cannot hold the time."""
+    """The write hook that sets the field of `updated=`. Creating it raises SchemaError if the field is unsuitable."""
 
     allows_plain_updates = True
 
@@ -92,7 +92,7 @@ class Updated(Participant):
     def _time_of_loaded(
         self, write: Write[Any], row: RowChange[Any], new: NewRow[Any], earlier: datetime.datetime | None
     ) -> datetime.datetime | None:
-        """Return the time for a loaded row that brings one. `earlier` is the stored time."""
+        """Return the time to store for a loaded row that has its own `updated` time. `earlier` is the stored time."""
         given = _instant(self._records.get(new.record, self.field))
         if given is None or earlier is None or row.is_expired:
             return given
@@ -106,7 +106,7 @@ class Updated(Participant):
         return given
 
     def _is_changed(self, write: Write[Any], row: RowChange[Any], new: NewRow[Any]) -> bool:
-        """Tell whether a program would read other values from a new row than from the old one."""
+        """Return True if `new` differs from the stored row in a value other than the revision and the time."""
         records, places = self._records, write.encoder.stored.places(row.encoded_key)
         held = [value for place in places if (value := write.seen.get(place)) is not None]
         if held == [new.puts[place] for place in places]:
@@ -129,13 +129,13 @@ class Updated(Participant):
 
 
 def time_of_write(write: Write[Any], earlier: object) -> datetime.datetime:
-    """Return the time of a write, or the value of the old row if that is later."""
+    """Return the time of the write's transaction, or `earlier`, the old row's time, if that is later."""
     now = time_at(write.start_ts)
     return max(now, _instant(earlier) or now)
 
 
 def _instant(value: Any) -> datetime.datetime | None:
-    """Return the time in a field. One without a zone, which other programs may have stored, counts as none."""
+    """Convert a field's `value` to a datetime. Return None for one without a zone, which other clients may store."""
     if hasattr(value, "ToDatetime"):
         value = value.ToDatetime(datetime.UTC)
     if isinstance(value, datetime.datetime) and value.tzinfo is not None:
@@ -176,7 +176,7 @@ def _fault(field: object, schema: DeclaredTable, records: Records[Any]) -> str:
 # --- revisions --------------------------------------------------------------------------------------------------------
 # The field that `revision=` names. It counts the writes of a row, so that a stale record is noticed.
 #
-# A record that was never stored has revision 0, and the first write stores 1. What a write asks of the stored row:
+# A record that was never stored has revision 0, and the first write stores 1. What a write requires of the stored row:
 #
 #     put, also in a batch    the stored row has the record's revision; with revision 0, there may also be no row
 #     insert                  there is no row
@@ -189,7 +189,7 @@ R = TypeVar("R")
 
 
 class Revisions(Participant, Generic[R]):
-    """Reads and raises the revisions of records."""
+    """The write hook that increments the field of `revision=`, and refuses stale records."""
 
     judges_puts = True
     allows_plain_updates = True
@@ -202,7 +202,7 @@ class Revisions(Participant, Generic[R]):
 
     @classmethod
     def declared(cls, field: object, schema: DeclaredTable, records: Records[R]) -> Revisions[R]:
-        """Check the argument `revision` of a table. Raises SchemaError."""
+        """Validate the table's argument `revision=field`, and return its hook. Raises SchemaError."""
         place = f"table {schema.name!r}: revision={shown(field)}"
         if not isinstance(field, str) or field not in records.fields:
             raise SchemaError(f"{place} must be one of the fields {', '.join(records.fields)}")
@@ -268,7 +268,7 @@ class Revisions(Participant, Generic[R]):
 
 
 def _replaces_nothing(write: Write[R], row: RowChange[R], new: NewRow[R]) -> bool:
-    """Tell whether a loaded row is new, or is stored already as its load has written it."""
+    """Return True if the loaded row `new` is not stored yet, or an earlier attempt of its load has stored it."""
     if row.old is None:
         return True
     places = write.encoder.stored.places(row.encoded_key)

@@ -1,4 +1,4 @@
-"""The refusal of keys that nobody has set. No I/O."""
+"""Refuse records whose id still has its default None, since they would overwrite each other. No I/O."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from pytikv.model.storage.table_schema import DeclaredTable
 
 
 def numbering_fields(schema: DeclaredTable, records: Records[Any]) -> list[str]:
-    """Return the fields of the key that would number its rows, and have the default None.
+    """Return the key fields that look like an id and have the default None.
 
     These are the last field, and one that is called `id`. None in another field, such as the parent of a folder, is a
-    value.
+    real value.
     """
     names = schema.key_fields
     return [name for name in names if name in (names[-1], "id") and _defaults_to_none(records, name)]
 
 
 class UnsetKeys(Participant):
-    """Keeps records from replacing each other through `numbering` fields that still have their default None."""
+    """The write hook that keeps a record from replacing a row while one of its `numbering` fields is still None."""
 
     sees_records = False
     allows_plain_updates = True
@@ -47,7 +47,7 @@ class UnsetKeys(Participant):
         return record
 
     def _unset(self, write: Write[Any]) -> Iterator[tuple[RowChange[Any], str]]:
-        # A load must take back the rows of an export, so it guards such keys itself; see `id_assignment`.
+        # A load must accept the rows of an export, so it guards such keys itself; see `id_assignment`.
         for row, new in write.written() if self.judges_puts and write.kind == PUT and write.source == PROGRAM else ():
             if unset := [name for name in self._numbering if new.key[self._names.index(name)] is None]:
                 yield row, unset[0]
@@ -65,13 +65,13 @@ class UnsetKeys(Participant):
 
 def _defaults_to_none(records: Records[Any], name: str) -> bool:
     field = records.fields[name]
-    # A factory may count its calls, so it is asked only if its type leaves the answer open.
+    # A default factory may have side effects, such as a counter, so it is called only if the type allows None.
     may_be_none = bool(field.constant) or records.type_of(name).allows_none
     return may_be_none and field.default is not None and field.default() is None
 
 
 def replacement_refused(records: Records[Any], field: str) -> RowError:
-    """Return the error for a record with an unset field that would replace a row."""
+    """Return the error for a record that would replace a row because its key `field` is still None."""
     return records.error(
         f"is part of the key and still has its default None, so this record would replace another one: set it, or "
         f"declare the table with ids=Sequence({records.table!r}). If None is a real value, remove the default or use "

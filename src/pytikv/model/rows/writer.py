@@ -1,4 +1,4 @@
-"""The calls that write the rows of a table: `table.rows.writer`. Each makes a request, and `writes` does the rest."""
+"""`table.rows.writer`: the methods that write a table's rows. Each builds a `Write`, and runs it in the pipeline."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _UNREAD: Final = Write.Options(may_assume_new=True)
 
 
 class Writer(Generic[R]):
-    """Writes the rows of one table. Each call is all or none. With `within`, it is a part of another call."""
+    """Writes the rows of one table. Each call is atomic. With `within`, a write becomes part of another call."""
 
     def __init__(
         self,
@@ -46,27 +46,27 @@ class Writer(Generic[R]):
         self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)
         self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)
         self.home = (encoder.schema.prefix, encoder.schema.name)
-        """Identifies the stored table, whichever object declares it."""
+        """(prefix, name), which identifies the stored table, whichever object declares it."""
         self.cls: type = encoder.records.cls
         self.put_needs_old_row = any(one.judges_puts for one in participants)
         self._declaration = catalog.declaration
         self._layout = encoder.layout
 
     def add(self, participant: Participant) -> None:
-        """Let a further rule take part."""
+        """Append a write hook."""
         self.way.add(participant)
         self.put_needs_old_row |= participant.judges_puts
 
     def request(
         self, kind: str, source: str = PROGRAM, records: Sequence[R] = (), options: Write.Options = Write.PLAIN
     ) -> Write[R]:
-        """Return a write without rows."""
+        """Return a new `Write` for this table, whose `rows` are still empty."""
         write = Write(kind, source, records, options, self.encoder, self.way.steps.write_plan)
         write.stamps = self.way.steps.stamp
         return write
 
     def take_over(self, write: Write[R]) -> None:
-        """Adapt a write of the same class that was requested before its store was known; see `bindings`."""
+        """Adapt `write`, which was built by another writer of the same class, to this writer's stored schema."""
         source, steps = write.encoder, self.way.steps
         write.encoder, write.write_plan, write.stamps = self.encoder, steps.write_plan, steps.stamp
         if write.records:
@@ -83,7 +83,7 @@ class Writer(Generic[R]):
                 row.new = self.recoder.row(new)
 
     def _refuse_owned_changes(self, write: Write[R]) -> None:
-        """Keep an update from the fields that the table sets, although the class may not declare that."""
+        """Refuse an update of fields that the table sets under the stored schema, whatever the class declares."""
         self._refuse_owned(write.options.fields)
         if write.options.compute is not None:
             write.options = write.options._replace(compute=self._checking(write.options.compute))
@@ -93,7 +93,7 @@ class Writer(Generic[R]):
                 row.compute = self._checking(row.compute)
 
     def _encoded_again(self, write: Write[R], source: Encoder[R], new: NewRow[R]) -> NewRow[R]:
-        # The program may have changed the record since the batch has encoded it.
+        # The application may have changed the record since the batch has encoded it.
         record = source.stored.record(new.row_key, [new.puts[one] for one in source.stored.places(new.encoded_key)])
         if self.revisions is not None and not write.options.has_revisions:
             record = self.revisions.stamp(write, record)
@@ -119,7 +119,7 @@ class Writer(Generic[R]):
         return (await self.way.run(txn, self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))))[0].record
 
     async def put_unread(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
-        """Like `put_one`, but may skip the read. The caller must commit with `commit_if_new`."""
+        """Like `put_one`, but an insert may skip its read. The caller must commit with `commit_if_new`."""
         options = _UNREAD if must_be_new else Write.PLAIN
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,), options)
         try:
@@ -144,7 +144,7 @@ class Writer(Generic[R]):
         return [new.record for new in await self.way.run(txn, write)]
 
     def check_changes(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError if an update names an unknown field or one that the table sets, or has a value of SQL."""
+        """Raise RowError if `changes` name an unknown field or one that the table sets, or contain SQL."""
         if not changes:
             return
         records = self.encoder.records
@@ -160,7 +160,7 @@ class Writer(Generic[R]):
     async def update(
         self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any], compute: Compute | None = None
     ) -> R | None:
-        """Change fields of a row. Return the new row, or None if there is none. Raises the errors of `put`."""
+        """Change fields of a row. Return the new record, or None if the row is missing. Raises the errors of `put`."""
         self.check_changes(changes)
         options = Write.Options(changes, compute and self._checking(compute), if_expired=False)
         updated = await self.way.run(txn, self._of_keys(UPDATE, (key,), options))
@@ -172,7 +172,7 @@ class Writer(Generic[R]):
     async def update_each(
         self, txn: AsyncTransaction, updates: Sequence[tuple[Any, Mapping[str, Any], Compute | None]]
     ) -> list[R | None]:
-        """Like `update`, for several keys in one write. The caller has checked the names of all changed fields."""
+        """Like `update`, for several (key, changes, compute) in one write. The caller has checked the field names."""
         write = self._of_keys(UPDATE, [key for key, _, _ in updates], Write.Options(if_expired=False))
         rows = list(write.rows)
         taken: set[bytes] = set()
@@ -195,11 +195,11 @@ class Writer(Generic[R]):
         refreshed: Collection[str] = (),
         within: Pending | None = None,
     ) -> list[NewRow[R]]:
-        """Change fields of the rows that exist, and return these rows.
+        """Change fields of those rows with `encoded_keys` that exist, and return the new rows.
 
-        Even without changes, this stores the defaults of missing fields and the `refreshed` ones. Everything else keeps
-        its bytes, since programs of several releases may run at once. A row also keeps its version, and without changes
-        its revision.
+        Even without changes, this stores the defaults of missing fields, and encodes the `refreshed` fields again.
+        Everything else keeps its bytes, since several releases may run at once. A row also keeps its version, and
+        without changes its revision.
         """
         checked = compute and self._checking(compute)
         options = Write.Options(changes, checked, refreshed, skips_expired, if_expired=False)
@@ -224,7 +224,7 @@ class Writer(Generic[R]):
     async def delete_at(
         self, txn: AsyncTransaction, row_keys: Sequence[bytes], *, within: Pending | None = None
     ) -> int:
-        """Like `delete`, by the stored keys of the rows. Expired ones count too."""
+        """Like `delete`, by row keys. Expired rows count too."""
         return len(await self._delete_at(txn, row_keys, False, within))
 
     async def delete_whole(
@@ -253,7 +253,7 @@ class Writer(Generic[R]):
         return write.rows
 
     async def move(self, txn: AsyncTransaction, row_key: bytes) -> bool:
-        """Move a row from its former key to its proper one (`former_keys`). Return False if another row is there."""
+        """Move a row from its former key to the converted one (`former_keys`). Return False if another row is there."""
         stored = self.encoder.stored
         seen = await read_to_write(txn, stored.places(self._layout.encoded_of_row(row_key)))
         if row_key not in seen:
@@ -273,7 +273,10 @@ class Writer(Generic[R]):
     # --- for batch writers: `record_batches.RowWriter` describes these ------------------------------------------------
 
     async def rank_in(self, backend: TxnBackend) -> int:
-        """Count this table and those that it refers to, directly or not. Return 0 if it has no references at all."""
+        """Return a rank that is higher for child tables than for their parents, or 0 for a table without references.
+
+        It is the number of tables that this one refers to, directly or not, including itself.
+        """
         return await reference_rank(backend, self.encoder.schema.place) or self._declared_rank()
 
     def _declared_rank(self) -> int:
@@ -285,16 +288,16 @@ class Writer(Generic[R]):
         return len(found)
 
     def depends_on_others(self, error: TikvError) -> bool:
-        """Tell whether a record was refused because of its parent or its children."""
+        """Return True if `error` refuses a record because of its parent or its children."""
         return isinstance(error, ReferenceViolation)
 
     def orphans(self, error: TikvError) -> Mapping[bytes, tuple[bytes, TikvError]]:
-        """Return all rows without a parent that the error of a transaction knows."""
+        """Return all rows without a parent that the transaction found before it failed with `error`."""
         return error._orphans if isinstance(error, ReferenceViolation) else {}  # noqa: SLF001 (not for programs)
 
     @property
     def schema_links(self) -> dict[str, Link]:
-        """The references of the latest call's stored schema whose fields the class has, by their names in errors."""
+        """The stored references on fields that the class has, as of the last call, by their names in errors."""
         if (latest := self._bindings.latest) is None:
             return {}
         rows, view = latest
@@ -303,19 +306,19 @@ class Writer(Generic[R]):
 
     @property
     def own_links(self) -> dict[str, Link]:
-        """The references from the table to itself that its latest write had to keep, by their names in errors."""
+        """The references from the table to itself, as of the last write, by their names in errors."""
         links = {link.name: link for link in self.way.steps.write_plan.links} | self.schema_links
         return {name: link for name, link in links.items() if link.target.place == link.child}
 
     def own_parents(self, new: NewRow[R]) -> list[bytes]:
-        """Return the stored keys of the rows in this table that a row of `put_operation` refers to."""
+        """Return the row keys of the parents that `new` has in this table."""
         write = self.request(PUT)
         if self._bindings.has_schemas:
             write.write_plan = write.write_plan._replace(links=tuple(self.own_links.values()))
         return [key for one in self.way.participants for key in one.own_parents(write, new)]
 
     def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:
-        """Return puts of this table so that parents come before their children, except in cycles."""
+        """Return the put `operations` ordered so that parents come before their children, except in cycles."""
         if not self.own_links:
             return operations
         from pytikv.model.rows.parents_first import parents_first
@@ -328,12 +331,12 @@ class Writer(Generic[R]):
         return [by_key[key] for group in parents_first(by_key, parents_of) for key in group]
 
     def note_lost_commit(self, rows: Sequence[NewRow[R]]) -> None:
-        """Note that some rows may have been written, before they are written again."""
+        """Mark `rows` as possibly written by a commit with an unknown outcome, before they are written again."""
         for new in rows:
             new.may_repeat = True
 
     def reaches_unwritten(self, key: Any, put: Item) -> TikvError:
-        """Return the error for the deletion of a row, which would cascade to the row of a put that was not written."""
+        """Return the error for a delete of `key` that would cascade to a row whose `put` in the batch has failed."""
         text = (
             f"the batch did not delete the row {shown(key)} of table {self.home[1]!r}, because that would delete or "
             f"change the row {shown(put[1])} of table {put[0]!r}, whose put has failed: correct that put first"
@@ -341,7 +344,7 @@ class Writer(Generic[R]):
         return ReferenceViolation(text, table=put[0], parent=self.home[1], key=key)
 
     def needs_id(self, record: R) -> bool:
-        """Tell whether the table's sequence fills the key of a record."""
+        """Return True if `record` must get its id from the table's sequence."""
         return self.ids is not None and self.ids.is_needed(record)
 
     async def next_id(self, backend: TxnBackend) -> int:
@@ -354,7 +357,7 @@ class Writer(Generic[R]):
         self.encoder.records.refuse_subclass(record)
 
     def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
-        """Check and encode a record, with a new `id` if it needs one. `replaces`: it is loaded. Raises RowError."""
+        """Encode `record` for a batch, with `id` if given. `replaces` is True for a load. Raises RowError."""
         if self.encoder.records.kind == "reflected":
             raise read_only(self.home[1])
         if id is not None and self.ids is not None:
@@ -366,13 +369,13 @@ class Writer(Generic[R]):
         return self._operation(new)
 
     def draft_operation(self, record: R) -> Operation:
-        """Encode a loaded record for a write that its load will replace. Raises RowError."""
+        """Encode a loaded record for a provisional write, which its load will replace. Raises RowError."""
         for one in self.way.participants:
             record = one.draft(record)
         return self.stamped_operation(record)
 
     def stamped_operation(self, record: R) -> Operation:
-        """Encode a loaded record that already has the fields that the table sets. Raises RowError."""
+        """Encode a loaded record without changing its revision or `updated` time. Raises RowError."""
         new = self.encoder.new_row(record)
         new.is_loaded = True
         return self._operation(new)
@@ -403,7 +406,7 @@ class Writer(Generic[R]):
         return any(row.deletes for row in write.rows)
 
     def _check_old_rows(self, write: Write[R], checks: Mapping[bytes, Callable[[R], None]]) -> None:
-        """Show the replaced records to their checks. An error rolls back the transaction, which is the batch's own."""
+        """Call each row's `check_old` with the record that it replaces. An error rolls back the batch's transaction."""
         stored = write.encoder.stored
         for row in write.rows:
             if row.old is not None and not row.is_expired and row.row_key in checks:
@@ -413,7 +416,7 @@ class Writer(Generic[R]):
     async def insertions(
         self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]
     ) -> tuple[dict[bytes, bytes], list[bytes]]:
-        """Return the pairs that store some new rows, and those of their keys that must not exist yet."""
+        """Return the pairs that insert `rows` without a read, and the keys that the commit must find absent."""
         write = self._of_rows(PUT, LOAD if rows[0].is_loaded else PROGRAM, rows)
         writer: Writer[R] = (await self._bindings.for_writing(txn)).writer
         if writer is not self:

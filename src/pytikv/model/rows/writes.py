@@ -1,4 +1,4 @@
-"""The one way that every write of a row takes: prepare, read, decide, apply. `participants` add the rules.
+"""The pipeline of every write: encode, read, decide, apply. Write hooks add the table's features to each phase.
 
 All changes of a call are decided before the first one is made. If a record is refused, the transaction stays as it was,
 except for locks of a pessimistic one.
@@ -46,22 +46,22 @@ R = TypeVar("R")
 
 
 class Way:
-    """The participants of one table, and the steps that its writes take with them. Threads and tasks may share it."""
+    """Runs the writes of one table through their phases, and calls its write hooks. Threads and tasks may share it."""
 
     def __init__(self, catalog: Catalog, participants: tuple[Participant, ...], bindings: Bindings[Any]) -> None:
         self.participants = participants
         self._bindings = bindings
         self._catalog = catalog
         self.steps = self._new_steps(catalog.declaration.write_plan(CatalogRow({}, {})))
-        """The steps for the latest write plan."""
+        """The methods of the hooks for the latest write plan."""
 
     def add(self, participant: Participant) -> None:
-        """Let a further rule take part, after those that were given."""
+        """Append a write hook."""
         self.participants = (*self.participants, participant)
         self.steps = self._new_steps(self.steps.write_plan)
 
     def participants_for(self, write_plan: WritePlan) -> list[Participant]:
-        """Return the rules that take part in the writes of a write plan, in their order."""
+        """Return the write hooks that `write_plan` needs, in their order."""
         return [one for one in self.participants if one.takes_part(write_plan)]
 
     def _new_steps(self, write_plan: WritePlan) -> Steps:
@@ -74,13 +74,13 @@ class Way:
         return steps
 
     async def run(self, txn: AsyncTransaction, write: Write[R], within: Pending | None = None) -> list[NewRow[R]]:
-        """Make a write, and return its new rows. One `within` another call leaves the last step to that call."""
+        """Run `write`, and return its new rows. With `within`, the changes are left for that call to apply."""
         if not write.rows and not write.records:
             return []
         pending = within or Pending(txn)
         write.start_ts, write.is_pessimistic = txn.start_ts, txn.is_pessimistic
 
-        # The write continues on the way that serves the transaction's store; see `bindings`.
+        # The write continues in the pipeline for the stored schema of the transaction's database; see `bindings`.
         rows = self._bindings.known(txn)
         if rows is None:
             await self.renew(write, pending)
@@ -137,7 +137,7 @@ class Way:
         return new_rows
 
     async def renew(self, write: Write[R], pending: Pending) -> None:
-        """If the lease is due, renew it beside the first read that the write would make under the last view."""
+        """If the lease is due, renew it while prefetching what `write` would first read under the previous view."""
         txn = pending.txn
         # The encoded rows of a batch can be adapted to another schema only once.
         if write.kind in (PUT, INSERT) and not write.records:
@@ -157,7 +157,7 @@ class Way:
         await self._bindings.on(txn)
 
     async def _as_guess(self, write: Write[R], writer: Any, pending: Pending) -> Write[R]:
-        """Return a write as this way would make it. Its records stay encoded, unless another way takes it over."""
+        """Return a copy of `write` for predicting its first read. This also encodes the original's records."""
         if write.records:
             if writer.encoder is not write.encoder:
                 writer.take_over(write)
@@ -168,9 +168,9 @@ class Way:
         return guess
 
     def first_keys(self, txn: AsyncTransaction, write: Write[R]) -> tuple[list[bytes], list[bytes]]:
-        """Return the keys that a write will probably read first, and those that it would read ahead with them."""
+        """Return the keys that `write` will probably read first, and those that it would prefetch with them."""
         if write.write_plan.layout is not write.encoder.layout:
-            # The participants expect the entries of the write plan. The write keeps its rows, as the plan may change.
+            # The hooks expect the entries of the write plan. The original write keeps its rows, as the plan may change.
             write = copy.copy(write)
             write.rows = list(map(copy.copy, write.rows))
             follow_write_plan(write)
@@ -178,13 +178,13 @@ class Way:
         return _first_keys(txn, write, steps), [] if txn.is_pessimistic else write.keys_ahead()
 
     async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
-        """Read the old rows and all keys that the participants name, in one request. An update gets its new rows."""
+        """Read the old rows and the hooks' keys in one request. For an update, also compute the new rows."""
         keys = _first_keys(pending.txn, write, steps)
         if write.options.may_assume_new and await _may_skip_read(pending.txn, write, keys):
             write.is_assumed_new = True
             pending.assume_missing(write, keys)
         elif isinstance(pending.txn, SharedTransaction) and _are_only_new_ids(write, keys, pending):
-            # The read would hold up a whole group. If an id is taken, the commit fails and the call runs alone.
+            # The read would delay a whole group commit. If an id is taken, the commit fails and the call runs alone.
             pending.txn.assume_free(keys)
             pending.assume_missing(write, keys)
         else:
@@ -207,7 +207,7 @@ class Way:
             apply_updates(write, write_limit_bytes(pending.txn), may_omit_entries)
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
-        """Decide a put as if no row existed, and return its pairs. Raises KeyExists if it needs a read."""
+        """Return the pairs of a put, assuming that none of its rows exists. Raises KeyExists if a hook needs a read."""
         write.start_ts, write.write_plan = txn.start_ts, await self._catalog.write_plan(txn)
         steps = self._steps_for(write.write_plan)
         _decode_records(write, [one for one in steps.participants if one.sees_unread_records])
@@ -222,7 +222,7 @@ class Way:
 
 
 async def _encode(write: Write[Any], steps: Steps, pending: Pending) -> None:
-    """Make the rows of a put or insert from its records. Raises RowError."""
+    """Prepare and encode the records of a put or insert into `write.rows`. Raises RowError."""
     for prepare in steps.prepare:
         await prepare(write, pending)
     write.rows = write.rows or list(map(write.encoded, write.records))
@@ -236,7 +236,7 @@ def _add_omitted_entries(write: Write[Any]) -> None:
 
 
 def _first_keys(txn: AsyncTransaction, write: Write[Any], steps: Steps) -> list[bytes]:
-    """Tell a write what the hooks must know about its transaction, and return the keys of its one read."""
+    """Copy the transaction's properties into `write` for the hooks, and return the keys of the first read."""
     write.is_pessimistic, write.is_serializable = txn.is_pessimistic, is_serializable(txn)
     write.has_old_rows_at_hand = not needs_request(txn, write.places())
     write.foresights = steps.keys_ahead
@@ -262,7 +262,7 @@ async def _may_skip_read(txn: AsyncTransaction, write: Write[Any], keys: Iterabl
 
 
 def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending) -> bool:
-    """Tell whether a write of its own would read only to see that its new ids are free."""
+    """Return True if `write` is the first of its call, and would read `keys` only to see that its new ids are free."""
     if pending.decided or write.seen or not all(row.new and row.new.has_new_id for row in write.rows):
         return False
     row_keys = {row.row_key for row in write.rows}
@@ -270,7 +270,7 @@ def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending
 
 
 def _decode_records(write: Write[R], rules: Iterable[Participant]) -> None:
-    """Decode the records of a batch from its values, since the program may have changed them after `put`."""
+    """If hooks need a batch's records, decode them again, since the application may have changed them after `put`."""
     encoder = write.encoder
     is_needed = (write.write_plan.layout is not encoder.layout and encoder.is_direct) or any(
         one.sees_records for one in rules
@@ -281,7 +281,7 @@ def _decode_records(write: Write[R], rules: Iterable[Participant]) -> None:
 
 
 async def _is_newer(txn: AsyncTransaction, write: Write[Any], error: RowExists | UniqueViolation) -> bool:
-    """Tell whether the row that an error is about is newer than the transaction, so that a new attempt would see it.
+    """Return True if the conflicting row of `error` is newer than the transaction, so that a retry would see it.
 
     Only a pessimistic transaction meets such rows. An optimistic one gets a WriteConflict when it commits.
     """
