@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from pytikv.model.binding.participants import OmittedFields, Validation
+from pytikv.model.binding.hooks import OmittedFields, Validation
 from pytikv.model.binding.rows import _BoundRules
 from pytikv.model.migrations.runner import backfills, loop, planning
 from tests.application.restores import run_with_restores
@@ -67,9 +67,9 @@ def test_some_seed_finds_a_new_field_that_is_written_before_the_old_leases_end(m
     assert isinstance(failed.error, Disagreement), failed.describe()
 
 
-@pytest.mark.parametrize("participant", [OmittedFields, Validation])
-def test_some_seed_finds_writes_that_ignore_the_stored_schema(monkeypatch, participant):
-    monkeypatch.setattr(participant, "revise", lambda *_: None)
+@pytest.mark.parametrize("hook", [OmittedFields, Validation])
+def test_some_seed_finds_writes_that_ignore_the_stored_schema(monkeypatch, hook):
+    monkeypatch.setattr(hook, "revise", lambda *_: None)
     outcomes = map(run_with_migrations, starting_at(0, 250))
     failed = next(outcome for outcome in outcomes if not outcome.ok)
     assert isinstance(failed.error, (Disagreement, AssertionError)), failed.describe()

@@ -110,7 +110,7 @@ def refused_insert_is_not_repeated_with_a_read(monkeypatch):
         write = writer.request(
             INSERT if must_be_new else PUT, PROGRAM, (record,), changes.Write.Options(may_assume_new=must_be_new)
         )
-        return (await writer.way.run(txn, write))[0].record
+        return (await writer.pipeline.run(txn, write))[0].record
 
     monkeypatch.setattr(Writer, "put_unread", put_unread)
 

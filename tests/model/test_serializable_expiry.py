@@ -6,7 +6,7 @@ import pytest
 
 from pytikv import ReadConflict
 from pytikv.model.batch import multi_get
-from pytikv.model.rows.participants import Pending
+from pytikv.model.rows.hooks import Pending
 from tests.support.expiry import Login, at, logins
 
 __all__ = ["at"]

@@ -223,10 +223,10 @@ def load(
     reading = FileOptions(format, delimiter, columns, null, encoding, decimal, date_format, time_zone, sheet, escapes)
     reading = reading if spreadsheet else reading._replace(spreadsheet=False)
     options = LoadOptions(drop_columns, reset_fields, keep_last, defer_fields, max_errors, max_bytes, concurrency, null)
-    return _load(db, table, rows, reading, options, _Course(checkpoint, split, on_progress, executor, rate))
+    return _load(db, table, rows, reading, options, _RunControl(checkpoint, split, on_progress, executor, rate))
 
 
-class _Course(NamedTuple):
+class _RunControl(NamedTuple):
     """The arguments of `load` that control how it runs, as opposed to how rows are read and written."""
 
     checkpoint: str | Path | None
@@ -240,15 +240,17 @@ class _Course(NamedTuple):
         return None if self.checkpoint is None else Path(self.checkpoint)
 
 
-def _load(db: Any, table: Table[Any], rows: Any, reading: FileOptions, options: LoadOptions, course: _Course) -> Any:
-    _check_arguments(db, table, rows, options.max_errors, course.split)
-    check_rate(course.rate, "rows")
+def _load(
+    db: Any, table: Table[Any], rows: Any, reading: FileOptions, options: LoadOptions, control: _RunControl
+) -> Any:
+    _check_arguments(db, table, rows, options.max_errors, control.split)
+    check_rate(control.rate, "rows")
     report = LoadReport()
     shared = LoadContext(core_of(db), table, _checked(options), report, functools.partial(warn_of, report, table.name))
-    if course.executor is not None:
-        return _load_in_parallel(db, shared, rows, reading, course)
-    if _has_parts(rows, course.progress_file):
-        return _load_files(db, shared, str(rows), reading, course)
+    if control.executor is not None:
+        return _load_in_parallel(db, shared, rows, reading, control)
+    if _has_parts(rows, control.progress_file):
+        return _load_files(db, shared, str(rows), reading, control)
 
     source = row_source(shared.field_mapping, rows, reading)
 
@@ -257,7 +259,7 @@ def _load(db: Any, table: Table[Any], rows: Any, reading: FileOptions, options: 
         ledger = LoadLedger(path, shared, source.name, conditions)
         return CheckpointedStream(parts, ledger, await ledger.find(parts.parts, by_number=source.is_text), table.rows)
 
-    return _load_in_caller(db, shared, reading, course, source, resume)
+    return _load_in_caller(db, shared, reading, control, source, resume)
 
 
 async def _resume_conditions(shared: LoadContext, reading: FileOptions) -> ResumeConditions:
@@ -270,7 +272,7 @@ def _load_in_caller(
     db: Any,
     shared: LoadContext,
     reading: FileOptions,
-    course: _Course,
+    control: _RunControl,
     source: RowStream,
     resume: Callable[[Path, ResumeConditions], Awaitable[CheckpointedStream]],
     replaced_job: str = "",
@@ -280,12 +282,12 @@ def _load_in_caller(
     async def prepare() -> Loader | None:
         if replaced_job:
             await forget_job(shared.db, replaced_job)
-        if course.progress_file is None:
-            return Loader(shared, source, None, course.split, course.on_progress, course.rate)
+        if control.progress_file is None:
+            return Loader(shared, source, None, control.split, control.on_progress, control.rate)
         conditions = None
         try:
             conditions = await _resume_conditions(shared, reading)
-            state = await resume(course.progress_file, conditions)
+            state = await resume(control.progress_file, conditions)
         except TikvError as error:
             # A checkpoint file that does not fit is a wrong argument. Errors of the database belong in the report.
             if conditions is not None and isinstance(error, InvalidArgument):
@@ -293,7 +295,7 @@ def _load_in_caller(
             shared.report.error = error
             shared.finisher.conclude()
             return None
-        return Loader(shared, state.source, state, course.split, course.on_progress, course.rate, conditions.fence)
+        return Loader(shared, state.source, state, control.split, control.on_progress, control.rate, conditions.fence)
 
     async def run() -> LoadReport:
         loader = await prepare()
@@ -324,11 +326,11 @@ def _has_parts(rows: object, checkpoint: Path | None) -> bool:
     return os.path.isdir(rows) or (checkpoint is not None and os.path.isfile(rows))
 
 
-def _load_files(db: Any, shared: LoadContext, name: str, reading: FileOptions, course: _Course) -> Any:
+def _load_files(db: Any, shared: LoadContext, name: str, reading: FileOptions, control: _RunControl) -> Any:
     files, found = find_files(name, reading, shared.field_mapping)
     reader, place = PartReader(files, shared.field_mapping), shared.table.schema.place
     label = load_label(place, files.top)
-    prescanned = reader.prescanned(reader.parts(found), parts_in(course.progress_file, label))
+    prescanned = reader.prescanned(reader.parts(found), parts_in(control.progress_file, label))
     parts = PartSource.of_files(files, reader, prescanned, has_digest=files.is_continued_by_number)
 
     async def resume(path: Path, conditions: ResumeConditions) -> CheckpointedStream:
@@ -338,10 +340,10 @@ def _load_files(db: Any, shared: LoadContext, name: str, reading: FileOptions, c
 
     # This load takes the place of one that workers have left unfinished.
     replaced_job = label.name if files.is_folder else ""
-    return _load_in_caller(db, shared, reading, course, PartStream(parts).source, resume, replaced_job)
+    return _load_in_caller(db, shared, reading, control, PartStream(parts).source, resume, replaced_job)
 
 
-def _load_in_parallel(db: Any, shared: LoadContext, rows: Any, reading: FileOptions, course: _Course) -> Any:
+def _load_in_parallel(db: Any, shared: LoadContext, rows: Any, reading: FileOptions, control: _RunControl) -> Any:
     if not isinstance(rows, (str, Path)) or str(rows) == "-" or (os.path.exists(rows) and not _is_stored(rows)):
         raise InvalidArgument("workers read the rows themselves, so their load needs a file or a folder")
     refuse_order_dependence(shared)
@@ -349,19 +351,19 @@ def _load_in_parallel(db: Any, shared: LoadContext, rows: Any, reading: FileOpti
     new, label = PartReader(files, shared.field_mapping).parts(found), load_label(shared.table.schema.place, files.top)
 
     async def run(_: object) -> LoadReport:
-        assert course.executor is not None
+        assert control.executor is not None
         conditions, ledger = await _resume_conditions(shared, reading), None
         # A stored schema may have references that the class does not declare.
         await shared.table.rows.on(shared.db.snapshot())
         refuse_order_dependence(shared)
         stored = await stored_state(await shared.db.snapshot(cache=False), label.name)
-        earlier = parts_in(course.progress_file, label) if stored is None else stored.parts
-        parts = await prescan_on_workers(shared, files, new, earlier, course.executor)
-        if course.progress_file is not None:
-            ledger = LoadLedger(course.progress_file, shared, files, conditions)
+        earlier = parts_in(control.progress_file, label) if stored is None else stored.parts
+        parts = await prescan_on_workers(shared, files, new, earlier, control.executor)
+        if control.progress_file is not None:
+            ledger = LoadLedger(control.progress_file, shared, files, conditions)
             await ledger.find(parts)
         job = ParallelLoad(
-            shared, conditions, files, parts, ledger, course.executor, course.split, course.on_progress, course.rate
+            shared, conditions, files, parts, ledger, control.executor, control.split, control.on_progress, control.rate
         )
         return await job.run()
 

@@ -53,7 +53,7 @@ from pytikv.model.records.future_times import refuse_future_times
 from pytikv.model.records.hints import forget_decoders
 from pytikv.model.records.kinds import records_of
 from pytikv.model.references.declaration import Refs, checked_refs
-from pytikv.model.references.participant import References
+from pytikv.model.references.hook import References
 from pytikv.model.references.relations import Relations
 from pytikv.model.rows.bindings import AutomaticSchemas
 from pytikv.model.rows.by_key import Rows

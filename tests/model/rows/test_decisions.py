@@ -1,4 +1,4 @@
-"""The pure steps of a write, without a store, for every combination of participants.
+"""The pure steps of a write, without a store, for every combination of hooks.
 
 A dict of pairs stands for the store, and a dict of records for what it should mean. After each request the pairs must
 be exactly those of the records, and a refusal must be the one that the records call for.
@@ -59,7 +59,7 @@ def pairs_of(table, records):
 
 def decided(table, store, kind, given, changes=None, ts=NOW_TS, has_new_id=False):
     """Return the pairs that a request changes, without late notes. The dict `store` answers every read."""
-    rows, steps = inner_table(table), writer_of(table).way.steps
+    rows, steps = inner_table(table), writer_of(table).pipeline.phases
     write = rows.writer.request(kind, options=Write.Options(changes or {}))
     # Without a catalog, no index counts as built.
     write.write_plan = write.write_plan._replace(unchecked=frozenset())
@@ -131,7 +131,7 @@ def drawn_request(draw, records):
 
 
 @pytest.mark.long
-def test_every_combination_of_participants_stores_what_a_dictionary_would():
+def test_every_combination_of_hooks_stores_what_a_dictionary_would():
     outcomes = set()
     for seed, names in enumerate(COMBINATIONS):
         table, draw, store, records = items(*names), random.Random(seed), {}, {}
@@ -152,7 +152,7 @@ def test_every_combination_of_participants_stores_what_a_dictionary_would():
 
 
 @pytest.mark.long
-def test_a_table_has_only_the_participants_that_it_declares():
+def test_a_table_has_only_the_hooks_that_it_declares():
     wanted = {
         "index": {"Indexes"},
         "unique": {"Indexes", "UniqueValues", "UnsettledValues", "UncheckedValues"},
@@ -163,7 +163,7 @@ def test_a_table_has_only_the_participants_that_it_declares():
         "groups": set(),
     }
     for names in COMBINATIONS:
-        found = {type(one).__name__ for one in writer_of(items(*names)).way.steps.participants}
+        found = {type(one).__name__ for one in writer_of(items(*names)).pipeline.phases.hooks}
         # Without a sequence, the key may keep its default None.
         assert found == set().union(*map(wanted.get, names), [] if "ids" in names else ["UnsetKeys"]), names
 

@@ -139,7 +139,7 @@ def test_a_put_reads_groups_only_if_the_class_runs_code():
         table = release(NAME, CENTS, members=members, groups={"large": ["name"]}, revision=revision, index=["cents"])
         write = writer_of(table).request(PUT)
         write.rows = [row := write.encoded(table.cls(1))]
-        assert set(writer_of(table).way.steps.first_keys(write)) == set(list(row.new.puts)[:count])
+        assert set(writer_of(table).pipeline.phases.first_keys(write)) == set(list(row.new.puts)[:count])
 
 
 def test_only_revisions_and_keys_that_may_be_unset_make_a_put_depend_on_the_old_row():

@@ -311,7 +311,7 @@ def writers_that_take_others_entries(patch: pytest.MonkeyPatch) -> None:
     async def ignore(self: Any, planned: Any) -> None:
         pass
 
-    patch.setattr(UnsettledValues, "takes_part", lambda self, write_plan: False)
+    patch.setattr(UnsettledValues, "applies_to", lambda self, write_plan: False)
     # A build that starts over would restore the entries.
     patch.setattr(Build, "_withdraw", ignore)
 

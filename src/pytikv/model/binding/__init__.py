@@ -16,7 +16,7 @@ Suppose that a migration has renamed `name` to `title` and added `price`, and th
 
 1. `binding` compares the class with the schema, and creates a `BoundRows` (`rows`).
 2. On `put`, `codec` encodes the record, and `translation` renames the member `title` to its stored name `name`.
-3. A hook in `participants` copies the omitted `price` from the old row. `constraints` checks types and checks.
+3. One of the `hooks` copies the omitted `price` from the old row. `constraints` checks types and checks.
 4. `encoders` computes the index entries. For an index on `price`, it decodes the row with a class from `structs`.
 5. On `get`, the names are translated back, and `validators` checks that no validator has changed an indexed value.
 

@@ -21,14 +21,14 @@ from pytikv.model.binding.rows import BoundRows
 from pytikv.model.binding.structs import struct_of
 from pytikv.model.errors import ReferenceViolation, SchemaError, shown
 from pytikv.model.references.declaration import AnyTable
+from pytikv.model.references.hook import References
 from pytikv.model.references.parents import Parent, parent_at, violation
-from pytikv.model.references.participant import References
 from pytikv.model.references.relations import Relations, children_of, declared_tables
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import Write
 from pytikv.model.rows.expiry import time_of
-from pytikv.model.rows.participants import Participant, Pending
+from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.definition.declared import declared_schema, schema_of
@@ -201,7 +201,7 @@ def program_tables() -> list[AnyTable]:
     return [table for table in declared_tables() if source_of(table.rows.records.cls.__module__) is None]
 
 
-class EndingReferences(Participant):
+class EndingReferences(WriteHook):
     """A write hook that refuses a cascade whose stored `on_delete` action this process no longer declares."""
 
     sees_records = False

@@ -17,8 +17,8 @@ from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records
 from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.changes import PUT, UPDATE, UPKEEP, Write
+from pytikv.model.rows.hooks import WriteHook
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.stamps import time_of_write
 from pytikv.model.schema.definition.fields import Field, Record, by_name
 from pytikv.model.schema.definition.fit import FieldFit, Fit
@@ -43,7 +43,7 @@ class MessageCodec(RowCodec[R]):
 
 def message_hooks(
     codec: MessageCodec[Any], records: Records[Any], schema: StoredSchema, fit: Fit
-) -> Iterator[Participant]:
+) -> Iterator[WriteHook]:
     """Yield the write hooks that preserve or update the fields that a protobuf class omits."""
     yield UnknownFields(codec, records, schema, fit)
     omitted = by_name(fit.record.omitted)
@@ -67,7 +67,7 @@ def _scalars(field: Field) -> Type:
     return map_records(field.type, lambda _: {"$ref": ""})
 
 
-class UnknownFields(Participant):
+class UnknownFields(WriteHook):
     """A write hook that preserves the stored fields that the class lacks; see `message_merging`.
 
     A put always reads the old row, because applications in other languages may store fields that the schema lacks.
@@ -145,7 +145,7 @@ class UnknownFields(Participant):
         return new
 
 
-class OmittedMessageStamps(Participant):
+class OmittedMessageStamps(WriteHook):
     """A write hook that updates the `revision` and `updated` fields if a protobuf class omits them."""
 
     sees_records = False

@@ -15,8 +15,7 @@ from pytikv.model.binding import codec
 from pytikv.model.binding.codec import BoundCodec
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.binding.encoders import codec_of, encoder_of, layout_of
-from pytikv.model.binding.messages import MessageCodec, message_hooks, wider_fields
-from pytikv.model.binding.participants import (
+from pytikv.model.binding.hooks import (
     DeclaredCheck,
     KeptUpdated,
     OmittedExpiry,
@@ -26,14 +25,15 @@ from pytikv.model.binding.participants import (
     Validation,
     ZonedExpiry,
 )
+from pytikv.model.binding.messages import MessageCodec, message_hooks, wider_fields
 from pytikv.model.binding.validators import ValidatorCheck
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import Expiry, is_expired, time_of
+from pytikv.model.rows.hooks import WriteHook
 from pytikv.model.rows.new_rows import Encoder
-from pytikv.model.rows.participants import Participant
 from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.rows.stamps import Updated
 from pytikv.model.schema.catalog import groups
@@ -104,8 +104,8 @@ class BoundRows(Rows[R]):
         self._revision = self._own_names.get(schema.revision, declared.revision)
         super().__init__(encoder, catalog, ids, self._revision, bindings)
         self.layout, self.schema = layout, layout.schema
-        for participant in self._participants(declared, fit, KeptUpdated if keeps_updated else Updated):
-            self.writer.add(participant)
+        for hook in self._hooks(declared, fit, KeptUpdated if keeps_updated else Updated):
+            self.writer.add(hook)
         self._validators: ValidatorCheck | None = None
         if self._has_program_class and records.runs_code and isinstance(codec, BoundCodec):
             catalog.record_checks = self._validators = ValidatorCheck(encoder, codec, layout, declared, schema, fit)
@@ -117,7 +117,7 @@ class BoundRows(Rows[R]):
         """Mark these rows as provisional: the database still has the schema `in_store`, until a write extends it."""
         self.awaits_schema, self.schema_in_store = True, in_store
 
-    def _participants(self, declared: StoredSchema, fit: Fit, time_rule: type[Updated]) -> Iterator[Participant]:
+    def _hooks(self, declared: StoredSchema, fit: Fit, time_rule: type[Updated]) -> Iterator[WriteHook]:
         schema, records = self.stored_schema, self.records
         if time := self._own_names.get(schema.updated, declared.updated):
             yield time_rule(time, self.schema, records, self._revision)
@@ -134,7 +134,7 @@ class BoundRows(Rows[R]):
             if check not in schema.checks.values():
                 yield DeclaredCheck(RowChecks(schema.name, {name: declared.checks[name]}, records.get))
 
-    def _for_omitted_fields(self, fit: Fit) -> Iterator[Participant]:
+    def _for_omitted_fields(self, fit: Fit) -> Iterator[WriteHook]:
         schema, records = self.stored_schema, self.records
         if isinstance(self.bound_codec, MessageCodec):
             yield from message_hooks(self.bound_codec, records, schema, fit)

@@ -15,7 +15,7 @@ from pytikv.model.queries.language.values import equal_numbers, is_nan
 from pytikv.model.records.terms import Term
 from pytikv.model.records.values import ValueType
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.participants import read_ahead_to_write
+from pytikv.model.rows.hooks import read_ahead_to_write
 from pytikv.model.storage.layout import EncodedKey, given_key
 from pytikv.model.storage.table_schema import IndexSchema
 

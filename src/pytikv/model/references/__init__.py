@@ -13,7 +13,7 @@
 For `posts = Table("post", Post, key="id", index=["author"], refs={"author": Ref(users, on_delete="cascade")})`:
 
 1. `declaration` validates `refs`, and `relations` connects the two `Table` objects.
-2. `posts.insert(...)` runs the write hook in `participant`. `parents` checks that the user exists, and locks one of its
+2. `posts.insert(...)` runs the write `hook`. `parents` checks that the user exists, and locks one of its
 guards (`guards`). Updates of the user and inserts of other posts do not conflict with that lock.
 3. `users.delete(...)` runs `cascade`, which locks all guards of the user, finds the posts through the index on
 `author`, and deletes them in the same transaction.

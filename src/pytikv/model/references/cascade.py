@@ -38,7 +38,7 @@ from pytikv.model.references.parents import violation
 from pytikv.model.references.relations import Relations, declared_at
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
-from pytikv.model.rows.participants import Pending
+from pytikv.model.rows.hooks import Pending
 from pytikv.model.schema.catalog import link_refusals
 from pytikv.model.schema.catalog.leases import Leases
 from pytikv.model.schema.catalog.links import CASCADE, RESTRICT, Link

@@ -31,10 +31,10 @@ from pytikv.model.records.codecs import RowCodec
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.expiry import Expiry, is_expired, rely_on, time_of
 from pytikv.model.rows.former_keys import FormerKeys, may_have_former_keys
+from pytikv.model.rows.hooks import Pending, read_ahead_to_write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
 from pytikv.model.rows.new_rows import Encoder, NewRow
-from pytikv.model.rows.participants import Pending, read_ahead_to_write
 from pytikv.model.rows.row_checks import Checks, RowChecks
 from pytikv.model.rows.stamps import Revisions, Updated
 from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
@@ -98,7 +98,7 @@ class Rows(Generic[R]):
 
         # Each hook relies on those above it: first the keys of the rows are settled, then their values, then their
         # entries.
-        participants = (
+        hooks = (
             None if ids is None else Ids(ids, schema, records, revision),
             self._former_keys,
             Indexes(),
@@ -111,7 +111,7 @@ class Rows(Generic[R]):
             None if updated is None else Updated(updated, schema, records, revision),
             Checks(RowChecks(schema.name, schema.checks, records.get)) if schema.checks else None,
         )
-        self.writer: Writer[R] = Writer(encoder, self.catalog, tuple(filter(None, participants)), self.bindings)
+        self.writer: Writer[R] = Writer(encoder, self.catalog, tuple(filter(None, hooks)), self.bindings)
         self.origin: Callable[[], tuple[Any, ...]] | None = None
         """Implements `__reduce__`. A declared table sets it, so that jobs can send this object to their workers."""
         self.relatives: Sequence[object] = ()

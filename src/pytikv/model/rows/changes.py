@@ -104,7 +104,7 @@ class Write(Generic[R]):
     """Whether the transaction has already read or written the rows, so that reading them takes no request."""
     stamps: Sequence[Stamp] = ()
     """The `stamp` methods of the write hooks."""
-    foresights: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
+    prefetch_hooks: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
     """The `keys_ahead` methods of the write hooks."""
     start_ts = 0
     """The transaction's timestamp, or 0 while a batch collects its records."""
@@ -167,7 +167,7 @@ class Write(Generic[R]):
 
     def keys_ahead(self) -> list[bytes]:
         """Return the keys that later phases will probably read, so that they can be prefetched."""
-        return [key for foresight in self.foresights for key in foresight(self)]
+        return [key for prefetch_hook in self.prefetch_hooks for key in prefetch_hook(self)]
 
     def given_changes(self) -> list[Mapping[str, Any]]:
         """Return the changes of an update that are known before its read: those of each row, or those for all."""

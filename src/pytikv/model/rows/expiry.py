@@ -27,8 +27,8 @@ from pytikv.codec.tuples import decode, encode
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.rows.changes import Write
+from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.layout import Entry, Layout
 from pytikv.model.storage.stored_rows import Read, StoredRow, StoredRows
 from pytikv.types import MAX_TIMESTAMP, Timestamp
@@ -104,7 +104,7 @@ def noted_entries(note: bytes) -> tuple[bytes, ...]:
     return entries
 
 
-class Expiry(Participant):
+class Expiry(WriteHook):
     """The write hook for expiry. It finds expired rows, deletes those that block a write, and stores late notes."""
 
     sees_unread_records = False

@@ -13,7 +13,7 @@ from typing import Any
 from pytikv.model.errors import RowError
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import UPDATE, RowChange, Write
-from pytikv.model.rows.participants import Participant, Pending
+from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.storage.layout import EncodedKey, Layout
 from pytikv.model.storage.stored_rows import Read
 from pytikv.model.storage.table_schema import DeclaredTable
@@ -27,7 +27,7 @@ def may_have_former_keys(schema: DeclaredTable, records: Records[Any]) -> bool:
     )
 
 
-class FormerKeys(Participant):
+class FormerKeys(WriteHook):
     """A write hook that looks for each row under its former key, if that differs from the converted key."""
 
     sees_records = False

@@ -11,8 +11,8 @@ from pytikv.errors import WrongType
 from pytikv.model.errors import RowExists, SchemaError, shown
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import PROGRAM, RowChange, Write
+from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.rows.id_blocks import IdBlocks
-from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.storage.table_schema import DeclaredTable
 
 R = TypeVar("R")
@@ -24,7 +24,7 @@ class IdSequence(Protocol):
     blocks: IdBlocks
 
 
-class Ids(Participant, Generic[R]):
+class Ids(WriteHook, Generic[R]):
     """The write hook that gives new records their ids from a sequence. The id is the last field of the key."""
 
     sees_records = False

@@ -22,8 +22,8 @@ from typing import Any
 from pytikv.client.txn.for_tables.access import backend_of, guard_read, snapshot_at
 from pytikv.model.errors import SchemaError, UniqueViolation, shown
 from pytikv.model.rows.changes import DELETE, UPDATE, UPKEEP, RowChange, Write
+from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.rows.new_rows import MAX_KEY, SURELY_STORABLE
-from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.schema.catalog.write_plans import WritePlan
 from pytikv.model.storage.layout import Entry, given_key
 from pytikv.model.storage.stored_rows import StoredRow
@@ -41,14 +41,14 @@ def violation(table: str, entry: Entry) -> UniqueViolation:
     )
 
 
-class Indexes(Participant):
+class Indexes(WriteHook):
     """The write hook that determines which entries each row loses, keeps and claims."""
 
     sees_records = False
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def takes_part(self, write_plan: WritePlan) -> bool:
+    def applies_to(self, write_plan: WritePlan) -> bool:
         return bool(write_plan.indexes)
 
     def keys(self, write: Write[Any]) -> list[bytes]:
@@ -133,14 +133,14 @@ def _probable_claims(write: Write[Any], fields: Mapping[str, Any]) -> Iterator[b
                     yield key
 
 
-class UniqueValues(Participant):
+class UniqueValues(WriteHook):
     """The write hook that raises UniqueViolation if another row has or gets a claimed unique value."""
 
     sees_records = False
     allows_plain_rows = True
     allows_plain_updates = True
 
-    def takes_part(self, write_plan: WritePlan) -> bool:
+    def applies_to(self, write_plan: WritePlan) -> bool:
         return any(index.is_unique for index in write_plan.indexes.values())
 
     def decide(self, write: Write[Any]) -> None:
@@ -156,12 +156,12 @@ class UniqueValues(Participant):
                     raise violation(write.encoder.schema.name, dataclasses.replace(entry, index_name=name))
 
 
-class UncheckedValues(Participant):
+class UncheckedValues(WriteHook):
     """The write hook that refuses new values in a declared unique index that is not built, and so cannot be checked."""
 
     sees_records = False
 
-    def takes_part(self, write_plan: WritePlan) -> bool:
+    def applies_to(self, write_plan: WritePlan) -> bool:
         return bool(write_plan.unchecked)
 
     def decide(self, write: Write[Any]) -> None:
@@ -180,12 +180,12 @@ def _not_built(table: str, index: str) -> SchemaError:
     )
 
 
-class UnsettledValues(Participant):
+class UnsettledValues(WriteHook):
     """The write hook for unique indexes that are not ready. It keeps other rows' entries, and replaces stale ones."""
 
     sees_records = False
 
-    def takes_part(self, write_plan: WritePlan) -> bool:
+    def applies_to(self, write_plan: WritePlan) -> bool:
         return bool(write_plan.unsettled)
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:

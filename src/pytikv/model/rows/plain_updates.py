@@ -54,7 +54,7 @@ class PlainUpdates(Generic[R]):
             return False
         if any(field not in self._fixed for link in write_plan.links for field in link.fields):
             return False
-        return all(one.allows_plain_updates for one in rows.writer.way.participants_for(write_plan))
+        return all(one.allows_plain_updates for one in rows.writer.pipeline.hooks_for(write_plan))
 
     async def change(
         self, values: Mapping[bytes, bytes], compute: Callable[[R], Changes]

@@ -9,7 +9,7 @@ from pytikv.model.errors import CheckViolation, shown
 from pytikv.model.expressions.evaluation import Get, check_test
 from pytikv.model.expressions.nodes import Expression
 from pytikv.model.rows.changes import UPKEEP, Write
-from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.hooks import WriteHook
 from pytikv.model.storage.layout import given_key
 
 
@@ -36,7 +36,7 @@ class RowChecks:
         return CheckViolation(text, table=self._table, field=", ".join(fields), check=name, key=key)
 
 
-class Checks(Participant):
+class Checks(WriteHook):
     """Refuses the rows that fail a declared check."""
 
     # If a batch dropped an earlier put of a row, and the later one were refused, neither would be written.

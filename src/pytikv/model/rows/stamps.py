@@ -22,13 +22,13 @@ from pytikv.model.records.fields import is_repeated
 from pytikv.model.records.hints import arms
 from pytikv.model.rows.changes import INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.expiry import time_at
+from pytikv.model.rows.hooks import WriteHook
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant
 from pytikv.model.storage.layout import given_key
 from pytikv.model.storage.table_schema import DeclaredTable
 
 
-class Updated(Participant):
+class Updated(WriteHook):
     """The write hook that sets the field of `updated=`. Creating it raises SchemaError if the field is unsuitable."""
 
     allows_plain_updates = True
@@ -188,7 +188,7 @@ def _fault(field: object, schema: DeclaredTable, records: Records[Any]) -> str:
 R = TypeVar("R")
 
 
-class Revisions(Participant, Generic[R]):
+class Revisions(WriteHook, Generic[R]):
     """The write hook that increments the field of `revision=`, and refuses stale records."""
 
     judges_puts = True

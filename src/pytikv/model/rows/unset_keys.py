@@ -8,7 +8,7 @@ from typing import Any
 from pytikv.model.errors import RowError
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import LOAD, PROGRAM, PUT, UPDATE, RowChange, Write
-from pytikv.model.rows.participants import Participant
+from pytikv.model.rows.hooks import WriteHook
 from pytikv.model.storage.table_schema import DeclaredTable
 
 
@@ -22,7 +22,7 @@ def numbering_fields(schema: DeclaredTable, records: Records[Any]) -> list[str]:
     return [name for name in names if name in (names[-1], "id") and _defaults_to_none(records, name)]
 
 
-class UnsetKeys(Participant):
+class UnsetKeys(WriteHook):
     """The write hook that keeps a record from replacing a row while one of its `numbering` fields is still None."""
 
     sees_records = False

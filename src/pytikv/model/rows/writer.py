@@ -13,11 +13,11 @@ from pytikv.errors import TikvError
 from pytikv.model.errors import ReferenceViolation, RowError, SchemaError, read_only, shown
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.changes import DELETE, INSERT, LOAD, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
+from pytikv.model.rows.hooks import Pending, WriteHook, read_to_write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.new_rows import Encoder, NewRow, Recoder
-from pytikv.model.rows.participants import Participant, Pending, read_to_write
+from pytikv.model.rows.pipeline import WritePipeline
 from pytikv.model.rows.stamps import Revisions
-from pytikv.model.rows.writes import Way
 from pytikv.model.schema.catalog.linking import reference_rank
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.table_catalog import Catalog
@@ -36,44 +36,44 @@ class Writer(Generic[R]):
         self,
         encoder: Encoder[R],
         catalog: Catalog,
-        participants: tuple[Participant, ...],
+        hooks: tuple[WriteHook, ...],
         bindings: Bindings[Any],
     ) -> None:
         self.encoder = encoder
-        self.way = Way(catalog, participants, bindings)
+        self.pipeline = WritePipeline(catalog, hooks, bindings)
         self._bindings = bindings
         self.recoder: Recoder | None = None
-        self.ids: Ids[R] | None = next((one for one in participants if isinstance(one, Ids)), None)
-        self.revisions: Revisions[R] | None = next((one for one in participants if isinstance(one, Revisions)), None)
-        self.home = (encoder.schema.prefix, encoder.schema.name)
+        self.ids: Ids[R] | None = next((one for one in hooks if isinstance(one, Ids)), None)
+        self.revisions: Revisions[R] | None = next((one for one in hooks if isinstance(one, Revisions)), None)
+        self.table_id = (encoder.schema.prefix, encoder.schema.name)
         """(prefix, name), which identifies the stored table, whichever object declares it."""
         self.cls: type = encoder.records.cls
-        self.put_needs_old_row = any(one.judges_puts for one in participants)
+        self.put_needs_old_row = any(one.judges_puts for one in hooks)
         self._declaration = catalog.declaration
         self._layout = encoder.layout
 
-    def add(self, participant: Participant) -> None:
+    def add(self, hook: WriteHook) -> None:
         """Append a write hook."""
-        self.way.add(participant)
-        self.put_needs_old_row |= participant.judges_puts
+        self.pipeline.add(hook)
+        self.put_needs_old_row |= hook.judges_puts
 
     def request(
         self, kind: str, source: str = PROGRAM, records: Sequence[R] = (), options: Write.Options = Write.PLAIN
     ) -> Write[R]:
         """Return a new `Write` for this table, whose `rows` are still empty."""
-        write = Write(kind, source, records, options, self.encoder, self.way.steps.write_plan)
-        write.stamps = self.way.steps.stamp
+        write = Write(kind, source, records, options, self.encoder, self.pipeline.phases.write_plan)
+        write.stamps = self.pipeline.phases.stamp
         return write
 
     def take_over(self, write: Write[R]) -> None:
         """Adapt `write`, which was built by another writer of the same class, to this writer's stored schema."""
-        source, steps = write.encoder, self.way.steps
-        write.encoder, write.write_plan, write.stamps = self.encoder, steps.write_plan, steps.stamp
+        source, phases = write.encoder, self.pipeline.phases
+        write.encoder, write.write_plan, write.stamps = self.encoder, phases.write_plan, phases.stamp
         if write.records:
             # The write encodes its records anew when it finds no rows.
             write.rows = []
         elif write.kind not in (PUT, INSERT):
-            if steps.stamp:
+            if phases.stamp:
                 self._refuse_owned_changes(write)
         elif self.recoder is None or self.recoder.source is not source:
             for row, new in write.written():
@@ -116,14 +116,16 @@ class Writer(Generic[R]):
 
     async def put_one(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
         """Like `put`, for one record."""
-        return (await self.way.run(txn, self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))))[0].record
+        return (await self.pipeline.run(txn, self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))))[
+            0
+        ].record
 
     async def put_unread(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
         """Like `put_one`, but an insert may skip its read. The caller must commit with `commit_if_new`."""
         options = _UNREAD if must_be_new else Write.PLAIN
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,), options)
         try:
-            (new,) = await self.way.run(txn, write)
+            (new,) = await self.pipeline.run(txn, write)
         except (RowError, SchemaError):
             if not write.is_assumed_new:
                 raise
@@ -141,7 +143,7 @@ class Writer(Generic[R]):
         Raises UniqueViolation, RowError, StaleRow, and RowExists if `must_be_new`.
         """
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, records)
-        return [new.record for new in await self.way.run(txn, write)]
+        return [new.record for new in await self.pipeline.run(txn, write)]
 
     def check_changes(self, changes: Mapping[str, Any]) -> None:
         """Raise RowError if `changes` name an unknown field or one that the table sets, or contain SQL."""
@@ -153,7 +155,7 @@ class Writer(Generic[R]):
         self._refuse_owned(changes)
 
     def _refuse_owned(self, changes: Mapping[str, Any]) -> None:
-        for one in self.way.participants:
+        for one in self.pipeline.hooks:
             if one.owns is not None and one.owns[0] in changes:
                 raise self.encoder.records.error(one.owns[1], one.owns[0])
 
@@ -163,7 +165,7 @@ class Writer(Generic[R]):
         """Change fields of a row. Return the new record, or None if the row is missing. Raises the errors of `put`."""
         self.check_changes(changes)
         options = Write.Options(changes, compute and self._checking(compute), if_expired=False)
-        updated = await self.way.run(txn, self._of_keys(UPDATE, (key,), options))
+        updated = await self.pipeline.run(txn, self._of_keys(UPDATE, (key,), options))
         if not updated:
             self.encoder.records.refuse_impossible(changes)
             return None
@@ -181,7 +183,7 @@ class Writer(Generic[R]):
                 raise self.encoder.records.error(f"got the key {shown(key)} twice: give each row one dict of changes")
             taken.add(row.row_key)
             row.fields, row.compute = changes, compute
-        updated = {new.row_key: new.record for new in await self.way.run(txn, write)}
+        updated = {new.row_key: new.record for new in await self.pipeline.run(txn, write)}
         return [updated.get(row.row_key) for row in rows]
 
     async def update_rows(
@@ -205,7 +207,7 @@ class Writer(Generic[R]):
         options = Write.Options(changes, checked, refreshed, skips_expired, if_expired=False)
         write = self.request(UPDATE, PROGRAM if changes or compute else UPKEEP, options=options)
         write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
-        return await self.way.run(txn, write, within)
+        return await self.pipeline.run(txn, write, within)
 
     def _checking(self, compute: Compute) -> Compute:
         return lambda record: self._checked(compute(record))
@@ -218,7 +220,7 @@ class Writer(Generic[R]):
     async def delete(self, txn: AsyncTransaction, keys: Sequence[Any]) -> int:
         """Delete rows with their entries. Return how many existed and were not expired."""
         write = self._of_keys(DELETE, keys)
-        await self.way.run(txn, write)
+        await self.pipeline.run(txn, write)
         return sum([not row.is_expired for row in write.rows])
 
     async def delete_at(
@@ -233,7 +235,7 @@ class Writer(Generic[R]):
         """Like `delete_at`, by encoded keys. Return the deleted rows with all their groups."""
         write = self.request(DELETE, options=Write.Options(judges_expiry=False, reads_groups=True))
         write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
-        await self.way.run(txn, write, within)
+        await self.pipeline.run(txn, write, within)
         return [row.old for row in write.rows if row.old is not None]
 
     async def delete_expired(
@@ -249,7 +251,7 @@ class Writer(Generic[R]):
     ) -> list[RowChange[R]]:
         write = self.request(DELETE, options=Write.Options(judges_expiry=only_expired, if_expired=only_expired or None))
         write.rows = [RowChange(self._layout.encoded_of_row(row_key), row_key) for row_key in row_keys]
-        await self.way.run(txn, write, within)
+        await self.pipeline.run(txn, write, within)
         return write.rows
 
     async def move(self, txn: AsyncTransaction, row_key: bytes) -> bool:
@@ -267,7 +269,7 @@ class Writer(Generic[R]):
         pairs = zip(stored.places(old.encoded_key), stored.places(new.encoded_key), strict=True)
         new.puts.update((place, seen[former]) for former, place in pairs if former in seen)
         await self.delete_at(txn, [row_key])
-        await self.way.run(txn, self._of_rows(INSERT, UPKEEP, [new]))
+        await self.pipeline.run(txn, self._of_rows(INSERT, UPKEEP, [new]))
         return True
 
     # --- for batch writers: `record_batches.RowWriter` describes these ------------------------------------------------
@@ -307,7 +309,7 @@ class Writer(Generic[R]):
     @property
     def own_links(self) -> dict[str, Link]:
         """The references from the table to itself, as of the last write, by their names in errors."""
-        links = {link.name: link for link in self.way.steps.write_plan.links} | self.schema_links
+        links = {link.name: link for link in self.pipeline.phases.write_plan.links} | self.schema_links
         return {name: link for name, link in links.items() if link.target.place == link.child}
 
     def own_parents(self, new: NewRow[R]) -> list[bytes]:
@@ -315,7 +317,7 @@ class Writer(Generic[R]):
         write = self.request(PUT)
         if self._bindings.has_schemas:
             write.write_plan = write.write_plan._replace(links=tuple(self.own_links.values()))
-        return [key for one in self.way.participants for key in one.own_parents(write, new)]
+        return [key for one in self.pipeline.hooks for key in one.own_parents(write, new)]
 
     def in_order(self, operations: Sequence[Operation]) -> Sequence[Operation]:
         """Return the put `operations` ordered so that parents come before their children, except in cycles."""
@@ -338,10 +340,10 @@ class Writer(Generic[R]):
     def reaches_unwritten(self, key: Any, put: Item) -> TikvError:
         """Return the error for a delete of `key` that would cascade to a row whose `put` in the batch has failed."""
         text = (
-            f"the batch did not delete the row {shown(key)} of table {self.home[1]!r}, because that would delete or "
-            f"change the row {shown(put[1])} of table {put[0]!r}, whose put has failed: correct that put first"
+            f"the batch did not delete the row {shown(key)} of table {self.table_id[1]!r}, because that would delete "
+            f"or change the row {shown(put[1])} of table {put[0]!r}, whose put has failed: correct that put first"
         )
-        return ReferenceViolation(text, table=put[0], parent=self.home[1], key=key)
+        return ReferenceViolation(text, table=put[0], parent=self.table_id[1], key=key)
 
     def needs_id(self, record: R) -> bool:
         """Return True if `record` must get its id from the table's sequence."""
@@ -359,10 +361,10 @@ class Writer(Generic[R]):
     def put_operation(self, record: R, id: int | None = None, replaces: bool = False) -> Operation:
         """Encode `record` for a batch, with `id` if given. `replaces` is True for a load. Raises RowError."""
         if self.encoder.records.kind == "reflected":
-            raise read_only(self.home[1])
+            raise read_only(self.table_id[1])
         if id is not None and self.ids is not None:
             record = self.ids.filled(record, id)
-        if self.way.steps.stamp:
+        if self.pipeline.phases.stamp:
             record = self.request(PUT, LOAD if replaces else PROGRAM).stamped(record)
         new = self.encoder.new_row(record)
         new.has_new_id, new.is_loaded = id is not None, replaces
@@ -370,7 +372,7 @@ class Writer(Generic[R]):
 
     def draft_operation(self, record: R) -> Operation:
         """Encode a loaded record for a provisional write, which its load will replace. Raises RowError."""
-        for one in self.way.participants:
+        for one in self.pipeline.hooks:
             record = one.draft(record)
         return self.stamped_operation(record)
 
@@ -382,21 +384,21 @@ class Writer(Generic[R]):
 
     def _operation(self, new: NewRow[R]) -> Operation:
         place = self._layout.unsharded_key(new.encoded_key)
-        return Operation(self, place, (self.home[1], given_key(new.key)), new.size, new, new.row_key)
+        return Operation(self, place, (self.table_id[1], given_key(new.key)), new.size, new, new.row_key)
 
     def delete_operation(self, key: Any) -> Operation:
         """Check and encode the key of a row to delete. Raises RowError."""
         if self.encoder.records.kind == "reflected":
-            raise read_only(self.home[1])
+            raise read_only(self.table_id[1])
         encoded = self._layout.encoded(key)
         place, row_key = self._layout.unsharded_key(encoded), self._layout.row_key(encoded)
-        return Operation(self, place, (self.home[1], key), len(encoded), None, row_key)
+        return Operation(self, place, (self.table_id[1], key), len(encoded), None, row_key)
 
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
         """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
         checks = {new.row_key: new.check_old for new in rows if new.check_old is not None}
         write = self._of_rows(PUT, LOAD if rows and rows[0].is_loaded else PROGRAM, rows, reads_groups=bool(checks))
-        await self.way.run(txn, write)
+        await self.pipeline.run(txn, write)
         if write.source == LOAD:
             kept = {row.row_key for row in write.rows if row.is_time_kept}
             for new in rows:
@@ -421,5 +423,5 @@ class Writer(Generic[R]):
         writer: Writer[R] = (await self._bindings.for_writing(txn)).writer
         if writer is not self:
             writer.take_over(write)
-        pairs = cast("dict[bytes, bytes]", await writer.way.unread(txn, write))
+        pairs = cast("dict[bytes, bytes]", await writer.pipeline.unread(txn, write))
         return pairs, [row.row_key for row in write.rows] + [entry.key for row in write.rows for entry in row.claims]

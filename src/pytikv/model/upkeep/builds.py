@@ -28,9 +28,9 @@ from pytikv.jobs.parts import JobPart, Label
 from pytikv.jobs.stored import forget_job
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Rows
+from pytikv.model.rows.hooks import read_to_write
 from pytikv.model.rows.indexes import violation
 from pytikv.model.rows.new_rows import MAX_KEY
-from pytikv.model.rows.participants import read_to_write
 from pytikv.model.schema.catalog.row import BUILDING, READY, CatalogRow
 from pytikv.model.schema.catalog.transitions import is_empty
 from pytikv.model.storage.job_ledgers import label_of, stored_ledger

@@ -40,7 +40,7 @@ from pytikv.jobs.parts import JobPart, totals
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation, shown
 from pytikv.model.rows.by_key import Reader, Rows
 from pytikv.model.rows.expiry import late_notes, time_of
-from pytikv.model.rows.participants import read_to_write
+from pytikv.model.rows.hooks import read_to_write
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.row import READY, CatalogRow
 from pytikv.model.schema.catalog.transitions import SchemaChanged, overlapping_indexes, require_own_schema

@@ -9,7 +9,7 @@ from typing import Any
 from pytikv.client.txn.transaction import AsyncTransaction
 from pytikv.model.errors import RowError
 from pytikv.model.rows.by_key import Reader, Rows
-from pytikv.model.rows.participants import read_to_write
+from pytikv.model.rows.hooks import read_to_write
 from pytikv.model.storage.layout import Entry
 from pytikv.model.storage.stored_rows import ExistingEntries, Read, StoredRow
 from pytikv.model.storage.walk import Found

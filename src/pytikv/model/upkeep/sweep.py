@@ -46,7 +46,7 @@ from pytikv.errors import InvalidArgument
 from pytikv.jobs.table_notes import change_note, read_note
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import LATE_S, late_notes, noted_entries, time_at
-from pytikv.model.rows.participants import read_to_write
+from pytikv.model.rows.hooks import read_to_write
 from pytikv.model.schema.catalog.row import READY
 from pytikv.model.storage.job_ledgers import table_label
 from pytikv.model.storage.layout import Span

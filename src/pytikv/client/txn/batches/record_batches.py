@@ -97,7 +97,7 @@ class RowWriter(Protocol):
     """Turns the records of one table into writes."""
 
     @property
-    def home(self) -> _TableId:
+    def table_id(self) -> _TableId:
         """Identifies the table."""
         ...
 
@@ -454,13 +454,13 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 
     async def _commit(self, operations: Sequence[Operation]) -> None:
         tables = _by_table(operations)
-        homes = {writer.home for writer in tables}
-        if not any(home in self._met or self._known[home] >= self._known_most for home in homes):
+        table_ids = {writer.table_id for writer in tables}
+        if not any(table_id in self._met or self._known[table_id] >= self._known_most for table_id in table_ids):
             try:
                 await self._run(_insert, tables, operations)
                 return
             except KeyExists:
-                self._met |= homes
+                self._met |= table_ids
         await self._run(_apply, tables, operations)
 
     async def _begin_attempt(self, txn: AsyncTransaction) -> None:

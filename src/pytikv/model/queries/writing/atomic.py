@@ -28,7 +28,7 @@ from pytikv.model.queries.running.observing import noted
 from pytikv.model.queries.running.reads import Reads
 from pytikv.model.queries.running.semi_join import SemiJoin
 from pytikv.model.rows.by_key import Rows
-from pytikv.model.rows.participants import Pending
+from pytikv.model.rows.hooks import Pending
 from pytikv.model.storage.table_schema import IndexSchema
 
 R = TypeVar("R")

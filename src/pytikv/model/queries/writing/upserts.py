@@ -20,7 +20,7 @@ from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.unique import built_index, renew_beside_entries, unique_indexes, unique_keys
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import INSERT, PROGRAM, UPDATE, RowChange, Write
-from pytikv.model.rows.participants import Pending
+from pytikv.model.rows.hooks import Pending
 from pytikv.model.rows.unset_keys import numbering_fields, replacement_refused
 from pytikv.model.rows.writer import Compute
 from pytikv.model.storage.layout import given_key
@@ -46,7 +46,7 @@ def values_of(rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str
     check_record(rows, record)
     values = {**records.extras(record), **{name: records.get(record, name) for name in records.fields}}
     if names is None:
-        owned = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
+        owned = [one.owns[0] for one in rows.writer.pipeline.hooks if one.owns is not None]
         names = [name for name in values if name not in (*rows.schema.key_fields, *owned)]
     records.check_fields([name for name in names if not isinstance(name, str) or name not in values])
     return {name: values[name] for name in names}
@@ -111,7 +111,7 @@ class Upsert(Generic[R]):
         if stored is not None:
             return stored
         try:
-            return (await writer.way.run(txn, insert))[0].record
+            return (await writer.pipeline.run(txn, insert))[0].record
         except (RowExists, UniqueViolation) as error:
             await self._refuse_late_row(txn, insert, error.key)
             raise
@@ -125,12 +125,12 @@ class Upsert(Generic[R]):
         elif not writer.needs_id(self._record):
             insert = writer.request(INSERT, PROGRAM, (self._record,))
             insert.start_ts = txn.start_ts
-            await writer.way.renew(insert, Pending(txn))
+            await writer.pipeline.renew(insert, Pending(txn))
 
     def _use(self, rows: Rows[R]) -> None:
         """Continue under a stored schema, which may set fields that the class does not declare as such."""
         self._rows = rows
-        if rows.writer.way.steps.stamp:
+        if rows.writer.pipeline.phases.stamp:
             if self._is_whole:
                 self._changes = Assignments(rows.records, values_of(rows, self._record, None))
             rows.writer.check_changes({**self._changes.given, **dict.fromkeys(self._changes.formulas)})
@@ -144,7 +144,7 @@ class Upsert(Generic[R]):
         compute = functools.partial(self._refuse_replacement, unset[0]) if unset else self._compute()
         update = self._update_of(insert.rows[0].encoded_key, insert, compute)
         update.rows[0].given = given_key(rows.records.picker(rows.schema.key_fields)(self._record))
-        await self._read_first(txn, insert, *rows.writer.way.first_keys(txn, update))
+        await self._read_first(txn, insert, *rows.writer.pipeline.first_keys(txn, update))
         return await self._updated(txn, update)
 
     def _unset_key_fields(self) -> list[str]:
@@ -199,7 +199,7 @@ class Upsert(Generic[R]):
         """Read the keys that find the row. Those of the insert come with them, if that can do no harm."""
         # A pessimistic transaction would lock the further keys.
         if insert.rows and not txn.is_pessimistic:
-            of_insert, for_later = self._rows.writer.way.first_keys(txn, insert)
+            of_insert, for_later = self._rows.writer.pipeline.first_keys(txn, insert)
             if can_read_ahead(txn):
                 ahead = [*ahead, *of_insert, *for_later]
             else:
@@ -223,7 +223,7 @@ class Upsert(Generic[R]):
     async def _updated(self, txn: AsyncTransaction, update: Write[R]) -> R | None:
         """Run an update. Return the record of its row, changed or not, or None if there is no such row."""
         (row,) = update.rows
-        if new := await self._rows.writer.way.run(txn, update):
+        if new := await self._rows.writer.pipeline.run(txn, update):
             return new[0].record
         if row.old is None or row.is_expired:
             return None

@@ -47,7 +47,7 @@ class DataLossGuard:
         self._keep_last = keep_last
         self._resets = ResetFinder(field_mapping)
         allowed = field_mapping.reset_fields
-        self._time_field = next((one.field for one in rows.writer.way.participants if isinstance(one, Updated)), "")
+        self._time_field = next((one.field for one in rows.writer.pipeline.hooks if isinstance(one, Updated)), "")
         # Backdating needs the field to be listed. `reset_fields=True` covers only the fields that the source lacks.
         self._may_backdate = not isinstance(allowed, bool) and self._time_field in allowed
         self.kept_times = 0
@@ -148,7 +148,7 @@ class DeferredFields:
     def __init__(self, rows: Rows[Any], names: Collection[str]) -> None:
         self._rows = rows
         self.names = list(names)
-        own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
+        own = [one.owns[0] for one in rows.writer.pipeline.hooks if one.owns is not None]
         for name in self.names:
             if name not in rows.records.fields or name in own or not nullable_fields(rows, (name,)):
                 raise InvalidArgument(

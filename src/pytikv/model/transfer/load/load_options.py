@@ -116,7 +116,7 @@ def field_mapping_of(
     """Return a new `FieldMapping` for a load into `table`."""
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
-    own = [one.owns[0] for one in rows.writer.way.participants if one.owns is not None]
+    own = [one.owns[0] for one in rows.writer.pipeline.hooks if one.owns is not None]
     key = table.schema.key_fields
     id_field = None if rows.writer.ids is None else rows.writer.ids.field
     return FieldMapping(rows.records, note, rows.codec.renamed, oldest, key, own, drop_columns, reset_fields, id_field)

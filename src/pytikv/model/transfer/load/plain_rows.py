@@ -70,14 +70,14 @@ class PlainRows:
         """Whether the table allows plain rows, judging by the schema and the indexes at its most recent write."""
         latest = self._rows.bindings.latest
         rows = self._rows if latest is None else latest[0]
-        return self._is_regular and self._suffice_for(rows, rows.writer.way.steps.write_plan)
+        return self._is_regular and self._suffice_for(rows, rows.writer.pipeline.phases.write_plan)
 
     def _suffice_for(self, rows: Rows[Any], write_plan: WritePlan) -> bool:
         if rows is not self._rows and rows.writer.recoder is None:
             return False
         if write_plan.layout is not rows.writer.encoder.layout or write_plan.links:
             return False
-        return all(one.allows_plain_rows for one in rows.writer.way.participants_for(write_plan))
+        return all(one.allows_plain_rows for one in rows.writer.pipeline.hooks_for(write_plan))
 
     def collect(self, line: int, record: Any, given: ProvidedFields) -> Collected:
         """Validate a record and encode its value now, because the source may modify it afterwards. Raises RowError."""

@@ -35,8 +35,8 @@ from pytikv.model.rows.changes import (
     follow_write_plan,
     revise,
 )
+from pytikv.model.rows.hooks import Pending, Phases, WriteHook, read_ahead_to_write, read_to_write
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant, Pending, Steps, read_ahead_to_write, read_to_write
 from pytikv.model.schema.catalog.referrers import due_children
 from pytikv.model.schema.catalog.row import CatalogRow
 from pytikv.model.schema.catalog.table_catalog import Catalog
@@ -45,33 +45,33 @@ from pytikv.model.schema.catalog.write_plans import WritePlan
 R = TypeVar("R")
 
 
-class Way:
+class WritePipeline:
     """Runs the writes of one table through their phases, and calls its write hooks. Threads and tasks may share it."""
 
-    def __init__(self, catalog: Catalog, participants: tuple[Participant, ...], bindings: Bindings[Any]) -> None:
-        self.participants = participants
+    def __init__(self, catalog: Catalog, hooks: tuple[WriteHook, ...], bindings: Bindings[Any]) -> None:
+        self.hooks = hooks
         self._bindings = bindings
         self._catalog = catalog
-        self.steps = self._new_steps(catalog.declaration.write_plan(CatalogRow({}, {})))
+        self.phases = self._new_phases(catalog.declaration.write_plan(CatalogRow({}, {})))
         """The methods of the hooks for the latest write plan."""
 
-    def add(self, participant: Participant) -> None:
+    def add(self, hook: WriteHook) -> None:
         """Append a write hook."""
-        self.participants = (*self.participants, participant)
-        self.steps = self._new_steps(self.steps.write_plan)
+        self.hooks = (*self.hooks, hook)
+        self.phases = self._new_phases(self.phases.write_plan)
 
-    def participants_for(self, write_plan: WritePlan) -> list[Participant]:
+    def hooks_for(self, write_plan: WritePlan) -> list[WriteHook]:
         """Return the write hooks that `write_plan` needs, in their order."""
-        return [one for one in self.participants if one.takes_part(write_plan)]
+        return [one for one in self.hooks if one.applies_to(write_plan)]
 
-    def _new_steps(self, write_plan: WritePlan) -> Steps:
-        return Steps(self.participants_for(write_plan), write_plan)
+    def _new_phases(self, write_plan: WritePlan) -> Phases:
+        return Phases(self.hooks_for(write_plan), write_plan)
 
-    def _steps_for(self, write_plan: WritePlan) -> Steps:
-        steps = self.steps
-        if steps.write_plan is not write_plan:
-            steps = self.steps = self._new_steps(write_plan)
-        return steps
+    def _phases_for(self, write_plan: WritePlan) -> Phases:
+        phases = self.phases
+        if phases.write_plan is not write_plan:
+            phases = self.phases = self._new_phases(write_plan)
+        return phases
 
     async def run(self, txn: AsyncTransaction, write: Write[R], within: Pending | None = None) -> list[NewRow[R]]:
         """Run `write`, and return its new rows. With `within`, the changes are left for that call to apply."""
@@ -88,8 +88,8 @@ class Way:
             rows = await self._bindings.for_writing(txn)
         if rows.writer.encoder is not write.encoder:
             rows.writer.take_over(write)
-        way: Way = rows.writer.way
-        catalog, steps = way._catalog, way.steps
+        pipeline: WritePipeline = rows.writer.pipeline
+        catalog, phases = pipeline._catalog, pipeline.phases
 
         replaces = write.kind in (PUT, INSERT)
         if not replaces and not catalog.may_read(txn):
@@ -99,37 +99,37 @@ class Way:
             for record in write.records:
                 write.encoder.records.refuse_subclass(record)
             if not write.rows:
-                await _encode(write, steps, pending)
+                await _encode(write, phases, pending)
         elif not replaces:
             # Taking a write plan may change the catalog, so an update or delete first looks for a row to write.
-            await way._read(write, steps, pending)
+            await pipeline._read(write, phases, pending)
         if not write.rows:
             return []
 
         write.write_plan = catalog.known_write_plan(txn) or await catalog.write_plan(txn)
-        expected, steps = steps, way._steps_for(write.write_plan)
-        if steps is not expected and write.kind == UPDATE:
+        expected, phases = phases, pipeline._phases_for(write.write_plan)
+        if phases is not expected and write.kind == UPDATE:
             _add_omitted_entries(write)
-        write.foresights = steps.keys_ahead
+        write.prefetch_hooks = phases.keys_ahead
         if replaces:
             if not write.records:
-                _decode_records(write, steps.participants)
+                _decode_records(write, phases.hooks)
             # The read must have the unique entries of all indexes, declared or not.
             if write.write_plan.layout is not write.encoder.layout:
                 follow_write_plan(write)
-            if steps.reads or write.kind == INSERT or write.options.reads_groups:
-                await way._read(write, steps, pending)
+            if phases.reads or write.kind == INSERT or write.options.reads_groups:
+                await pipeline._read(write, phases, pending)
 
         try:
-            new_rows = revise(write, steps.revise)
-            for read_more in steps.read_more:
+            new_rows = revise(write, phases.revise)
+            for read_more in phases.read_more:
                 await read_more(write, pending)
-            pending.writes |= decide(write, steps.decide)
+            pending.writes |= decide(write, phases.decide)
         except (RowExists, UniqueViolation) as error:
             error.retryable = await _is_newer(txn, write, error)
             raise
         pending.decided.append(write)
-        for follow in steps.follow:
+        for follow in phases.follow:
             await follow(write, pending)
 
         if within is None:
@@ -144,10 +144,10 @@ class Way:
             return
         if (last := await self._bindings.outdated(txn)) is None or last.awaits_schema:
             return
-        way: Way = last.writer.way
+        pipeline: WritePipeline = last.writer.pipeline
         try:
-            guess = await way._as_guess(write, last.writer, pending)
-            keys, ahead = way.first_keys(txn, guess)
+            guess = await pipeline._as_guess(write, last.writer, pending)
+            keys, ahead = pipeline.first_keys(txn, guess)
         except RowError:
             # The present schema decides whether the records fit.
             write.rows = [] if write.records else write.rows
@@ -162,9 +162,9 @@ class Way:
             if writer.encoder is not write.encoder:
                 writer.take_over(write)
             if not write.rows:
-                await _encode(write, self.steps, pending)
+                await _encode(write, self.phases, pending)
         guess = copy.copy(write)
-        guess.encoder, guess.write_plan = writer.encoder, self.steps.write_plan
+        guess.encoder, guess.write_plan = writer.encoder, self.phases.write_plan
         return guess
 
     def first_keys(self, txn: AsyncTransaction, write: Write[R]) -> tuple[list[bytes], list[bytes]]:
@@ -174,12 +174,12 @@ class Way:
             write = copy.copy(write)
             write.rows = list(map(copy.copy, write.rows))
             follow_write_plan(write)
-        steps = self._steps_for(write.write_plan)
-        return _first_keys(txn, write, steps), [] if txn.is_pessimistic else write.keys_ahead()
+        phases = self._phases_for(write.write_plan)
+        return _first_keys(txn, write, phases), [] if txn.is_pessimistic else write.keys_ahead()
 
-    async def _read(self, write: Write[R], steps: Steps, pending: Pending) -> None:
+    async def _read(self, write: Write[R], phases: Phases, pending: Pending) -> None:
         """Read the old rows and the hooks' keys in one request. For an update, also compute the new rows."""
-        keys = _first_keys(pending.txn, write, steps)
+        keys = _first_keys(pending.txn, write, phases)
         if write.options.may_assume_new and await _may_skip_read(pending.txn, write, keys):
             write.is_assumed_new = True
             pending.assume_missing(write, keys)
@@ -191,39 +191,39 @@ class Way:
             await pending.fetch(write, keys)
             write.find_old_rows()
         replaces = write.kind in (PUT, INSERT)
-        for examine in steps.examine:
+        for examine in phases.examine:
             await examine(write, pending)
 
         stored = write.encoder.stored
         if not replaces:
             write.rows = [row for row in write.rows if row.old and write.options.if_expired in (None, row.is_expired)]
-        elif steps.old_fields and write.encoder.schema.groups:
-            partial = [row for row in write.rows if row.old and stored.needs_groups(row.old, steps.old_fields)]
+        elif phases.old_fields and write.encoder.schema.groups:
+            partial = [row for row in write.rows if row.old and stored.needs_groups(row.old, phases.old_fields)]
             await pending.fetch(write, [place for row in partial for place in stored.places(row.encoded_key)])
             write.find_old_rows()
         if write.kind == UPDATE:
-            is_declared = steps.write_plan.layout is write.encoder.layout and write.encoder.is_direct
-            may_omit_entries = steps.may_omit_entries and is_declared and not write.is_pessimistic
+            is_declared = phases.write_plan.layout is write.encoder.layout and write.encoder.is_direct
+            may_omit_entries = phases.may_omit_entries and is_declared and not write.is_pessimistic
             apply_updates(write, write_limit_bytes(pending.txn), may_omit_entries)
 
     async def unread(self, txn: AsyncTransaction, write: Write[R]) -> dict[bytes, bytes | None]:
         """Return the pairs of a put, assuming that none of its rows exists. Raises KeyExists if a hook needs a read."""
         write.start_ts, write.write_plan = txn.start_ts, await self._catalog.write_plan(txn)
-        steps = self._steps_for(write.write_plan)
-        _decode_records(write, [one for one in steps.participants if one.sees_unread_records])
-        if not all(one.may_skip_read(write) for one in steps.participants):
+        phases = self._phases_for(write.write_plan)
+        _decode_records(write, [one for one in phases.hooks if one.sees_unread_records])
+        if not all(one.may_skip_read(write) for one in phases.hooks):
             raise KeyExists("a record of the batch needs a look at the stored rows")
-        revise(write, steps.revise)
+        revise(write, phases.revise)
         if any(index.is_unique for index in write.write_plan.layout.schema.indexes.values()):
             # There are no old rows, so `RowChange.compare` would only set these claims.
             for row, new in write.written():
                 row.claims = [entry for entry in new.entries if entry.is_exclusive]
-        return decide(write, steps.decide)
+        return decide(write, phases.decide)
 
 
-async def _encode(write: Write[Any], steps: Steps, pending: Pending) -> None:
+async def _encode(write: Write[Any], phases: Phases, pending: Pending) -> None:
     """Prepare and encode the records of a put or insert into `write.rows`. Raises RowError."""
-    for prepare in steps.prepare:
+    for prepare in phases.prepare:
         await prepare(write, pending)
     write.rows = write.rows or list(map(write.encoded, write.records))
 
@@ -235,12 +235,12 @@ def _add_omitted_entries(write: Write[Any]) -> None:
             row.new = write.encoder.with_entries(new, write.encoder.layout)
 
 
-def _first_keys(txn: AsyncTransaction, write: Write[Any], steps: Steps) -> list[bytes]:
+def _first_keys(txn: AsyncTransaction, write: Write[Any], phases: Phases) -> list[bytes]:
     """Copy the transaction's properties into `write` for the hooks, and return the keys of the first read."""
     write.is_pessimistic, write.is_serializable = txn.is_pessimistic, is_serializable(txn)
     write.has_old_rows_at_hand = not needs_request(txn, write.places())
-    write.foresights = steps.keys_ahead
-    keys = steps.first_keys(write)
+    write.prefetch_hooks = phases.keys_ahead
+    keys = phases.first_keys(write)
     if write.has_old_rows_at_hand:
         # The old rows show which unique values change, often none. `read_more` asks only for those.
         return [key for key in keys if not needs_request(txn, (key,))]
@@ -269,7 +269,7 @@ def _are_only_new_ids(write: Write[Any], keys: Iterable[bytes], pending: Pending
     return all(key in row_keys and not has_written(pending.txn, key) for key in keys)
 
 
-def _decode_records(write: Write[R], rules: Iterable[Participant]) -> None:
+def _decode_records(write: Write[R], rules: Iterable[WriteHook]) -> None:
     """If hooks need a batch's records, decode them again, since the application may have changed them after `put`."""
     encoder = write.encoder
     is_needed = (write.write_plan.layout is not encoder.layout and encoder.is_direct) or any(

@@ -14,8 +14,8 @@ from pytikv.model.records.bodies import REFUSALS
 from pytikv.model.records.classes import Records
 from pytikv.model.rows.changes import INSERT, PROGRAM, PUT, UPDATE, UPKEEP, RowChange, Write
 from pytikv.model.rows.expiry import Expiry
+from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.rows.row_checks import RowChecks
 from pytikv.model.rows.stamps import Updated, time_of_write
 from pytikv.model.schema.catalog.write_plans import WritePlan
@@ -39,7 +39,7 @@ def _stored_members(codec: BoundCodec[Any], values: Iterable[bytes | None]) -> M
         return None
 
 
-class OmittedFields(Participant):
+class OmittedFields(WriteHook):
     """Preserves the fields that the class omits when a put replaces a row. For that, it reads the old row."""
 
     sees_records = False
@@ -86,7 +86,7 @@ class OmittedFields(Participant):
         return _with_values(new, zip(places, [codec.framed(one, codec.version) for one in bodies], strict=True))
 
 
-class OmittedIds(Participant):
+class OmittedIds(WriteHook):
     """Refuses a new row whose id still has its default, if the table is declared without the schema's sequence.
 
     Such records would replace each other. A row that has this id from before the sequence stays writable.
@@ -123,7 +123,7 @@ class OmittedIds(Participant):
             )
 
 
-class OmittedStamps(Participant):
+class OmittedStamps(WriteHook):
     """Increments the `revision` field and sets the `updated` field, if the class omits them.
 
     Such a put cannot raise StaleRow, because its record has no revision. But it makes the records of other processes
@@ -179,7 +179,7 @@ class OmittedExpiry(Expiry):
         return self.until(StoredRow(new.key, new.encoded_key, new.row_key, (new.puts[new.row_key],)))
 
 
-class ZonedExpiry(Participant):
+class ZonedExpiry(WriteHook):
     """Refuses an expiry time without a time zone while the expiry index is not live. A live index refuses it itself."""
 
     def __init__(self, records: Records[Any], field: str, index: str) -> None:
@@ -187,7 +187,7 @@ class ZonedExpiry(Participant):
         self._field = field
         self._index = index
 
-    def takes_part(self, write_plan: WritePlan) -> bool:
+    def applies_to(self, write_plan: WritePlan) -> bool:
         return self._index not in write_plan.live
 
     def decide(self, write: Write[Any]) -> None:
@@ -200,7 +200,7 @@ class ZonedExpiry(Participant):
                 raise error
 
 
-class Validation(Participant):
+class Validation(WriteHook):
     """Refuses rows that violate the types or checks of the schema. It must run after all hooks that change rows."""
 
     sees_records = False
@@ -223,7 +223,7 @@ class Validation(Participant):
                 raise
 
 
-class DeclaredCheck(Participant):
+class DeclaredCheck(WriteHook):
     """Enforces a check that the class declares and the stored schema does not have.
 
     Another release may have stored a row that fails the check. That row stays writable, or it would block this release.

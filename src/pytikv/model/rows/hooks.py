@@ -21,7 +21,7 @@ from pytikv.model.rows.new_rows import NewRow
 from pytikv.model.schema.catalog.write_plans import WritePlan
 
 
-class Participant:
+class WriteHook:
     """The base class of write hooks. A write calls the methods from `prepare` on in the order in which they stand.
 
     Methods that are not `async` do no I/O. Any of them may refuse the write by raising an error.
@@ -42,7 +42,7 @@ class Participant:
     allows_plain_updates = False
     """Whether an update that changes no key, entry or reference needs only `stamp`; see `plain_updates`."""
 
-    def takes_part(self, write_plan: WritePlan) -> bool:
+    def applies_to(self, write_plan: WritePlan) -> bool:
         """Return True if writes under `write_plan` need this hook."""
         return True
 
@@ -104,24 +104,24 @@ def _has_plain_indexes(write_plan: WritePlan) -> bool:
     return bool(schema.indexes) and write_plan.ready.issuperset(schema.indexes)
 
 
-class Steps:
+class Phases:
     """The methods of write hooks to call in each phase under one write plan. Empty inherited ones are left out."""
 
-    def __init__(self, participants: Sequence[Participant], write_plan: WritePlan) -> None:
+    def __init__(self, hooks: Sequence[WriteHook], write_plan: WritePlan) -> None:
         self.write_plan = write_plan
-        self.may_omit_entries = _has_plain_indexes(write_plan) and all(one.allows_plain_updates for one in participants)
+        self.may_omit_entries = _has_plain_indexes(write_plan) and all(one.allows_plain_updates for one in hooks)
         """Whether no rule needs the index entries of a row whose update changes no indexed value."""
-        self.participants = used = tuple(participants)
+        self.hooks = used = tuple(hooks)
         self.old_fields = tuple(one.old_field for one in used if one.old_field is not None)
-        self.prepare = [one.prepare for one in used if type(one).prepare is not Participant.prepare]
-        self.stamp = [one.stamp for one in used if type(one).stamp is not Participant.stamp]
-        self.keys = [one.keys for one in used if type(one).keys is not Participant.keys]
-        self.keys_ahead = [one.keys_ahead for one in used if type(one).keys_ahead is not Participant.keys_ahead]
-        self.examine = [one.examine for one in used if type(one).examine is not Participant.examine]
-        self.revise = [one.revise for one in used if type(one).revise is not Participant.revise]
-        self.read_more = [one.read_more for one in used if type(one).read_more is not Participant.read_more]
-        self.decide = [one.decide for one in used if type(one).decide is not Participant.decide]
-        self.follow = [one.follow for one in used if type(one).follow is not Participant.follow]
+        self.prepare = [one.prepare for one in used if type(one).prepare is not WriteHook.prepare]
+        self.stamp = [one.stamp for one in used if type(one).stamp is not WriteHook.stamp]
+        self.keys = [one.keys for one in used if type(one).keys is not WriteHook.keys]
+        self.keys_ahead = [one.keys_ahead for one in used if type(one).keys_ahead is not WriteHook.keys_ahead]
+        self.examine = [one.examine for one in used if type(one).examine is not WriteHook.examine]
+        self.revise = [one.revise for one in used if type(one).revise is not WriteHook.revise]
+        self.read_more = [one.read_more for one in used if type(one).read_more is not WriteHook.read_more]
+        self.decide = [one.decide for one in used if type(one).decide is not WriteHook.decide]
+        self.follow = [one.follow for one in used if type(one).follow is not WriteHook.follow]
         self.reads = bool(self.old_fields or self.keys or self.examine)
 
     def first_keys(self, write: Write[Any]) -> list[bytes]:
@@ -196,7 +196,7 @@ class Pending:
         """
         seen = write.seen
         if missing := list(itertools.filterfalse(seen.__contains__, keys)):
-            if ahead or write.foresights:
+            if ahead or write.prefetch_hooks:
                 await self._read_ahead(write, missing, ahead)
             seen |= dict.fromkeys(missing)
             seen |= await (self.read(missing) if self.writes else read_to_write(self.txn, missing))

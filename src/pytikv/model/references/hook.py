@@ -17,8 +17,8 @@ from pytikv.model.references.guards import mark_key
 from pytikv.model.references.parents import Parent, hold_parents, keys_to_read, missing, parent_at
 from pytikv.model.references.relations import Relations
 from pytikv.model.rows.changes import DELETE, PUT, UPDATE, RowChange, Write
+from pytikv.model.rows.hooks import Pending, WriteHook
 from pytikv.model.rows.new_rows import NewRow
-from pytikv.model.rows.participants import Participant, Pending
 from pytikv.model.schema.catalog.links import Link
 from pytikv.model.schema.catalog.table_catalog import Catalog
 from pytikv.model.schema.catalog.write_plans import Declaration, WritePlan
@@ -49,7 +49,7 @@ class _Consequences:
         writes.update(await hold_parents(self._pending.txn, stored))
 
 
-class References(Participant):
+class References(WriteHook):
     """The write hook that enforces the foreign keys from and to one table."""
 
     sees_records = False
@@ -62,7 +62,7 @@ class References(Participant):
         self._table = ParentTable(catalog, children, rows_from_schema)
         self._place = catalog.declaration.schema.place
 
-    def takes_part(self, write_plan: WritePlan) -> bool:
+    def applies_to(self, write_plan: WritePlan) -> bool:
         return bool(write_plan.links or write_plan.children)
 
     def may_skip_read(self, write: Write[Any]) -> bool:
