@@ -106,9 +106,8 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
-        batch_concurrency, sync, isolation, strict, disk_full.
-
-        `service_class` is an alternative to `timeout`. Raises ConfigError.
+        batch_concurrency, sync, isolation, strict, disk_full. `service_class` is an alternative to `timeout`. Raises
+        ConfigError.
         """
         return self._view({"timeout": timeout, "replica_read": replica_read, "priority": priority, **options})
 
@@ -142,13 +141,14 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
         pessimistic: bool = False,
         **options: Unpack[TransactionOptions],
     ) -> T:
-        """Await `fn(txn, *args)` in a transaction, commit, and return its result.
+        """Await `fn(txn, *args)` in a transaction, commit, and return the function's result.
 
-        If an error says that a retry is safe and useful, the function is called again with a new transaction. `fn`
-        must therefore do nothing else that cannot be repeated. Transactions that conflict wait for each other in the
-        order of their arrival. New attempts start until `timeout`
-        has passed, or up to `attempts` times; a running attempt is never cut short. Then the last error is raised. A
-        commit whose response was lost is not retried: `run` raises CommitUndetermined. `options` are the fields of
+        After a retryable error, such as a conflict, `fn` is called again with a new transaction. It must therefore have
+        no side effects that cannot be repeated. Conflicting transactions wait for each other in the order of their
+        arrival. New attempts start until `timeout` has passed, or up to `attempts` times, and then the last error is
+        raised. A running attempt is never interrupted.
+
+        A commit whose response was lost is not retried: `run` raises CommitUndetermined. `options` are the fields of
         `TxnOptions`.
         """
         if not callable(fn):
@@ -167,15 +167,17 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
     def _run(
         self, fn: Callable[..., Awaitable[T]], args: tuple[Any, ...], tries: Attempts, options: Callable[[], TxnOptions]
     ) -> Coroutine[Any, Any, T]:
-        """Like `run`, with options that are made for each attempt."""
+        """Like `run`, but call `options()` before each attempt to get that attempt's options."""
         return run_retried(self._factories.retried, self._backend, fn, args, tries, options)
 
     def snapshot(self, ts: int | None = None, **options: Unpack[SnapshotOptions]) -> AsyncSnapshot:
-        """Return the data as of the timestamp `ts`, to read only. `options` are the fields of `ReadOptions`.
+        """Return a read-only snapshot of the data at the timestamp `ts`. `options` are the fields of `ReadOptions`.
 
-        None is the present: the moment of the first read, or of `await db.snapshot()`. `2**64 - 1` reads the newest
-        value of single keys without a timestamp. Raises WrongType, InvalidArgument. Reads raise InvalidArgument for a
-        timestamp in the future, and SnapshotTooOld if garbage collection removed the data.
+        If `ts` is None, the snapshot takes a new timestamp at its first read, or at `await db.snapshot()`. With `2**64
+        - 1`, it reads the newest value of single keys without asking PD for a timestamp.
+
+        Raises WrongType, InvalidArgument. Reads raise InvalidArgument for a timestamp in the future, and SnapshotTooOld
+        if garbage collection removed the data.
         """
         if ts is not None:
             check_count("ts", ts, high=MAX_TIMESTAMP)
@@ -186,11 +188,11 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
     def batch(
         self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int = 8
     ) -> AsyncBatchWriter:
-        """Return a batch writer for records of tables (`pytikv.model.batch`), for a `with` statement.
+        """Return a batch writer for the records of tables (`pytikv.model.batch`). Use it in a `with` statement.
 
-        If some records fail, the others are still written, and the end of the block raises IncompleteWrite. Its
-        `result` lists the errors. `max_items` and `max_bytes` limit a transaction. `concurrency` is the number of
-        transactions at once.
+        If some records fail, the others are still written, and the end of the block raises IncompleteWrite, whose
+        `result` lists the errors. The writer flushes when it has collected `max_items` records or `max_bytes` bytes,
+        and runs up to `concurrency` transactions at once.
         """
         return AsyncBatchWriter(self, max_items=max_items, max_bytes=max_bytes, concurrency=concurrency)
 
@@ -273,9 +275,9 @@ class AsyncTransactionClient(AsyncAdministration, NeedsTransaction):
     async def safe_timestamp(self) -> Timestamp:
         """Return the newest timestamp that every replica can serve, for `snapshot(ts, stale_read=True)`.
 
-        It is behind the present, so such a snapshot may lack this client's own latest commits. It never goes back.
-        Stores that do not respond are left out. The first call asks the stores. Later calls return at once, because
-        the client keeps the timestamp fresh in the background while it is used. Raises ConnectionFailed if no store
-        responds, and DeadlineExceeded if none has a safe timestamp yet.
+        The timestamp lags behind the present, so such a snapshot may lack this client's own latest commits. It never
+        decreases. Stores that do not respond are ignored. The first call asks the stores. Later calls return at once,
+        because the client refreshes the timestamp in the background while it is in use. Raises ConnectionFailed if no
+        store responds, and DeadlineExceeded if none has a safe timestamp yet.
         """
         return await self._backend.safe_timestamp(self._deadline())

@@ -26,7 +26,7 @@ def connect(url: ConnectTarget, **options: Unpack[ConnectOptions]) -> Transactio
     Raises ConfigError, ConnectionFailed, DeadlineExceeded, and StorageError if an embedded store cannot be opened.
     Raises `jobs.RestoreUnfinished` while a restore or the first copy of the whole keyspace is unfinished.
     """
-    # The import is here because the blocking runtime needs `poll`, which asyncio programs can do without.
+    # The import is here because the blocking runtime needs `poll`, which asyncio applications can do without.
     from pytikv.client.txn.blocking.client import TransactionClient
 
     return TransactionClient.connect(url, **options)

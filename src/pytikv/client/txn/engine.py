@@ -1,7 +1,7 @@
-"""The parts of transactions and snapshots that speak kvproto. They are imported when a client connects.
+"""Lazy access to the modules that use kvproto messages. They are imported when a client connects.
 
-With protobuf they are a quarter of the time that an import of the clients would take. The public classes and
-`pytikv.model` reach them only through this module, so a program can declare its tables without that cost.
+Together with protobuf, they would take a quarter of the import time of the clients. The public classes and
+`pytikv.model` reach them only through this module, so an application can declare its tables without that cost.
 
 Each name is listed twice: in `_HOMES` for the interpreter, and as an import for type checkers.
 """
@@ -36,7 +36,7 @@ _PARTS: Final = LazyNames(globals(), _HOMES)
 
 
 def load() -> None:
-    """Import all parts, so that no request or finalizer has to."""
+    """Import all listed modules now, so that no request or finalizer has to import one."""
     _PARTS.load()
 
 

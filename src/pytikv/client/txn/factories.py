@@ -1,6 +1,6 @@
-"""The classes that a transactional client makes: transactions and snapshots.
+"""The classes from which a client creates its transactions and snapshots.
 
-While calls are observed, the client uses the classes of `client.txn.observed` instead.
+An observed client uses the classes of `client.txn.observed` instead of the plain ones.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pytikv.client.txn.transaction import AsyncTransaction
 
 
 class Factories(NamedTuple):
-    """A set of classes to make."""
+    """The classes that one client instantiates."""
 
     transaction: type[AsyncTransaction]
     snapshot: type[AsyncSnapshot]

@@ -1,4 +1,4 @@
-"""Errors that say what to write for the methods that other libraries have.
+"""Helpful errors for method names that other libraries have, such as `set`. Each error names the method to use.
 
 They are plain AttributeErrors, and neither `hasattr`, `dir` nor a type checker finds such a method.
 """

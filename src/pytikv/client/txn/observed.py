@@ -61,7 +61,7 @@ class ObservedWrites(TransactionWrites):
 
     __slots__ = ("facts",)
     facts: dict[str, Any]
-    """Those of the transaction, from its beginning on."""
+    """The attributes that each record of the transaction gets. They are set when the transaction begins."""
 
     def _facts(self) -> dict[str, Any]:
         return self.facts
@@ -171,7 +171,7 @@ class ObservedSnapshot(AsyncSnapshot):
 
 
 class ObservedRun(Attempts):
-    """Attempts that are recorded one by one and as a whole `run`, if a sink wants that."""
+    """The attempts of a `run`, recorded one by one and as a whole if a sink asks for such records."""
 
     _run: RunRecord | None = None
     _attempt: RunRecord | None = None

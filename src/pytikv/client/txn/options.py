@@ -3,7 +3,7 @@
 Each field is a keyword of `begin` or `snapshot`. A wrong type raises WrongType. A value out of range, and options that
 exclude each other, raise InvalidArgument. The messages name the option and the allowed values.
 
-`txn_options` and `read_options` cache up to `_CACHE_SIZE` sets of options each, so that a program that begins thousands
+`txn_options` and `read_options` cache up to `_CACHE_SIZE` sets of options each, so that a process that begins thousands
 of transactions alike checks its options once.
 
 Sources of names and defaults: client-go txnkv/transaction/txn.go, txnkv/txnsnapshot/snapshot.go, config/client.go,
@@ -374,7 +374,7 @@ class TxnOptions:
 
 @functools.lru_cache(_CACHE_SIZE)
 def at_leaders(options: ReadOptions) -> ReadOptions:
-    """Return the options for the reads with which a commit checks a transaction that reads with `options`."""
+    """Return `options` changed for the validation reads of a commit: SI, at the leaders, and without a cache."""
     return dataclasses.replace(options, isolation="SI", replica_read="leader", cache=False)
 
 

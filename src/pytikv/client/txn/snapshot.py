@@ -1,8 +1,9 @@
-"""The asyncio snapshot: the data of one moment, read-only. The blocking class drives this class.
+"""The asyncio snapshot: a read-only view of the data at one timestamp. The blocking class runs these coroutines.
 
-The timestamp is given, or fetched by the first read or by awaiting the snapshot; tasks that read at the same time share
-that request. With isolation `RC` and no given timestamp, each read fetches its own instead.
-`reads.snapshot_reader` reads keys, `reads.scan` reads ranges.
+The timestamp is given, or fetched by the first read or by awaiting the snapshot. Concurrent tasks share that request.
+With isolation `RC` and no given timestamp, each read fetches its own instead.
+
+`reads.snapshot_reader` reads keys, and `reads.scan` reads ranges.
 """
 
 from __future__ import annotations
@@ -24,23 +25,25 @@ from pytikv.types import Timestamp, Versioned
 
 
 class AsyncSnapshot(AsyncScans, ReadOnly):
-    """The data as of one timestamp, to read only. Made by `AsyncTransactionClient.snapshot`. Any number of tasks may
-    share a snapshot. `async with` fetches the timestamp at the start of its block. A snapshot need not be closed.
+    """A read-only view of the data at one timestamp, created by `AsyncTransactionClient.snapshot`.
+
+    Any number of tasks may share a snapshot, and it need not be closed. `async with` fetches the timestamp at the start
+    of its block.
 
     Reads raise SnapshotTooOld if garbage collection removed the data, and InvalidArgument for a timestamp in the
-    future. If another transaction's lock prevents a read, the read waits, and raises KeyLocked when its time is up.
+    future. If another transaction's lock prevents a read, the read waits, and raises KeyLocked at its timeout.
     """
 
     __slots__ = ("_backend", "_begun_s", "_connection", "_last_ts", "_loads", "_options", "_reader", "_ts")
     _is_observed = False
     """Whether calls are recorded (`client.txn.observed`)."""
     _connection: object
-    """Stays open while the snapshot is in use."""
+    """A reference that keeps the client's connection open while the snapshot is in use."""
     _begun_s: float
     """When the snapshot asked for its reader's timestamp, as a value of `rt.now()`."""
 
     def __init__(self, backend: TxnBackend, ts: int | None, options: ReadOptions) -> None:
-        """Use `AsyncTransactionClient.snapshot` instead: this is for the library itself."""
+        """For internal use: call `snapshot` of a client instead."""
         self._backend = backend
         self._ts = self._last_ts = ts
         self._options = options
@@ -52,9 +55,9 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
 
     @property
     def ts(self) -> Timestamp:
-        """The timestamp. With isolation `RC`, that of the last read.
+        """The snapshot's timestamp. With isolation `RC`, this is the timestamp of the last read.
 
-        If none was given, await the snapshot or a read first. Before that, this raises InvalidArgument.
+        If no timestamp was given, this raises InvalidArgument until the snapshot or one of its reads was awaited.
         """
         if self._last_ts is None:
             raise InvalidArgument("the snapshot has no timestamp yet: use `snapshot = await db.snapshot()`")
@@ -85,7 +88,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         return await self._loads.run("begin", self._load, deadline)
 
     def _begin_alone(self) -> Coroutine[Any, Any, engine.SnapshotReader]:
-        """Like `_begin`, while nobody else uses the snapshot."""
+        """Like `_begin`, but cheaper, for a snapshot that no other task uses yet."""
         return self._load()
 
     async def _load(self) -> engine.SnapshotReader:
@@ -112,7 +115,7 @@ class AsyncSnapshot(AsyncScans, ReadOnly):
         return await reader.get(key)
 
     def _get(self, key: bytes) -> Coroutine[Any, Any, bytes | None]:
-        """Like `get`, for the blocking twin. Saves a coroutine when the timestamp is known."""
+        """Like `get`, for the blocking snapshot. Saves a coroutine when the timestamp is known."""
         reader = self._reader
         if reader is None or type(key) is not bytes:
             return self.get(key)

@@ -1,6 +1,6 @@
 """The asyncio transaction: its state, and the calls that change it. The blocking class runs these coroutines.
 
-The transaction checks the arguments of a call, takes the token, and hands it to the part that does the work:
+Each method checks its arguments, takes the token, and delegates to the component that does the work:
 
     Lifecycle           whether it is open, and that one operation runs at a time          `state.lifecycle`
     WriteBuffer         its writes until the commit                                        `state.buffer`
@@ -8,7 +8,7 @@ The transaction checks the arguments of a call, takes the token, and hands it to
     TransactionReads    reads the buffer and the stores                                    `operations.reads`
     TransactionWrites   writes and locks; has the savepoints, locks and pipeline           `operations.writes`
     ReadLog             serializable: what was read, for the check at the commit           `serializable.read_log`
-    Ending              runs the commit, where an optimistic transaction finds conflicts   `writes.coordinator`
+    CommitCoordinator   runs the commit, where an optimistic transaction finds conflicts   `writes.coordinator`
 
 All methods may raise WrongType and InvalidArgument (also if the transaction is not open, or another thread is using
 it), ClientClosed, ConnectionFailed, DeadlineExceeded, Overloaded, RegionUnavailable and ServerError. Reads may
@@ -74,11 +74,11 @@ SelfT = TypeVar("SelfT", bound="AsyncTransaction")
 
 
 class AsyncTransaction(AsyncScans, HasNoSet):
-    """Reads one consistent state and writes all its keys or none. Made by `AsyncTransactionClient.begin`.
+    """A transaction, which reads one consistent state and applies all its writes or none.
 
-    Keys and values are bytes. A range `[start, end)` excludes its end; None or `b""` means no limit. Calls of
-    several tasks, as in `asyncio.gather`, run one after another. If another task has changed a key since this task read
-    it, a write of that key raises InvalidArgument.
+    `AsyncTransactionClient.begin` creates it. Keys and values are bytes. A range `[start, end)` excludes its end; None
+    or `b""` means no limit. Calls of several tasks, as in `asyncio.gather`, run one after another. If another task has
+    changed a key since this task read it, a write of that key raises InvalidArgument.
     """
 
     __slots__ = (
@@ -105,7 +105,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
     _is_observed = False
     """Whether calls are recorded (`client.txn.observed`)."""
     _connection: object
-    """Stays open while the transaction is in use."""
+    """A reference that keeps the client's connection open while the transaction is in use."""
 
     def __init__(self, backend: TxnBackend, options: TxnOptions) -> None:
         """For internal use: call `begin` of a client instead."""
@@ -166,7 +166,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
                 await self._reads().fetch_ahead(writes.retry.likely_keys)
             self._lifecycle.state = OPEN
         except BaseException:
-            # Nobody ends a transaction that has not begun, and a retry may have locks already.
+            # No rollback follows a failed begin, so the retry locks that were already taken are released here.
             if writes.retry is not None and writes.retry.locks_first:
                 await self._release(waits=False)
             raise
@@ -175,7 +175,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         return self
 
     async def _lock_first(self, retry: Retry, now_ts: Timestamp) -> None:
-        """Let a retry lock the keys of its conflicts, and read after that."""
+        """Take the retry locks of this attempt, and choose a read timestamp that is newer than those locks."""
         writes = self._writes
         self._start_ts = await retry.lock_first(writes, now_ts)
         self._begun_s = self._backend.rt.now()
@@ -183,10 +183,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             self._id = self._start_ts if writes.held is None else writes.held.id
 
     async def _begin_at(self, given: Timestamp, newest: Timestamp) -> Timestamp:
-        """Begin at a given timestamp, and return the transaction's id.
+        """Begin at the application's timestamp `given`, and return the transaction's id.
 
-        Stores take two transactions with one id for the same, and a caller may give a timestamp twice. So the id is
-        the newest timestamp, except in a pipelined transaction, whose conflicts only the stores can find.
+        Stores cannot tell apart two transactions with the same id, and an application may give a timestamp twice. So
+        the id is `newest`, which is fresh from PD. A pipelined transaction keeps `given` as its id, because only the
+        stores can find its conflicts.
         """
         refuse_unix_time(given, newest.physical_ms / 1000)
         await self._backend.validate_read_ts(given, end_of_call(self._backend.rt.now(), self._backend.config))
@@ -211,10 +212,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
 
     @property
     def id(self) -> Timestamp:
-        """The `start_ts` that watches and locks report. Raises InvalidArgument before the transaction begins.
+        """The `start_ts` under which watches and locks report this transaction.
 
-        It is final only after the commit, because a commit that waits for a pessimistic lock may take a new id. It can
-        differ from `start_ts`, for example in a retry that has locked its rows.
+        The id is final only after the commit, because a commit that waits for a pessimistic lock may take a new id. It
+        can differ from `start_ts`, for example in a retry that has locked its rows. Raises InvalidArgument before the
+        transaction begins.
         """
         if self._id is None:
             raise InvalidArgument(f"the transaction {NEW.value}")
@@ -246,7 +248,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         return self._options.pipelined
 
     async def _wait(self, order: Lifecycle | None = None) -> None:
-        """Wait for the operations that other tasks have started, or for their calls in `order`."""
+        """Wait for the token of `order`, or by default for this transaction's own token."""
         order = order or self._lifecycle
         if order.resume():
             return
@@ -255,7 +257,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         await wait_for_token(order, self._backend.rt)
 
     async def _wait_for_all(self) -> None:
-        """Wait for the calls of tables, which take several operations, and for all other operations."""
+        """Wait until all operations have ended, including table calls, which consist of several operations."""
         if self._calls is not None and not self._calls.token:
             await wait_for_token(self._calls, self._backend.rt)
             with self._calls:
@@ -266,7 +268,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
     # --- inner transactions and retries -------------------------------------------------------------------------------
 
     def _enter_block(self, runner: object) -> None:
-        """Note that the thread or task `runner` is in the block of this transaction, until that has ended."""
+        """Record that the thread or task `runner` has entered the `with` block of this transaction."""
         self._runner = runner
         block = [weakref.ref(self)]
         if current_block() and (outer := surrounding_transactions()):
@@ -287,11 +289,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         return self._writes.nest
 
     def _inner_conflicts(self, error: BaseException) -> Conflicts:
-        """Return the writes of inner transactions that explain the error of this one."""
+        """Return the writes of inner transactions that may have caused `error` in this transaction."""
         nest = self._writes.nest
         if nest is None:
             return Conflicts()
-        # A pessimistic transaction meets a newer row in this form.
+        # A pessimistic transaction reports a conflict with a newer row as a retryable KeyExists.
         if isinstance(error, KeyExists) and error.retryable:
             return nest.conflicts(error, ())
         if not isinstance(error, WriteConflict) or error.start_ts not in (self._start_ts, self._id):
@@ -309,7 +311,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
     # --- reading ------------------------------------------------------------------------------------------------------
 
     def _reads(self) -> TransactionReads:
-        """Return the object for all reads. It is made at the first one, because many transactions only write."""
+        """Return the object that performs the reads. It is created lazily, because many transactions only write."""
         if self._made_reads is None:
             self._made_reads = TransactionReads(self._options, self._start_ts or self.start_ts, self._writes)
         return self._made_reads
@@ -338,7 +340,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         return self._recorded(TransactionScan(self._lifecycle, self._wait, self._start_scan, spec))
 
     def _recorded(self, pages: Pages) -> Pages:
-        """Return a scan whose pages are recorded as calls, if the transaction is observed."""
+        """Return `pages`. The observed subclass wraps the scan, so that each page is recorded as a call."""
         return pages
 
     def _start_scan(self, spec: ScanSpec) -> Coroutine[Any, Any, Pages]:
@@ -380,10 +382,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             await self._writes.write(key, None)
 
     async def batch_put(self, pairs: Mapping[bytes, bytes] | Iterable[tuple[bytes, bytes]]) -> None:
-        """Write pairs like `put`, given as a mapping or an iterable of (key, value). The last pair of a key counts.
+        """Write several pairs like `put`, given as a mapping or an iterable of (key, value).
 
-        If one pair is refused, none is written, unless the transaction is pipelined. A pessimistic transaction locks
-        all keys together.
+        If a key is repeated, its last value is written. If one pair is refused, none is written, unless the transaction
+        is pipelined. A pessimistic transaction locks all keys together.
         """
         checked = check_pairs(pairs, None)
         if any(ttl for _, _, ttl in checked):
@@ -434,7 +436,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             await self._writes.write_all(writes)
 
     def _put_at_once(self, key: bytes, value: bytes) -> bool:
-        """Like `put`, if no lock, flush or wait can be needed; otherwise only check the arguments and return False."""
+        """Try the fast path of `put`, which needs no coroutine. Return False if a lock, flush or wait may be needed."""
         if type(key) is not bytes or type(value) is not bytes:
             check_key(key)
             check_value(value)
@@ -463,10 +465,11 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         return True
 
     def savepoint(self) -> Savepoint:
-        """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
+        """Return a savepoint for `with` or `async with`. An exception that leaves the block undoes the block's writes.
 
-        Its `rollback()` undoes them without an exception. Keys that were locked stay locked. Not for pipelined
-        transactions. If it undoes a write of an asyncio task outside the block, the commit raises InvalidArgument.
+        The savepoint's `rollback()` undoes the writes without an exception. Keys that were locked stay locked. If a
+        rollback undoes a write of an asyncio task outside the block, the commit raises InvalidArgument. Pipelined
+        transactions have no savepoints.
         """
         if self._lifecycle.state is not OPEN:
             raise InvalidArgument(f"the transaction {self._lifecycle.state.value}")
@@ -485,8 +488,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         self._assert(key, ASSERT_EXIST, ASSERT_NOT_EXIST)
 
     def assert_not_exists(self, key: bytes) -> None:
-        """Like `assert_exists`, but the key must not have existed. Use `insert` for keys that may legitimately
-        exist."""
+        """Like `assert_exists`, but the key must not have existed.
+
+        Use `insert` instead for a key that may legitimately exist.
+        """
         self._assert(key, ASSERT_NOT_EXIST, ASSERT_EXIST)
 
     def _assert(self, key: bytes, flag: int, other: int) -> None:
@@ -501,14 +506,17 @@ class AsyncTransaction(AsyncScans, HasNoSet):
     # --- locking ------------------------------------------------------------------------------------------------------
 
     async def lock_keys(self, keys: Iterable[bytes], *, wait: float | None = None, shared: bool = False) -> None:
-        """Keep others from writing these keys until the transaction ends.
+        """Keep other transactions from writing `keys` until this transaction ends.
 
-        A pessimistic transaction locks them now. `wait` limits how many seconds the call waits for others: 0 raises
-        KeyLocked at once, None waits as long as the call may take. With `shared`, others may take shared locks too (not
-        for the first lock). Raises KeyLocked, LockTimeout (the transaction stays usable), Deadlock, TransactionAborted.
-        Stores find no deadlock through a key with shared locks: those who wait get LockTimeout instead.
+        A pessimistic transaction locks the keys now. `wait` is the longest wait for another transaction's lock, in
+        seconds: with 0 the call raises KeyLocked at once, and with None it waits until its timeout. With `shared`,
+        other transactions may take shared locks on the same keys. A transaction's first lock cannot be shared.
 
-        An optimistic transaction sends nothing now. Its commit raises WriteConflict if somebody wrote one of the keys.
+        Raises KeyLocked, LockTimeout (the transaction stays usable), Deadlock, TransactionAborted. Stores do not detect
+        a deadlock that involves shared locks, so the waiting transactions get LockTimeout instead.
+
+        An optimistic transaction sends nothing now. Its commit raises WriteConflict if another transaction wrote one of
+        the keys.
         """
         wanted = check_keys(keys)
         wait_s = None if wait is None else check_seconds("wait", wait)
@@ -621,7 +629,7 @@ class AsyncTransaction(AsyncScans, HasNoSet):
         try:
             await coordinator.commit(self._conditions.values() if self._conditions else ())
         except WriteConflict as error:
-            # A call that retries judges its conflicts itself.
+            # Within `run`, the retry logic explains such a conflict instead.
             if self._writes.retry is None and (keys := self._inner_conflicts(error).keys):
                 explain_conflict(error, min(keys), self._nest().applied)
             raise
@@ -631,8 +639,9 @@ class AsyncTransaction(AsyncScans, HasNoSet):
     async def rollback(self) -> None:
         """Discard the writes and release the locks. Does nothing if the transaction has ended or never began.
 
-        If its client is closed, the locks expire instead. A pessimistic serializable transaction ends too, but then
-        raises ReadConflict if its reads did not fit together, unless the caller is handling a retryable error.
+        If the client is closed, the locks expire instead. A pessimistic serializable transaction raises ReadConflict
+        after the rollback if its reads did not come from one consistent state, unless the caller is handling a
+        retryable error.
         """
         if self._lifecycle.state is OPEN:
             await self._wait_for_all()

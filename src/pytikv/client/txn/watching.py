@@ -51,7 +51,7 @@ def new_watch(
 
 
 class _History:
-    """`History` on a backend."""
+    """Implements the watch's `History` protocol with a transactional backend."""
 
     def __init__(self, backend: TxnBackend) -> None:
         self._backend = backend
@@ -106,7 +106,7 @@ class _History:
         return ended or clear_ts
 
     async def _page(self, start_key: bytes, end_key: bytes, now: int) -> tuple[list[kvrpcpb.LockInfo], bytes | None]:
-        """Return the first locks of a range that will write, and the key to continue at (None: done)."""
+        """Return one page of the Put and Del locks in a range, and the key to continue at (None: done)."""
         call = self._backend.call()
         while True:
             piece = await self._backend.first_piece(start_key, end_key, call)

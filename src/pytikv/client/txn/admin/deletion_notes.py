@@ -41,12 +41,12 @@ T = TypeVar("T")
 
 NOTE_VALUE: Final = encode_record("delete_range", [], 0)
 LEAD_MS: Final = 1000
-"""The time that a note has for its commit at first. Readers scan each note repeatedly for this long."""
+"""The time that a note's first commit attempt may take. Readers see each note in their scans for this long."""
 MARGIN_MS: Final = 60_000
-"""The safe point must be this far past a note. An open watch needs time to find it even if the life time is 0."""
+"""A note is deleted when the safe point is this far past it, so that open watches have time to find it."""
 _ATTEMPTS: Final = 5
 _BORDER_BYTES: Final = 1024
-"""Longer borders are rounded outwards, so that the key of a note stays within the limit for keys."""
+"""Longer range bounds are rounded outwards, so that the key of a note stays within the size limit for keys."""
 _REMOVED_AT_ONCE: Final = 1024
 
 
@@ -71,7 +71,7 @@ def _key_at(ts: int) -> bytes:
 
 
 def around_notes(keyspace_prefix: bytes, low: bytes, high: bytes) -> list[tuple[bytes, bytes]]:
-    """Return what is left of a bounded range of wire keys without the keys of notes."""
+    """Return the parts of the wire key range `[low, high)` that lie outside the keys of the notes."""
     first = keyspace_prefix + DELETION_NOTE_PREFIX
     sides = [(low, min(high, first)), (max(low, prefix_end(first)), high)]
     return [(start, end) for start, end in sides if start < end]
@@ -89,7 +89,7 @@ async def _commit(backend: TxnBackend, write: Callable[[AsyncTransaction], Await
 
 
 async def leave_note(backend: TxnBackend, start: bytes, end: bytes) -> None:
-    """Commit a new note for a range of user keys, in time for all readers."""
+    """Commit a note for a delete of the user keys `[start, end)`. Repeat it until a note commits by its due time."""
 
     async def write(txn: AsyncTransaction) -> AsyncTransaction:
         await txn.put(encode_note(DeletionNote(txn.start_ts + lead, txn.start_ts, start, end)), NOTE_VALUE)
@@ -130,7 +130,7 @@ async def range_delete_since(backend: TxnBackend, ts: int, ranges: Sequence[tupl
 
 
 async def remove_old_notes(backend: TxnBackend, safe_point: int) -> None:
-    """Delete the notes behind the GC safe point, which no reader needs. After an error, they stay for the next call."""
+    """Delete the notes below the GC safe point, which no reader needs. Errors are ignored: a later call retries."""
     if (until_ms := Timestamp(safe_point).physical_ms - MARGIN_MS) <= 0:
         return
     with contextlib.suppress(TikvError):

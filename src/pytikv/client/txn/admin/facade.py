@@ -1,5 +1,4 @@
-"""The asyncio methods for administration. The modules beside this module do the work. Few programs need them, so
-the methods import them.
+"""The asyncio methods for administration. They import the modules that do the work, which few applications need.
 
 Every method can be repeated after a failure, and all except `gc` affect only the client's keyspace. Unless a docstring
 says otherwise, `timeout` limits each step (a region, a store, a request to PD) and not the whole call.
@@ -51,9 +50,10 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
         store removes them before this returns. All keyspaces are collected together. In a keyspace with
         `gc_management_type=keyspace_level`, the call does nothing.
 
-        If less was collected than requested, `blocker` in the report says why, for example a barrier, TiDB or time.
-        `timeout` limits the whole call. If that is too short for the wait, the call returns without waiting, and the
-        next call of this client continues. `on_progress` is called after each region that was searched for locks.
+        If less was collected than requested, `blocker` in the report says why, for example a barrier, TiDB or the
+        timeout. `timeout` limits the whole call. If it is too short to wait for the other clients, the call returns
+        without waiting, and this client's next call continues the collection. `on_progress` is called after each region
+        that was searched for locks.
         """
         from pytikv.client.txn.admin.gc import collect_garbage
 
@@ -92,8 +92,8 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
     ) -> list[LockInfo]:
         """Return up to `limit` locks on the keys of `[start, end)`, in the order of their keys.
 
-        `max_ts` selects those of transactions that began at this timestamp or before (None: all). TiKV before 7.6
-        leaves out most pessimistic locks, and the call logs a warning there.
+        With `max_ts`, only the locks of transactions that began at or before that timestamp are returned. TiKV before
+        7.6 omits most pessimistic locks, and the call then logs a warning.
         """
         low, high = self._wire_range(start, end)
         if limit is not None:
@@ -129,9 +129,10 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
     ) -> None:
         """Remove all versions of all keys of `[start, end)`. Use it only for data that nobody reads or writes.
 
-        The call bypasses transactions, and snapshots lose the data too. The removal is not atomic: after an error, a
-        part may be removed. Running backups, copies, exports and watches of these keys fail, and their followers end
-        for good. To delete a range as part of a transaction, use the transaction's `delete_range`.
+        The call bypasses transactions, so snapshots lose the data too. The removal is not atomic: after an error, a
+        part of the range may be removed. Running backups, copies, exports and watches of these keys fail, and a backup
+        or copy with `--follow` ends permanently. To delete a range as part of a transaction, use the transaction's
+        `delete_range`.
         """
         from pytikv.client.txn.admin import ranges
 
@@ -152,8 +153,9 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
     async def split(self, keys: Iterable[bytes], *, scatter: bool = False, wait: bool = False) -> list[int]:
         """Split regions so that a region begins at each of `keys`. Return the ids of the new regions.
 
-        `scatter` asks PD to spread them over the stores, `wait` waits until this is done. Keys where a region already
-        begins are skipped. An embedded store has no regions and returns none.
+        With `scatter`, PD is asked to spread the new regions over the stores, and with `wait`, the call waits until
+        that is done. Keys where a region already begins are skipped. An embedded store has no regions, so the result is
+        empty.
         """
         from pytikv.client.txn.admin import ranges
 
@@ -165,9 +167,9 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
     @recorded
     async def scatter(self, region_ids: Iterable[int], *, wait: bool = False) -> None:
-        """Ask PD to spread regions over the stores. `wait` waits until this is done, or raises DeadlineExceeded.
+        """Ask PD to spread regions over the stores. With `wait`, wait until that is done or raise DeadlineExceeded.
 
-        Raises ServerError at the end if some regions do not exist any more.
+        If some of the regions no longer exist, the others are still scattered, and then ServerError is raised.
         """
         from pytikv.client.txn.admin import ranges
 
@@ -184,9 +186,9 @@ class AsyncAdministration(AsyncBase[TxnBackend]):
 
     @recorded
     async def mvcc_by_start_ts(self, start_ts: int) -> list[MvccInfo]:
-        """Return what the stores have for keys that the transaction `start_ts` wrote or locked, one key per region.
+        """Return the lock and versions of keys that the transaction `start_ts` wrote or locked, one key per region.
 
-        The call reads all data, so it suits only small stores.
+        The call reads all data, so it suits only small databases.
         """
         check_count("start_ts", start_ts, high=MAX_TIMESTAMP)
         from pytikv.client.txn.admin.mvcc import mvcc_by_start_ts

@@ -1,7 +1,7 @@
-"""The notes that followers keep in their source. `docs/reference/backup-format.md` describes their format.
+"""The notes that followers keep in the database that they follow. `docs/reference/backup-format.md` has the format.
 
-A follower (`backup --follow`, `copy --follow`) gets no change for a range delete. So a range delete first removes the
-notes of the followers of its range, and a follower passes changes on only while its note exists.
+A follower (`backup --follow`, `copy --follow`) receives no change event for a range delete. So a range delete first
+removes the notes of the followers of its range, and a follower forwards changes only while its note exists.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from pytikv.errors import StorageError, format_key
 
 NOTE_PREFIX: Final = RECORD_PREFIX + b"follower/"
 BARRIER_PREFIX: Final = "pytikv-follow-"
-"""A follower's GC barrier has this prefix and the id in the key of its note. It stands at the follower's position."""
+"""A follower's GC barrier protects its position. Its name is this prefix and the id in the note's key."""
 
 
 class Note(NamedTuple):
-    """Says that `[start, end)` is followed from the timestamp `since`.
+    """The record that a follower is following `[start, end)` from the timestamp `since`.
 
-    `run` names the process that may do so. `series` is the same for the logs that can replace each other, and `name`
-    tells their folders apart. The follower has passed on no commit after `reached`.
+    `run` identifies the process that may follow. Change logs that can replace each other have the same `series`, and
+    `name` distinguishes their folders. The follower has forwarded no commit after `reached`.
     """
 
     start: bytes
@@ -48,7 +48,7 @@ class Note(NamedTuple):
 
 
 def decode_note(key: bytes, value: bytes) -> Note:
-    """Return the note in a pair. Raises StorageError."""
+    """Parse the stored `value` of a follower's note. Raises StorageError."""
     try:
         fields = json.loads(value)["follower"]
         start, end = base64.b64decode(fields["start"]), base64.b64decode(fields["end"])

@@ -127,7 +127,7 @@ class _Collection:
         )
 
     def _deadline(self) -> float:
-        """Return the deadline of a step, which has the time of one call."""
+        """Return the deadline of the next step. Each step may take the client's `timeout`."""
         return self._backend.call().backoffer.deadline
 
     def _has_time_until(self, moment: float) -> bool:
@@ -154,7 +154,7 @@ class _Collection:
         return dataclasses.replace(state, gc_safe_point=done.gc_safe_point, blocker=done.blocker or state.blocker)
 
     async def _sleep_until(self, moment: float) -> None:
-        """Sleep. Regular requests to PD raise ClientClosed soon after the client was closed."""
+        """Sleep until `moment`. PD is polled meanwhile, so that closing the client ends the wait with ClientClosed."""
         rt = self._backend.rt
         while (left_s := moment - rt.now()) > 0:
             await rt.sleep(min(left_s, _CHECK_EVERY_S))

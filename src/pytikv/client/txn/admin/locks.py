@@ -118,7 +118,7 @@ def _count(locks: Iterable[kvrpcpb.LockInfo]) -> int:
 
 
 def warn_of_unlisted_locks(backend: TxnBackend) -> None:
-    """Log a warning if a user who asks for all locks may not get the pessimistic ones."""
+    """Log a warning if the stores are too old to list all pessimistic locks."""
     feature = Feature.LISTED_PESSIMISTIC_LOCKS
     if not backend.supports(feature):
         logger.warning(

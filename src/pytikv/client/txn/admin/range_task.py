@@ -82,7 +82,7 @@ class RangeTask:
         return self.progress
 
     async def _next_pieces(self, start_key: bytes) -> tuple[list[Piece], bytes | None]:
-        """Return the parts of the next regions, and the start of the remaining range (None: nothing remains)."""
+        """Return the pieces of the next `REGIONS_AHEAD` regions, and the key after them (None at the end)."""
         pieces: list[Piece] = []
         while len(pieces) < REGIONS_AHEAD:
             piece = await self._backend.first_piece(start_key, self._end_key, self._backend.call())

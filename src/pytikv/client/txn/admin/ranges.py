@@ -52,7 +52,7 @@ async def _announce(backend: TxnBackend, start: bytes, end: bytes) -> None:
 
 @contextlib.asynccontextmanager
 async def _announced(backend: TxnBackend, start: bytes, end: bytes) -> AsyncIterator[None]:
-    """Stop the backups, followers and watches of a range before the block removes it, and again afterwards."""
+    """Notify the backups, followers and watches of a range before and after the block that removes the range."""
     if end and start >= end:
         yield
         return
@@ -68,7 +68,7 @@ async def _announced(backend: TxnBackend, start: bytes, end: bytes) -> AsyncIter
         with contextlib.suppress(TikvError):
             await _announce(backend, start, end)
         raise
-    # The range is gone, and an error would say otherwise.
+    # The range is already removed, so an error from here on would misreport the outcome.
     with contextlib.suppress(TikvError):
         await _announce(backend, start, end)
         state = await backend.gc_state(backend.call().backoffer.deadline)
@@ -173,7 +173,7 @@ async def _is_border(backend: TxnBackend, key: bytes, call: Call) -> bool:
 
 
 async def scatter(backend: TxnBackend, region_ids: Sequence[int], *, wait: bool) -> None:
-    """Ask PD to spread regions over the stores, and perhaps `wait` for that. Raises ServerError if PD refused some."""
+    """Ask PD to spread regions over the stores. With `wait`, wait for that. Raises ServerError if PD refused some."""
     deadline = backend.call().backoffer.deadline
     patient_until = backend.rt.now() + UNREPORTED_S
     refused: dict[int, ServerError] = {}

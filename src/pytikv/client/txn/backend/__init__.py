@@ -1,1 +1,1 @@
-"""What lies below transactions: the interface to a store or a cluster, requests by key, and background work."""
+"""The layer below transactions: the interface to a cluster or embedded store, requests by key, and background work."""

@@ -14,7 +14,7 @@ fails within `_REPEAT_S` starts again. Other errors are only logged, because oth
 resolve the locks that they meet. Work without an end, such as heartbeats, does not belong here: `drain` would wait for
 such work.
 
-`drain` waits for all jobs when the client closes. Jobs that are not finished by then are dropped. A program that exits
+`drain` waits for all jobs when the client closes. Jobs that are not finished by then are dropped. A process that exits
 waits for the jobs of its open blocking clients too, but only for `EXIT_S` in all, because the cluster may be gone.
 
 Thread-safe: the blocking client submits from any thread.
@@ -90,7 +90,7 @@ class Background:
             await _run(job)
 
     def job(self, work: Work, name: str) -> Job:
-        """Return a job for `start` that works on behalf of the current call."""
+        """Wrap `work` as a job for `start`. Its requests are attributed to the current call."""
         return behind(self._rt.now, _PHASES.get(name, "cleanup"), on_behalf(work)), name
 
     def start(self, job: Job) -> bool:
@@ -115,7 +115,7 @@ class Background:
         return not is_full
 
     async def _serve(self) -> None:
-        """Collect jobs for a moment and run them together, until no more come."""
+        """Collect jobs for `GATHER_S` and run them together. Repeat until the queue stays empty."""
         forget_ambient()
         forget_record()
         current_limits.set(self._limits)

@@ -50,10 +50,10 @@ STOP_SAFE_TIMESTAMP: Final[Slot[Callable[[], None]]] = Slot()
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class RequestContext:
-    """Fields of kvrpcpb.Context that a request sets beyond the client's options. Immutable and hashable, for reuse.
+    """The fields of kvrpcpb.Context that a request sets beyond the client's options. Hashable, so it can be cached.
 
-    `replica_read`: None for the client's option; writes always go to the leader. `stale_read`: read from any replica
-    without a read index; after DataIsNotReady the leader is asked.
+    If `replica_read` is None, the client's option applies. Writes always go to the leader. With `stale_read`, any
+    replica may respond without a read index, and the leader is asked after DataIsNotReady.
     """
 
     isolation: int = 0
@@ -76,8 +76,7 @@ DEFAULT_CONTEXT: Final = RequestContext()
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class GcState:
-    """State of garbage collection: no transaction reads below `txn_safe_point`; data below `gc_safe_point` may be
-    gone."""
+    """PD's safe points. No transaction reads below `txn_safe_point`, and data below `gc_safe_point` may be gone."""
 
     txn_safe_point: int
     gc_safe_point: int
@@ -169,18 +168,18 @@ class TxnBackend(Backend, Protocol):
         *,
         need_commit_ts: bool = False,
     ) -> Any:
-        """Send KvGet to the key's region until a response arrives. This is the hottest request.
+        """Send KvGet to the key's region until a response arrives. This is the most frequent request.
 
-        Returns the value, or None if there is none. If there is more to say (an error, or with `need_commit_ts`), the
-        result is the kvrpcpb.GetResponse. With `call` None, a call is only made if the fast path fails.
+        Return the value, or None if the key does not exist. After a key error, or with `need_commit_ts`, return the
+        whole kvrpcpb.GetResponse. If `call` is None, a `Call` is created only when the fast path fails.
         """
         ...
 
     def fast_region(self, start_key: bytes, end_key: bytes, context: RequestContext) -> Any:
-        """Return the region of a non-empty range if a read in it can take a fast path, otherwise None.
+        """Return the region of a non-empty range if a read in that range can take the fast path, otherwise None.
 
-        For such a region, `batch_get` and `scan` need no `call`. If their one attempt fails, they return a `Call`. The
-        caller then starts again with it as if there were no fast path, and its first request deals with the failure.
+        For such a region, `batch_get` and `scan` accept None as their `call`. If their single attempt fails, they
+        return a `Call`. The caller then repeats the read with that `Call`, whose first request handles the failure.
         """
         ...
 
@@ -260,13 +259,13 @@ class TxnBackend(Backend, Protocol):
 
 
 def recorded_work(backend: TxnBackend, method: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
-    """Return background work that is recorded as a call of its own while calls are observed."""
+    """Wrap a background `coroutine` so that an observed client records it as a separate call named `method`."""
     telemetry = backend.shared.get(Telemetry)
     return coroutine if telemetry is None else telemetry.run(method, coroutine)
 
 
 def shared_service(backend: TxnBackend, kind: type[T], make: Callable[[TxnBackend], T]) -> T:
-    """Return the `kind` that all views of one connection share. The service is made on first use."""
+    """Return the instance of `kind` that all views of one connection share. `make` creates it on first use."""
     found = backend.shared.get(kind)
     # Two threads get the same object, because `setdefault` is atomic.
     if found is None:
@@ -276,7 +275,7 @@ def shared_service(backend: TxnBackend, kind: type[T], make: Callable[[TxnBacken
 
 async def open_txn_backend(rt: Runtime, target: Target, config: ClientConfig) -> TxnBackend:
     """Connect to the transactional data at `target`. Raises like `connect`."""
-    # The client half must not import the server half, and a program must not load the backend that it does not use.
+    # The client must not import the server statically, and a process should load only the backend that it uses.
     module = "pytikv.embedded.txn" if target.scheme == "embedded" else "pytikv.client.txn.remote.backend"
     backend: TxnBackend = await importlib.import_module(module).open_txn(rt, target, config)
     return backend

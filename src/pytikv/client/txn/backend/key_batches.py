@@ -1,4 +1,4 @@
-"""Requests of a transaction about one key, or about many: divided by region and size, and sent at once.
+"""Sends the requests of a transaction by key. Many keys are divided by region and size, and sent concurrently.
 
 A request without keys is never sent, because a real store crashes on such a request.
 """
@@ -27,7 +27,7 @@ ItemT = TypeVar("ItemT")
 async def send_to_key(
     backend: TxnBackend, rpc: Rpc, key: bytes, request: Message, call: Call, context: RequestContext = DEFAULT_CONTEXT
 ) -> Any:
-    """Send a request to the region that holds `key`, located again if regions change; return the response message."""
+    """Send a request to the region that holds `key`, and return the response. Retry if the region has changed."""
     while True:
         region = await backend.find(key, call)
         try:
@@ -62,9 +62,9 @@ async def for_each_batch(
 ) -> None:
     """Run `send(region, items, call)` for batches of items with distinct wire keys, until each has a response.
 
-    `stops`: the first failure cancels the other batches. Otherwise they continue, and the error is raised at the end. A
-    batch is closed when its items have `most` bytes by `size_of`; with None, each region gets one batch. `key_of` None:
-    items are keys.
+    With `stops`, the first failure cancels the other batches. Otherwise they continue, and the error is raised at the
+    end. A batch is closed when `size_of` its items reaches `most`. If `most` is None, each region gets one batch. If
+    `key_of` is None, the items are the keys.
     """
 
     async def divide(some: Sequence[ItemT], own: Call) -> Sequence[tuple[Any, Sequence[ItemT]]]:
@@ -83,9 +83,9 @@ async def for_each_batch(
 
 CHECK_EVERY_S: Final = 0.1
 UNREPORTED_S: Final = 2.0
-"""How long PD may not know a new region: until its leader is elected and has reported the region."""
+"""How long PD may not know a new region, whose leader must first be elected and report it."""
 _UNKNOWN_REGION: Final = ("not found", "empty region")
-"""PD's texts for a region that it does not know. Up to 7.5 it drops the id, and then complains of an empty list."""
+"""PD's messages for an unknown region. Up to 7.5, PD drops the unknown id and then complains of an empty list."""
 
 
 async def scatter_one(backend: TxnBackend, region_id: int, deadline: float, patient_until: float | None = None) -> bool:

@@ -69,9 +69,9 @@ def locks_met(errors: Sequence[kvrpcpb.KeyError]) -> list[kvrpcpb.LockInfo]:
 
 
 def refused_entry(error: InvalidArgument, entries: Iterable[tuple[bytes, int]], codec: KeyCodec) -> TikvError:
-    """Return an error that names the entry if a store refused an entry as too large. Otherwise return `error`.
+    """If `error` says that an entry is too large, return an error that names its key. Otherwise return `error`.
 
-    `entries`: the request's wire keys, each with the size of key and value. The store means the largest entry.
+    `entries` has the request's wire keys, each with the size of its key and value. The largest one is blamed.
     """
     text = str(error)
     if "raft-entry-max-size" in text or "raft entry is too large" in text:

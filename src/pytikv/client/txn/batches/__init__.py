@@ -1,1 +1,1 @@
-"""Work that pytikv divides into many transactions: the batch writer for records, and the size of a step."""
+"""Writes that pytikv divides into many transactions: the batch writer, and the size limit for each transaction."""

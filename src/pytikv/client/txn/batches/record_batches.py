@@ -76,7 +76,7 @@ Item = tuple[str, Any]
 _TableId = tuple[bytes, str]
 """Identifies a table."""
 _RowId = bytes
-"""Identifies a row, and sorts by its key. Not by its shard: only rows in one transaction can swap unique values."""
+"""Identifies a row. It sorts by the row's key and not by its shard, so that neighbours can swap unique values."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -116,13 +116,13 @@ class RowWriter(Protocol):
         ...
 
     def depends_on_others(self, error: TikvError) -> bool:
-        """Tell whether a record was refused because of a row that the batch may still write or delete."""
+        """Return True if `error` refused a record because of another row that the batch may still write or delete."""
         ...
 
     def orphans(self, error: TikvError) -> Mapping[bytes, tuple[bytes, TikvError]]:
-        """Return all rows without a parent that the error of a transaction knows.
+        """Return the rows that `error` reports as lacking their parent row.
 
-        For the stored key of each, the result has that of the missing parent, and the row's own error.
+        The result maps the stored key of each such row to the stored key of its missing parent and the row's own error.
         """
         ...
 
@@ -131,15 +131,15 @@ class RowWriter(Protocol):
         ...
 
     def note_lost_commit(self, rows: Sequence[Any]) -> None:
-        """Note that some rows may have been written, before they are written again."""
+        """Record that a commit with `rows` was undetermined, so that their retry tolerates its own earlier write."""
         ...
 
     def reaches_unwritten(self, key: Any, put: Item) -> TikvError:
-        """Return the error for the deletion of a row, which would cascade to the row of a put that was not written."""
+        """Return the error for a deletion of `key` that would cascade to the row of the unwritten `put`."""
         ...
 
     def needs_id(self, record: Any) -> bool:
-        """Tell whether the table's sequence fills the key of a record."""
+        """Return True if the key of `record` must be filled from the table's sequence."""
         ...
 
     async def next_id(self, backend: TxnBackend) -> int:
@@ -147,11 +147,11 @@ class RowWriter(Protocol):
         ...
 
     def check_class(self, record: Any) -> None:
-        """Report a record of a subclass."""
+        """Raise RowError if `record` is an instance of a subclass of `cls`."""
         ...
 
     def put_operation(self, record: Any, id: int | None = None, replaces: bool = False) -> Operation:
-        """Check and encode a record. `id` fills its key. `replaces`: the revision of the stored row does not matter."""
+        """Check and encode `record`. `id` fills its key. With `replaces`, the stored row's revision is ignored."""
         ...
 
     def delete_operation(self, key: Any) -> Operation:
@@ -232,18 +232,19 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         """Number of collected bytes that were not sent yet."""
         self.is_full = False
         """Whether enough records were collected to write them."""
-        # By table, how many flushes found existing rows; and the tables where this flush did.
+        # `_known` counts by table the flushes that found existing rows. `_met` has the tables where this flush did.
         shared = db._backend.shared.setdefault(_SHARED, Counter())
         self._known: Counter[_TableId] = Counter() if expect_new else shared
         self._known_most = _KNOWN if expect_new else 1
         self._is_load = expect_new  # a load records its own operations
         self._met: set[_TableId] = set()
-        self._refused: dict[_RowId, TikvError] = {}  # in this flush, by others' unique values or references
+        # records of this flush that another row's unique value or reference has blocked
+        self._refused: dict[_RowId, TikvError] = {}
         self._lost: Counter[_RowId] = Counter()  # in this flush, the undetermined commits of each row
-        self._has_released = False  # whether a transaction since then may have removed such a reason
+        self._has_released = False  # True if a transaction may have unblocked records in `_refused`
         self._ranks: dict[RowWriter, int] = {}
         self._related: set[bytes] = set()  # in this flush, the row keys of the puts that may be parents
-        self._unwritten: dict[bytes, Item] = {}  # by row key, the open and the failed puts in tables with references
+        self._unwritten: dict[bytes, Item] = {}  # by row key, the pending and failed puts in tables with references
 
     async def put(self, table: TableLike[R], record: R) -> Item:
         """Add a record, which replaces the row with the same key. If the batch is full, write it.
@@ -264,7 +265,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         return item
 
     def _builds_on_waiting(self, put: Operation) -> bool:
-        """Tell whether the waiting write of the same row must be made first, because a put cannot take its place."""
+        """Return True if `put` depends on a buffered write of the same row, which must then be flushed first."""
         earlier = self._waiting.get(put.place)
         if earlier is None or self._is_closed:
             return False
@@ -272,7 +273,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         return put.writer.put_needs_old_row or (earlier.row is not None and earlier.writer.cls is not put.writer.cls)
 
     def _add_if_independent(self, table: TableLike[R], record: R) -> Item | None:
-        """Like `add`, but return None if the record needs `put`."""
+        """Like `add`, but return None if the record needs a request first, and so must go through `put`."""
         if table.rows.writer.needs_id(record):
             return None
         self._check_class(table, record)
@@ -354,7 +355,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         await self._write_stages(late)
 
     def _may_cascade(self, operation: Operation) -> bool:
-        """Tell whether this is a deletion in a table with references. These share no transaction with others."""
+        """Return True for a deletion in a table with references, which is kept apart from other operations."""
         return operation.row is None and self._ranks[operation.writer] > 0
 
     def _note_unwritten(self, operations: Sequence[Operation]) -> None:
@@ -368,7 +369,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
                 self._unwritten[operation.row_key] = operation.item
 
     async def _write_stages(self, stages: Sequence[Sequence[Operation]]) -> None:
-        """Write stages in turn. Then try the refused records again, for as long as that may help."""
+        """Write `stages` one after another. Then retry the refused records until no more of them succeed."""
         backend = self._db._backend
         for stage in stages:
             pieces = engine.batches(stage, _size_of, int(backend.prewrite_bytes * _ROOM))
@@ -379,7 +380,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         while self._refused and self._has_released:
             self._has_released = False
             await self._write_again(list(self._refused))
-            # The search for a row with a taken unique value may have cut a cycle in two.
+            # Splitting a transaction to isolate a unique violation may have separated the rows of a cycle.
             related = self._refused_by_references()
             if not self._has_released and 1 < len(related) < len(self._refused):
                 await self._write_again(related)
@@ -426,7 +427,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
     async def _write_others(
         self, operations: Sequence[Operation], orphans: Mapping[bytes, tuple[bytes, TikvError]]
     ) -> None:
-        """Write records without the orphans. Those whose parent is in this flush are tried again later."""
+        """Write all `operations` except the `orphans`. An orphan is retried later if this flush has its parent."""
         others = []
         for operation in operations:
             if operation.row_key not in orphans:
@@ -445,7 +446,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         self.result.note(operation.item, error, self._lost[operation.place])
 
     def _recorded(self, operations: Sequence[Operation], work: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
-        """Return `work`. If the client is observed, it counts as an operation of each table that it writes."""
+        """Wrap `work`, so that an observed client records it as an operation of each table that it writes."""
         telemetry = self._db._connection.telemetry
         if telemetry is not None and not self._is_load:
             for table in sorted({operation.item[0] for operation in operations}):
@@ -464,7 +465,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
         await self._run(_apply, tables, operations)
 
     async def _begin_attempt(self, txn: AsyncTransaction) -> None:
-        """A load adds a condition to each transaction here."""
+        """A hook at the start of each transaction. The subclass for bulk loads adds a commit condition here."""
 
     async def _run(self, work: _Work, tables: _Tables, operations: Sequence[Operation]) -> None:
         spared = self._unwritten if self._may_cascade(operations[0]) else {}
@@ -490,7 +491,7 @@ class AsyncBatchWriter(AsyncWriter[Item]):
 def _stages(
     operations: Sequence[Operation], ranks: Mapping[RowWriter, int]
 ) -> tuple[list[Sequence[Operation]], list[Sequence[Operation]]]:
-    """Divide operations into groups to write one after the other: those that cannot cascade, and those that may."""
+    """Divide `operations` into ordered stages. Return the stages that cannot cascade, and the stages that may."""
     if not any(ranks.values()):
         return [operations], []
     early: dict[int, list[Operation]] = defaultdict(list)
@@ -502,7 +503,7 @@ def _stages(
 
 
 def _parents_first(operations: Sequence[Operation]) -> list[Operation]:
-    """Order records so that the first half of them rarely needs a row of the second."""
+    """Sort `operations` with parents first, so that after a split the first half rarely depends on the second."""
     tables: dict[RowWriter, list[Operation]] = defaultdict(list)
     for operation in operations:
         tables[operation.writer].append(operation)
@@ -523,7 +524,7 @@ def _by_table(operations: Sequence[Operation]) -> _Tables:
 async def _bounded(
     txn: AsyncTransaction, work: _Work, tables: _Tables, operations: Sequence[Operation], spared: Mapping[bytes, Item]
 ) -> bool:
-    """Run `work`. Refuse it if it changes a `spared` row, or if several records replace or delete too much."""
+    """Run `work` in `txn`. Raise if it changes a row in `spared`, or if several records exceed the size of a step."""
     has_released = await work(txn, tables)
     for row_key, put in spared.items():
         if txn._buffer.written(row_key) is not None:
@@ -535,8 +536,10 @@ async def _bounded(
 
 
 async def _insert(txn: AsyncTransaction, tables: _Tables) -> bool:
-    """Insert rows without reading. Raises KeyExists if a key exists, at the latest on commit. Return whether some
-    were deleted."""
+    """Insert rows without reading, and apply the deletions. Return True if there were deletions.
+
+    Raises KeyExists if a key exists, at the latest on commit.
+    """
     if txn._writes.retry is not None:
         txn._writes.retry.guesses_new_keys = True
     writes: dict[bytes, bytes] = {}

@@ -1,7 +1,7 @@
-"""How large a transaction may be if pytikv decides its size: a step of a table job, or a part of a batch.
+"""The size limit of a *step*: one transaction of a table job or of a batch, whose size pytikv chooses.
 
-An ordered watch holds all changes of a transaction at once, each with its key, its new value and its old value. So the
-deletion of a large value counts as much as writing it.
+An ordered watch holds all changes of a transaction in memory, each with its key, its new value and its old value. So
+deleting a large value counts as much as writing it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pytikv.errors import TransactionTooLarge
 STEP_BYTES: Final = 16 << 20
 """A quarter of the default buffer of a watch, which must also hold other transactions with that commit timestamp."""
 CHANGE_BYTES: Final = 300
-"""What a watch needs for a change beside its key and its two values."""
+"""The memory that a watch needs for one change, in addition to its key and its two values."""
 
 
 class StepTooLarge(TransactionTooLarge):
@@ -25,10 +25,10 @@ class StepTooLarge(TransactionTooLarge):
 
 
 async def check_step(txn: AsyncTransaction, small: bytes | None = None) -> int:
-    """Return the bytes that a watch needs for the writes of an open transaction. Raises StepTooLarge.
+    """Return the memory that a watch needs for the writes of `txn`. Raises StepTooLarge above `STEP_BYTES`.
 
-    This reads the old values that the transaction has not read yet, except those of inserted keys, and of the
-    keys with the prefix `small`, whose values have only a few bytes.
+    This reads the old values that the transaction has not read yet. It skips inserted keys, and the keys with the
+    prefix `small`, whose values have only a few bytes.
     """
     buffer = txn._buffer
     size_bytes = buffer.byte_count + CHANGE_BYTES * buffer.write_count

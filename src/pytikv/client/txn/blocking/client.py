@@ -88,9 +88,8 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         """Return a client with other options that shares the connections. None keeps an option.
 
         Further options: service_class, rpc_timeout, match_labels, request_source, resource_group, resource_group_tag,
-        batch_concurrency, sync, isolation, strict, disk_full.
-
-        `service_class` is an alternative to `timeout`. Raises ConfigError.
+        batch_concurrency, sync, isolation, strict, disk_full. `service_class` is an alternative to `timeout`. Raises
+        ConfigError.
         """
         return type(self)(
             self._core.with_options(timeout=timeout, replica_read=replica_read, priority=priority, **options), self._rt
@@ -148,11 +147,11 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
         return Snapshot(core, self._rt)
 
     def batch(self, *, max_items: int | None = None, max_bytes: int = MAX_BYTES, concurrency: int = 8) -> BatchWriter:
-        """Return a batch writer for records of tables (`pytikv.model.batch`), for a `with` statement.
+        """Return a batch writer for the records of tables (`pytikv.model.batch`). Use it in a `with` statement.
 
-        If some records fail, the others are still written, and the end of the block raises IncompleteWrite. Its
-        `result` lists the errors. `max_items` and `max_bytes` limit a transaction. `concurrency` is the number of
-        transactions at once.
+        If some records fail, the others are still written, and the end of the block raises IncompleteWrite, whose
+        `result` lists the errors. The writer flushes when it has collected `max_items` records or `max_bytes` bytes,
+        and runs up to `concurrency` transactions at once.
         """
         return BatchWriter(
             self._core.batch(max_items=max_items, max_bytes=max_bytes, concurrency=concurrency), self._rt
@@ -233,9 +232,9 @@ class TransactionClient(Administration[AsyncTransactionClient], NeedsTransaction
     def safe_timestamp(self) -> Timestamp:
         """Return the newest timestamp that every replica can serve, for `snapshot(ts, stale_read=True)`.
 
-        It is behind the present, so such a snapshot may lack this client's own latest commits. It never goes back.
-        Stores that do not respond are left out. The first call asks the stores. Later calls return at once, because
-        the client keeps the timestamp fresh in the background while it is used. Raises ConnectionFailed if no store
-        responds, and DeadlineExceeded if none has a safe timestamp yet.
+        The timestamp lags behind the present, so such a snapshot may lack this client's own latest commits. It never
+        decreases. Stores that do not respond are ignored. The first call asks the stores. Later calls return at once,
+        because the client refreshes the timestamp in the background while it is in use. Raises ConnectionFailed if no
+        store responds, and DeadlineExceeded if none has a safe timestamp yet.
         """
         return self._rt.run(self._core.safe_timestamp())

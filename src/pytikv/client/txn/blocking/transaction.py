@@ -62,10 +62,11 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
 
     @property
     def id(self) -> Timestamp:
-        """The `start_ts` that watches and locks report. Raises InvalidArgument before the transaction begins.
+        """The `start_ts` under which watches and locks report this transaction.
 
-        It is final only after the commit, because a commit that waits for a pessimistic lock may take a new id. It can
-        differ from `start_ts`, for example in a retry that has locked its rows.
+        The id is final only after the commit, because a commit that waits for a pessimistic lock may take a new id. It
+        can differ from `start_ts`, for example in a retry that has locked its rows. Raises InvalidArgument before the
+        transaction begins.
         """
         return self._core.id
 
@@ -125,10 +126,10 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
         self._rt.run(self._core.delete(key))
 
     def batch_put(self, pairs: Mapping[bytes, bytes] | Iterable[tuple[bytes, bytes]]) -> None:
-        """Write pairs like `put`, given as a mapping or an iterable of (key, value). The last pair of a key counts.
+        """Write several pairs like `put`, given as a mapping or an iterable of (key, value).
 
-        If one pair is refused, none is written, unless the transaction is pipelined. A pessimistic transaction locks
-        all keys together.
+        If a key is repeated, its last value is written. If one pair is refused, none is written, unless the transaction
+        is pipelined. A pessimistic transaction locks all keys together.
         """
         self._rt.run(self._core.batch_put(listed(pairs)))
 
@@ -153,10 +154,11 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
         self._rt.run(self._core.delete_prefix(prefix))
 
     def savepoint(self) -> Savepoint:
-        """Return a block, for `with` or `async with`, whose writes are undone if an exception leaves the block.
+        """Return a savepoint for `with` or `async with`. An exception that leaves the block undoes the block's writes.
 
-        Its `rollback()` undoes them without an exception. Keys that were locked stay locked. Not for pipelined
-        transactions. If it undoes a write of an asyncio task outside the block, the commit raises InvalidArgument.
+        The savepoint's `rollback()` undoes the writes without an exception. Keys that were locked stay locked. If a
+        rollback undoes a write of an asyncio task outside the block, the commit raises InvalidArgument. Pipelined
+        transactions have no savepoints.
         """
         return self._core.savepoint()
 
@@ -169,19 +171,24 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
         self._core.assert_exists(key)
 
     def assert_not_exists(self, key: bytes) -> None:
-        """Like `assert_exists`, but the key must not have existed. Use `insert` for keys that may legitimately
-        exist."""
+        """Like `assert_exists`, but the key must not have existed.
+
+        Use `insert` instead for a key that may legitimately exist.
+        """
         self._core.assert_not_exists(key)
 
     def lock_keys(self, keys: Iterable[bytes], *, wait: float | None = None, shared: bool = False) -> None:
-        """Keep others from writing these keys until the transaction ends.
+        """Keep other transactions from writing `keys` until this transaction ends.
 
-        A pessimistic transaction locks them now. `wait` limits how many seconds the call waits for others: 0 raises
-        KeyLocked at once, None waits as long as the call may take. With `shared`, others may take shared locks too (not
-        for the first lock). Raises KeyLocked, LockTimeout (the transaction stays usable), Deadlock, TransactionAborted.
-        Stores find no deadlock through a key with shared locks: those who wait get LockTimeout instead.
+        A pessimistic transaction locks the keys now. `wait` is the longest wait for another transaction's lock, in
+        seconds: with 0 the call raises KeyLocked at once, and with None it waits until its timeout. With `shared`,
+        other transactions may take shared locks on the same keys. A transaction's first lock cannot be shared.
 
-        An optimistic transaction sends nothing now. Its commit raises WriteConflict if somebody wrote one of the keys.
+        Raises KeyLocked, LockTimeout (the transaction stays usable), Deadlock, TransactionAborted. Stores do not detect
+        a deadlock that involves shared locks, so the waiting transactions get LockTimeout instead.
+
+        An optimistic transaction sends nothing now. Its commit raises WriteConflict if another transaction wrote one of
+        the keys.
         """
         self._rt.run(self._core.lock_keys(listed(keys), wait=wait, shared=shared))
 
@@ -220,8 +227,9 @@ class Transaction(Scans[AsyncTransaction], HasNoSet):
     def rollback(self) -> None:
         """Discard the writes and release the locks. Does nothing if the transaction has ended or never began.
 
-        If its client is closed, the locks expire instead. A pessimistic serializable transaction ends too, but then
-        raises ReadConflict if its reads did not fit together, unless the caller is handling a retryable error.
+        If the client is closed, the locks expire instead. A pessimistic serializable transaction raises ReadConflict
+        after the rollback if its reads did not come from one consistent state, unless the caller is handling a
+        retryable error.
         """
         # By hand: a closed runtime runs nothing, but the transaction must end.
         try:

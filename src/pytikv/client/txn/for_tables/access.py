@@ -1,4 +1,4 @@
-"""What tables may use of clients, transactions and snapshots beyond their public methods. For the library itself.
+"""Functions through which the library's tables use the internals of clients, transactions and snapshots.
 
 Code in `model/` touches no private attribute of the client, which the linter checks. It calls these functions instead,
 so the type checkers see every use. A blocking object wraps an asyncio object, its *core*, which does the work.
@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 Reader = AsyncTransaction | AsyncSnapshot
-"""What keys can be read from."""
+"""A transaction or a snapshot."""
 
 _READ_OPTIONS: Final = ReadOptions()
 
@@ -76,7 +76,7 @@ def core_of(one: Snapshot | AsyncSnapshot) -> AsyncSnapshot: ...
 def core_of(
     one: TransactionClient | AsyncTransactionClient | Transaction | Snapshot | Reader,
 ) -> AsyncTransactionClient | Reader:
-    """Return the asyncio object of a blocking one. An asyncio object is returned itself."""
+    """Return the asyncio core of a blocking object, or the object itself if it is an asyncio object."""
     return one._core if isinstance(one, (TransactionClient, Transaction, Snapshot)) else one
 
 
@@ -128,7 +128,7 @@ async def snapshot_past_locks(backend: TxnBackend, ts: int, txn_ids: tuple[int, 
 
 
 class OwnTransaction(AsyncTransaction):
-    """A transaction of the library that is safe to repeat, and so is no inner transaction of the program's block."""
+    """An internal transaction that is safe to repeat, and so does not count as nested in the application's block."""
 
     __slots__ = ()
 
@@ -137,7 +137,7 @@ class OwnTransaction(AsyncTransaction):
 
 
 async def run_own(db: AsyncTransactionClient, work: Callable[[AsyncTransaction], Awaitable[T]], **given: object) -> T:
-    """Like `db.run`, for work that the retry of a surrounding transaction may repeat without a warning."""
+    """Like `db.run`, for internal work that is safe to repeat. A retry of a surrounding block gives no warning."""
     options = db._txn_options(False, given)
     tries = db._factories.attempts(db._backend, None, is_own=True)
     return await db._run(work, (), tries, lambda: options)
@@ -158,7 +158,7 @@ async def run_alone(
 
 
 def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, WatchPlan, Callable[[], Coroutine[Any, Any, Feed]]]:
-    """Return the arguments with which a subclass of `AsyncWatch` takes the place of a watch that has not begun."""
+    """Return the constructor arguments of an unstarted `watch`, so that a subclass of `AsyncWatch` can replace it."""
     return watch._connection, watch._plan, watch._start
 
 
@@ -166,30 +166,30 @@ def watch_parts(watch: AsyncWatch[Any]) -> tuple[Connection, WatchPlan, Callable
 
 
 def reads_newest(txn: Reader) -> bool:
-    """Tell whether each read of a transaction or snapshot has a timestamp of its own."""
+    """Return True if each read of `txn` sees the newest data, instead of the data at a fixed timestamp."""
     if isinstance(txn, AsyncTransaction):
         return txn._options.isolation == "RC"
     return txn._ts == MAX_TIMESTAMP
 
 
 def is_serializable(txn: Reader) -> bool:
-    """Tell whether the commit of a transaction checks its reads. A read through `snapshot_at` is never checked."""
+    """Return True if the commit of a transaction checks its reads. A read through `snapshot_at` is never checked."""
     return isinstance(txn, AsyncTransaction) and txn._writes.log is not None
 
 
 def reads_single_keys(txn: Reader) -> bool:
-    """Tell whether this is a snapshot of the latest values, which refuses scans and batches."""
+    """Return True if this is a snapshot of the latest values, which refuses scans and batches."""
     return isinstance(txn, AsyncSnapshot) and txn._ts == MAX_TIMESTAMP
 
 
 def reads_before(txn: Reader, backend: object, ts: int) -> bool:
-    """Tell whether a transaction or snapshot has this backend, and began or last read before a timestamp."""
+    """Return True if `txn` uses `backend` and has a read timestamp below `ts`."""
     own = txn._last_ts if isinstance(txn, AsyncSnapshot) else txn._start_ts
     return own is not None and own < ts and txn._backend is backend
 
 
 def fixed_ts(txn: Reader, backend: object) -> int | None:
-    """Return the one timestamp of all reads, if a transaction or snapshot has this backend and knows it already."""
+    """Return the timestamp of all reads of `txn`, or None if it varies or `txn` has none or another backend."""
     if txn._backend is not backend:
         return None
     if isinstance(txn, AsyncTransaction):
@@ -198,7 +198,7 @@ def fixed_ts(txn: Reader, backend: object) -> int | None:
 
 
 def has_given_start(txn: AsyncTransaction) -> bool:
-    """Tell whether a transaction began at a timestamp that the program gave."""
+    """Return True if the application passed `start_ts` to the transaction."""
     return txn._options.start_ts is not None
 
 
@@ -208,7 +208,7 @@ def use_start_ts_as_id(txn: AsyncTransaction) -> None:
 
 
 def has_one_timestamp(snapshot: AsyncSnapshot) -> bool:
-    """Tell whether all reads of a snapshot see the same data."""
+    """Return True if all reads of a snapshot see the same data."""
     if snapshot._ts is None:
         return snapshot._options.isolation != "RC"
     return snapshot._ts != MAX_TIMESTAMP
@@ -225,16 +225,16 @@ async def read_ts(txn: Reader) -> int:
 
 
 async def in_own_snapshot(snapshot: AsyncSnapshot, work: Callable[..., Awaitable[T]], *args: object) -> T:
-    """Await `work(snapshot, *args)` with a new snapshot that no other task has, so its timestamp needs no sharing."""
+    """Await `work(snapshot, *args)` for a new snapshot that no other task uses, which fetches its timestamp cheaply."""
     if has_one_timestamp(snapshot):
         await snapshot._begin_alone()
     return await work(snapshot, *args)
 
 
 def timestamp_from_pd(txn: Reader) -> tuple[int, float] | None:
-    """Return the timestamp with which a transaction or snapshot began, and when it asked PD for it (`rt.now()`).
+    """Return the timestamp with which `txn` began, and the time (`rt.now()`) at which it asked PD for it.
 
-    Return None if the program gave the timestamp, or if there is none yet.
+    Return None if the application gave the timestamp, or if there is none yet.
     """
     if isinstance(txn, AsyncTransaction):
         return None if has_given_start(txn) else (txn.start_ts, txn._begun_s)
@@ -244,7 +244,7 @@ def timestamp_from_pd(txn: Reader) -> tuple[int, float] | None:
 
 
 def can_read_ahead(txn: Reader) -> bool:
-    """Tell whether the stores would give a later read of this transaction or snapshot what they give now."""
+    """Return True if `txn` may prefetch keys, because the stores would return the same values to a later read."""
     if isinstance(txn, AsyncSnapshot):
         return has_one_timestamp(txn)
     # A pipelined transaction sends its writes to the stores while it runs.
@@ -252,9 +252,9 @@ def can_read_ahead(txn: Reader) -> bool:
 
 
 async def read_ahead(txn: Reader, keys: Iterable[bytes]) -> dict[bytes, bytes]:
-    """Fetch keys together, so that their next read needs no request. Return the stored pairs.
+    """Prefetch `keys` together, so that the next read of each needs no request. Return the stored pairs.
 
-    Check `can_read_ahead` first. Only the next read of a key counts at a serializable commit.
+    Check `can_read_ahead` first. A serializable commit checks a prefetched key only if it is read afterwards.
     """
     if isinstance(txn, AsyncSnapshot):
         return await (txn._reader or await txn._begin()).read_ahead(list(dict.fromkeys(keys)))
@@ -265,7 +265,7 @@ async def read_ahead(txn: Reader, keys: Iterable[bytes]) -> dict[bytes, bytes]:
 
 
 def needs_request(txn: AsyncTransaction, keys: Iterable[bytes]) -> bool:
-    """Tell whether a plain read of some keys must ask a store."""
+    """Return True if reading `keys` needs a request, because one of them is neither written nor cached."""
     return txn._reads().needs_request(keys)
 
 
@@ -278,7 +278,10 @@ async def read_unchecked(txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[b
 
 
 def part_reader(txn: Reader, part: ValuePart | None) -> Callable[[Sequence[bytes]], Awaitable[dict[bytes, bytes]]]:
-    """Return `txn.batch_get` for a caller that uses only a part of each value. A serializable commit checks no more."""
+    """Return a `batch_get` function for a caller that uses only `part` of each value.
+
+    A serializable commit then checks only that part.
+    """
     if part is None or not isinstance(txn, AsyncTransaction) or txn._writes.log is None:
         return txn.batch_get
     read = partial(_batch_get_part, txn, part)
@@ -297,9 +300,9 @@ async def _batch_get_part(txn: AsyncTransaction, part: ValuePart, keys: Sequence
 
 
 async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    """Like `txn.batch_get`, but without the writes that came after `own`, which is that of a `ParallelReads`."""
+    """Like `txn.batch_get`, but ignore the writes that were made after the query view `own` was taken."""
     if own.reads is not None:
-        # The query may take back some of these reads, so they must not count as the transaction's own.
+        # The query may later discard some of these reads, so they are logged for the query and not as direct reads.
         if not txn._lifecycle.token:
             await txn._wait()
         with txn._lifecycle:
@@ -328,7 +331,7 @@ async def batch_get_as_of(txn: AsyncTransaction, own: QueryView, keys: Sequence[
 
 
 def has_writes(txn: Reader) -> bool:
-    """Tell whether this is a transaction that has written or locked a key."""
+    """Return True if this is a transaction that has written or locked a key."""
     return isinstance(txn, AsyncTransaction) and len(txn._buffer) > 0
 
 
@@ -338,13 +341,16 @@ def call_of(txn: AsyncTransaction) -> object:
 
 
 def set_replaceable_keys(txn: AsyncTransaction, keys: Container[bytes]) -> None:
-    """Let an optimistic commit raise KeyLocked at a pessimistic lock on one of these keys, if a retry will follow."""
+    """Let an optimistic commit raise KeyLocked, instead of waiting, at a pessimistic lock on one of `keys`.
+
+    The retry can then choose another key. Outside of `run`, this has no effect.
+    """
     if txn._writes.retry is not None:
         txn._writes.retry.replaceable_keys = keys
 
 
 def allow_free_moves(txn: AsyncTransaction) -> None:
-    """Let a call retry because of its replaceable keys, although its `attempts` would not allow that."""
+    """Let the call retry after a conflict on a replaceable key, even if its `attempts` are used up."""
     if txn._writes.retry is not None:
         txn._writes.retry.has_free_moves = True
 
@@ -355,26 +361,26 @@ def begun_s(txn: AsyncTransaction) -> float:
 
 
 def has_written(txn: AsyncTransaction, key: bytes) -> bool:
-    """Tell whether a transaction has written or deleted a key."""
+    """Return True if a transaction has written or deleted a key."""
     return txn._buffer.written(key) is not None
 
 
 def max_txn_bytes(txn: AsyncTransaction) -> int:
-    """Return the transaction's option of this name."""
+    """Return the transaction's option `max_txn_bytes`."""
     return txn._options.max_txn_bytes
 
 
 def write_limit_bytes(txn: AsyncTransaction) -> int | None:
-    """Return how much a transaction may write in all. A pipelined one has no limit."""
+    """Return the total size that `txn` may write, or None for a pipelined transaction, which has no limit."""
     return None if txn._options.pipelined else txn._options.max_txn_bytes
 
 
 def in_order(
     txn: AsyncTransaction, call: Callable[..., Awaitable[T]], *args: object, intent: Intent = READS
 ) -> Coroutine[Any, Any, T]:
-    """Await `call(*args)` after the calls that other tasks have started in this way. It must not use this itself.
+    """Await the table call `call(*args)` after the earlier table calls of `txn`. `call` must not use `in_order` itself.
 
-    A call of a table reads and then writes. If two of them overlapped, both could find a unique value free.
+    A table call reads and then writes. If two of them overlapped, both could find a unique value free.
     """
     # The caller is the task that makes the coroutine, even if another task awaits it.
     return _in_order(txn, (txn._writes.tracker, count_call(), intent), call, args)
@@ -430,11 +436,11 @@ def require_one_request(txn: AsyncTransaction) -> None:
 
 
 async def commit_if_new(txn: AsyncTransaction) -> bool:
-    """Commit an attempt now if it has left keys for the commit to check.
+    """Commit `txn` now if it has inserted keys without reading them. Return True if it commits or has no such keys.
 
-    Return False if a key is taken or in use, or if the commit was aborted, as by `require_one_request`.
-    After False, the caller must read the keys. A read finds a taken key at once, whereas a second commit would wait for
-    the key's lock or for its turn.
+    Return False if a key exists or is locked, or if the commit was aborted, as by `require_one_request`. The caller
+    must then read the keys. A read finds an existing key at once, whereas a second commit would wait for the key's lock
+    or in its wait queue.
     """
     inserted = {key for key, flags in txn._buffer.flagged() if flags & MUST_NOT_EXIST}
     if not inserted:
@@ -450,9 +456,9 @@ async def commit_if_new(txn: AsyncTransaction) -> bool:
 
 
 async def was_committed(txn: AsyncTransaction, lost: CommitUndetermined) -> bool | None:
-    """End a transaction whose commit has raised `lost`, and ask the store for its outcome. None: it cannot tell.
+    """Find out whether a commit that raised `lost` was applied, and make that outcome final. Return None if unknown.
 
-    The transaction's `outcome` and `commit_ts` then agree with the answer.
+    The transaction's `outcome` and `commit_ts` are updated to match the result.
     """
     if txn.outcome is not Outcome.UNDETERMINED:
         return txn.outcome is Outcome.APPLIED
@@ -483,49 +489,54 @@ def scan_all(txn: Reader, start: bytes, end: bytes, limit: int, batch_size: int)
 
 
 async def note_scanned(txn: AsyncTransaction, values: Mapping[bytes, bytes]) -> None:
-    """Save the request for pairs that a transaction has scanned before its first write, and will read by their keys."""
+    """Cache `values` that `txn` scanned before its first write, so that reading them by key needs no request."""
     # A pessimistic transaction reads the newest values, with locks.
     if not txn.is_pessimistic:
         (await txn._reads().reader()).keep(values)
 
 
 def show_unchanged(txn: AsyncTransaction, key: bytes, value: bytes) -> None:
-    """Let a transaction read a pair that the store got after its start. A lock must keep others from changing it."""
+    """Make `txn` read `value` for `key`, without writing it. This is for a value that was committed after start_ts.
+
+    The caller must hold a lock that keeps other transactions from changing the key.
+    """
     txn._buffer.show(key, value)
 
 
 def guard_read(txn: AsyncTransaction, key: bytes, owner: bytes) -> None:
-    """Tell a serializable transaction that a key changes only together with `owner`, so a write of that guards it.
+    """Declare that `key` only changes together with `owner`, so that a commit that locks `owner` need not check `key`.
 
-    The caller has just read the key. If that gave the transaction's own write, it says nothing about the stored key.
+    The caller has just read `key`. If that read returned the transaction's own write, it says nothing about the stored
+    key, and the call has no effect.
     """
     if txn._writes.log is not None and not has_written(txn, key):
         txn._writes.log.note_owner(key, owner)
 
 
 def note_presence(txn: AsyncTransaction, key: bytes, *, exists: bool) -> None:
-    """Let a serializable transaction check whether a key exists, after a read through `snapshot_at` has shown it."""
+    """Make a serializable commit check that `key` still `exists` or not, as a read through `snapshot_at` found."""
     if txn._writes.log is not None:
         txn._writes.log.note_presence(key, exists)
 
 
 def note_later_read(txn: AsyncTransaction) -> None:
-    """Tell a serializable transaction of a read at a new timestamp, whose result its locks keep true.
+    """Record that a serializable transaction has read at a newer timestamp, under the protection of its locks.
 
-    Its commit checks the other reads anyway. After this call its rollback does too, since they may not fit that result.
+    The result may be inconsistent with the reads at start_ts. A commit checks those reads anyway, and after this call a
+    rollback checks them too.
     """
     if txn._writes.log is not None:
         txn._writes.log.has_later_reads = True
 
 
 def note_expiry(txn: AsyncTransaction, key: bytes, ts: int) -> None:
-    """Let a serializable transaction commit only below `ts`, at which what it has read under a key expires."""
+    """Require a serializable transaction to commit below `ts`, when the value read for `key` expires."""
     if txn._writes.log is not None:
         txn._writes.log.note_expiry(key, ts)
 
 
 def conditions_of(txn: AsyncTransaction) -> dict[object, Condition]:
-    """Return the conditions of the commit by their owners. An owner may add, replace and remove its own."""
+    """Return the commit conditions of `txn` by owner. Each owner may add, replace and remove its own condition."""
     return txn._conditions
 
 
@@ -533,7 +544,7 @@ def conditions_of(txn: AsyncTransaction) -> dict[object, Condition]:
 
 
 def is_observed(txn: Reader) -> bool:
-    """Tell whether the calls of a transaction or snapshot are recorded."""
+    """Return True if the calls of a transaction or snapshot are recorded."""
     return txn._is_observed
 
 
@@ -547,12 +558,12 @@ def record_call(
 
 
 def telemetry_of(db: AsyncTransactionClient) -> Telemetry | None:
-    """Return what records the calls of a client, or None if nothing observes it."""
+    """Return the `Telemetry` that records the calls of `db`, or None if the client is not observed."""
     return db._connection.telemetry
 
 
 def note_source(txn: AsyncTransaction, values: object) -> None:
-    """Note that a transaction has written all items of an argument; see `calls.iterators`."""
+    """Record that `txn` has written all items of the iterable `values`; see `calls.iterators`."""
     txn._note_source(values)
 
 

@@ -1,10 +1,10 @@
-"""A GC barrier that is renewed while a long read runs, and that expires if the program dies.
+"""A GC barrier that is renewed while a long read runs, and that expires if the process dies.
 
     with HeldBarrier(db, "report") as ts:
         snapshot = db.snapshot(ts)
 
-Older Go clients collect garbage without regard to barriers, and a renewal can fail. So the block ends with a look at
-the safe point, which raises SnapshotTooOld if the reads may have missed data.
+Older Go clients collect garbage without regard to barriers, and a renewal can fail. So the end of the block checks the
+safe point, and raises SnapshotTooOld if the reads may have missed data.
 """
 
 from __future__ import annotations
@@ -36,16 +36,15 @@ def barrier_name(purpose: str, ts: int | None, owner: str = "") -> str:
 
 
 def new_owner(ts: int | None) -> str:
-    """Return what tells a new run from others that read at `ts`. A run that takes a new timestamp needs nothing."""
+    """Return a suffix that makes the barrier name unique among the readers of `ts`, or "" for a new timestamp."""
     return "" if ts is None else uuid.uuid4().hex[:12]
 
 
 class AsyncHeldBarrier:
     """Keeps the data of `ts` (None: now) readable during an `async with` block, which gets the timestamp.
 
-    Each run has its own barrier. With `resumable`, the barrier stays for `BARRIER_TTL_S` after an error. Such a run
-    stores its `owner`, so that the call which continues it takes the barrier over. Raises SnapshotTooOld, at the start
-    or the end of the block.
+    Each block has its own barrier. With `resumable`, the barrier stays for `BARRIER_TTL_S` after an error, and a later
+    call that passes the same `owner` takes it over. Raises SnapshotTooOld, at the start or the end of the block.
     """
 
     def __init__(

@@ -1,7 +1,8 @@
-"""An optimistic transaction that the functions of several callers use one after another, as `GroupCommit` needs it.
+"""An optimistic transaction that the functions of several callers use one after another, for `GroupCommit`.
 
-Each function must see what it would see in `run`. So it gets a transaction object of its own, a *loan*, which ends with
-the function. The loans share what the commit needs: the buffer, the reads and the conditions.
+The *lender* is the real transaction of the group. Each function, a *borrower*, must see what it would see in `run`. So
+it gets a transaction object of its own, a *loan*, which ends with the function. The loans share what the commit needs:
+the buffer, the reads and the conditions.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _OPTIONS: Final = TxnOptions(isolation="serializable")
 
 
 class Borrower:
-    """One call of `fn(txn, *args)`, with what it remembers between its attempts."""
+    """One call of `fn(txn, *args)` in a group commit, with the state that it keeps between its attempts."""
 
     def __init__(
         self, db: TransactionClient | AsyncTransactionClient, fn: Callable[..., Any], args: tuple[Any, ...]
@@ -54,13 +55,13 @@ class Borrower:
         self._has_run = True
 
     def run_alone(self) -> Any:
-        """Go on like `db.run`, in transactions of this call alone."""
+        """Leave the group, and continue like `db.run` in transactions that this call does not share."""
         self.prepare_attempt()
         return self._db._run(self._fn, self._args, self.attempts, lambda: _OPTIONS)
 
 
 class Lender(AsyncTransaction):
-    """The transaction of a group. Whoever uses it last must `commit` or `discard` it: the end of its block does not."""
+    """The transaction of a group. Its `with` block does not end it: the last user calls `commit` or `discard`."""
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -80,9 +81,9 @@ class Lender(AsyncTransaction):
         return loan
 
     def take_back(self, loan: SharedTransaction | None, *, keeps_writes: bool) -> Collection[bytes] | None:
-        """End a loan, if it was made, and return the keys that it leaves in the buffer.
+        """End `loan`, and return the keys of its writes that stay in the buffer. `loan` is None if `lend` failed.
 
-        Return None if this transaction is of no more use: an operation is still running, or a step was interrupted.
+        Return None if this transaction can no longer be used, because an operation is still running or was interrupted.
         """
         if loan is None:
             return None if self._buffer.stages else ()
@@ -154,7 +155,7 @@ class SharedTransaction(AsyncTransaction):
 
     @property
     def commit_ts(self) -> Timestamp | None:
-        """The timestamp of the group's writes, or None if the function's part is not committed."""
+        """The group's commit timestamp, or None if the function's writes are not committed."""
         return self._lender.commit_ts if self._is_kept else None
 
     async def finish_calls(self) -> None:
@@ -167,12 +168,12 @@ class SharedTransaction(AsyncTransaction):
                 self._lifecycle.leave()
 
     def check_loan(self) -> None:
-        """Report what a commit would report about the function's own savepoints."""
+        """Raise InvalidArgument if a savepoint of the function has undone another task's writes, as a commit would."""
         if self._writes.savepoints is not None and self.is_open:
             self._writes.savepoints.check_commit()
 
     def has_inner_writes(self) -> bool:
-        """Tell whether a transaction inside the function has written something."""
+        """Return True if a transaction inside the function has written something."""
         return self._writes.nest is not None and self._writes.nest.applied > 0
 
     def assume_free(self, keys: Iterable[bytes]) -> None:
@@ -226,7 +227,7 @@ async def run_shared(
 
 
 def _mixed_in(mixin: type[TxnT], kind: type) -> type[TxnT]:
-    """Add a class of this module to the class that the client uses, which may be one that records its calls."""
+    """Return a subclass of `mixin` and of the client's transaction class `kind`, which may be an observed class."""
     return cast("type[TxnT]", _subclass((mixin, kind)))
 
 

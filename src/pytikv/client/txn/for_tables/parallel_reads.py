@@ -1,7 +1,7 @@
-"""Scans and reads of keys that run at the same time, in a snapshot or a transaction. For the queries of tables.
+"""Concurrent scans and key reads in a snapshot or a transaction, for the queries of tables.
 
-A transaction runs one operation at a time. So these reads do not take its token themselves: `run` takes it for all that
-it runs together. They see the writes that the transaction had made when the `ParallelReads` was created.
+A transaction runs one operation at a time. So these reads do not take its token themselves: `run` takes the token once
+for all its jobs. The reads see the writes that the transaction had made when the `ParallelReads` was created.
 """
 
 from __future__ import annotations
@@ -32,18 +32,21 @@ class ParallelReads:
         """The transaction's writes before the query. None for a snapshot."""
 
     def apart(self, unused: Callable[[], Unused], is_void: IsVoid | None) -> ParallelReads:
-        """Return reads of a serializable transaction that see the same, and of which `unused` may take some back."""
+        """Return a copy whose reads a serializable transaction logs separately, so that the query can discard some.
+
+        `unused` returns the reads that had no effect on the result, and `is_void` returns True if none had.
+        """
         assert isinstance(self._txn, AsyncTransaction)
         assert self.own is not None
         return ParallelReads(self._txn, self._txn._reads().apart(self.own, unused, is_void))
 
     def for_part(self, part: ValuePart) -> ParallelReads:
-        """Return reads of a serializable transaction that see the same, and use only a part of each value."""
+        """Return a copy for whose reads a serializable commit checks only `part` of each value."""
         assert self.own is not None
         return ParallelReads(self._txn, self.own.noted_as(self.own.reads, part))
 
     def keep(self, pairs: Sequence[Pair]) -> None:
-        """Let an optimistic transaction answer later reads of some scanned pairs without a request."""
+        """Cache scanned `pairs`, so that an optimistic transaction can read them by key without a request."""
         txn, own = self._txn, self.own
         if own is not None and isinstance(txn, AsyncTransaction) and not txn.is_pessimistic:
             txn._reads().keep({key: value for key, value in pairs if key not in own})
@@ -61,13 +64,14 @@ class ParallelReads:
             await engine.run_bounded(rt, jobs, limit)
 
     async def is_short(self, spec: ScanSpec) -> bool:
-        """Fetch the first page of a scan, and tell whether it is the last. Check `can_read_ahead` first.
+        """Prefetch the first page of a scan, and return True if it is the only page. Check `can_read_ahead` first.
 
-        Call this outside the jobs of `run`. The page counts as read only when the next such `scan` takes it over.
+        Call this outside the jobs of `run`. The page counts as read only when the next `scan` with the same `spec` uses
+        it.
         """
         reader = await self._reader()
         if not reader.scans_ahead or spec not in reader.scans_ahead:
-            # A page that nobody has taken over must not stay for the life of a snapshot.
+            # An unused prefetched page must not stay in memory as long as the snapshot does.
             reader.scans_ahead = None
             await self.run([partial(engine.scan_ahead, reader, spec)])
         begun = (reader.scans_ahead or {}).get(spec)
@@ -97,7 +101,7 @@ class ParallelReads:
 
 
 class ReadsAhead(ParallelReads):
-    """Collects the requests of a query instead of sending them. `send` fetches the answers for the real run."""
+    """Collects the requests of a dry run of a query. `send` then prefetches their results for the real run."""
 
     __slots__ = ("_keys", "_scans")
 

@@ -13,7 +13,7 @@ _MOST_BYTES: Final = 1 << 20
 
 
 def delete_first(txn: Transaction, start: bytes, end: bytes) -> list[bytes]:
-    """Delete as many keys from the beginning of `[start, end)` as suit one transaction, and return them in order."""
+    """Delete the first keys of `[start, end)`, up to the size limits of one transaction. Return them in order."""
     keys: list[bytes] = []
     size = 0
     for key, value in txn.scan(start, end, limit=_MOST_PAIRS):

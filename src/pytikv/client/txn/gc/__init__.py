@@ -1,1 +1,1 @@
-"""Garbage collection as a client sees it: the safe points, and where PD keeps them and the barriers."""
+"""The client's side of garbage collection: safe points and barriers in PD, and the check that a read was complete."""

@@ -47,7 +47,7 @@ _CLUSTER: Final = NULL_KEYSPACE_ID
 
 
 class _Limit(NamedTuple):
-    """How far a safe point may go, and what holds the safe point back. The blocker is empty if this is the target."""
+    """The timestamp that a safe point may reach, and the `blocker` that holds it there ("" if nothing does)."""
 
     ts: int
     blocker: str = ""
@@ -76,7 +76,7 @@ class PdGc:
         return GcState(max(own.txn_safe_point, cluster.txn_safe_point), cluster.gc_safe_point, is_keyspace_level=True)
 
     async def _state_of(self, scope: int, deadline: float, *, may_be_upgraded: bool = False) -> GcState:
-        """Return what PD has for a keyspace or the cluster, and find out whether PD is old."""
+        """Return the safe points of `scope`, a keyspace or the cluster. Also detect a PD before version 9."""
         if may_be_upgraded or not self._is_old:
             request = pdpb.GetGCStateRequest(exclude_gc_barriers=True)
             try:
@@ -121,9 +121,9 @@ class PdGc:
         return dataclasses.replace(await self._state_of(_CLUSTER, deadline), blocker=limit.blocker)
 
     async def _prepare(self, target: int, deadline: float) -> _Limit:
-        """Return how far the keyspaces with separate safe points let the cluster's go, and raise theirs to there.
+        """Raise the safe points of keyspaces that have their own, and return how far the cluster's may follow.
 
-        From then on, PD refuses earlier barriers in them, and the readers of other clients learn that data is gone.
+        From then on, PD refuses earlier barriers in those keyspaces, and their readers learn that the data is gone.
         """
         states = await self._all_states(deadline)
         separate = {state.keyspace_scope.keyspace_id: state for state in states if state.is_keyspace_level_gc}
@@ -255,7 +255,7 @@ def _barriers_of(states: Iterable[pdpb.GCState]) -> Iterator[GcBarrier]:
 
 
 def _is_barrier(listed: GcBarrier) -> bool:
-    """Tell whether a listed entry is a live barrier. PD also lists expired barriers, and GC's own safe point."""
+    """Return True if a listed entry is a live barrier. PD also lists expired barriers, and GC's own safe point."""
     return listed.ttl_s > 0 and listed.name != _GC_WORKER
 
 

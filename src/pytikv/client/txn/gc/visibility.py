@@ -97,7 +97,7 @@ class Visibility:
             )
 
     def tell(self, safe_point: int) -> None:
-        """Note a transaction safe point that PD has published."""
+        """Update the cached safe point with a value that PD has published."""
         with self._lock:
             if safe_point > self.safe_point:
                 self.safe_point = safe_point
@@ -144,11 +144,11 @@ class Visibility:
 
 
 # --- long reads -------------------------------------------------------------------------------------------------------
-# Keep garbage collection from removing the versions that a long call still reads, such as the count of a table.
+# Keeps garbage collection from removing the versions that a long call still reads, such as the count of a table.
 #
-# The scans of such a call look at the clock before each page. After `SHORT_S` they set a GC barrier at their timestamp,
-# and renew it from then on. So a short call sends no request for it, and no task outlives a stream that is dropped: its
-# barrier expires.
+# The scans of such a call check the clock before each page. After `SHORT_S` they set a GC barrier at their timestamp,
+# and renew it from then on. So a short call sends no request for a barrier, and a dropped stream leaves no task behind:
+# its barrier expires.
 
 T = TypeVar("T")
 
@@ -188,7 +188,7 @@ class LongRead:
         return result
 
     def is_due(self, now: float) -> bool:
-        """Tell whether the page that is about to be read must first `hold` its timestamp."""
+        """Return True if the barrier must be set or renewed with `hold` before the next page is read."""
         if self._due_at is None:
             self._due_at = now + SHORT_S
         return now >= self._due_at and not self._has_ended

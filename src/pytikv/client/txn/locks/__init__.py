@@ -1,1 +1,5 @@
-"""Resolution of locks: finds out whether their transactions committed, and removes them."""
+"""Lock resolution: finds out whether the transaction of a lock has committed, and removes the lock.
+
+`resolver` asks the transaction's primary key for its status, `decisions` interprets the response, and `removal` commits
+or rolls back the locks. A *quick heartbeat* lets the locks of a dead client expire before their TTL.
+"""

@@ -73,7 +73,7 @@ class TxnStatus(NamedTuple):
 
     @property
     def is_alive(self) -> bool:
-        """Whether its lock exists."""
+        """Whether the transaction is still running, as far as its primary key shows."""
         return self.state is TxnState.ALIVE or self.state is TxnState.PUSHED
 
     @property
@@ -107,7 +107,7 @@ class ReadVerdict(enum.Enum):
 
 
 def read_verdict(status: TxnStatus, read_ts: int) -> ReadVerdict:
-    """Return what a reader at `read_ts` does."""
+    """Return what a reader at `read_ts` does with a lock whose transaction has `status`."""
     if status.state is TxnState.COMMITTED:
         return ReadVerdict.ACCESS if status.commit_ts <= read_ts else ReadVerdict.IGNORE
     if status.state is TxnState.ROLLED_BACK or status.state is TxnState.PUSHED:
@@ -116,18 +116,19 @@ def read_verdict(status: TxnStatus, read_ts: int) -> ReadVerdict:
 
 
 def longest_pause_s(lock: kvrpcpb.LockInfo, left_s: float, pauses: int) -> float:
-    """Return how long a call may sleep at a lock that expires in `left_s`, after it has made some `pauses`."""
-    # A prewritten lock without `min_commit_ts` usually belongs to a check, which ends within a few round trips.
+    """Return the longest sleep at a lock that expires in `left_s`, for a call that has slept `pauses` times."""
+    # A prewritten lock without `min_commit_ts` usually belongs to a serializable commit that is checking its reads.
+    # That ends within a few round trips.
     if lock.min_commit_ts or lock.lock_type in _PESSIMISTIC:
         return left_s
     return min(left_s, _FIRST_LOOK_S * (1 << min(pauses, _MOST_DOUBLINGS)))
 
 
 def has_time_to_look_again(slept_s: float, left_s: float, look_s: float) -> bool:
-    """Tell whether a prewrite may be sent again after a pause of at most half the time that its call has left.
+    """Return True if there is time to resend a prewrite after sleeping for half of the remaining `left_s`.
 
-    One that the deadline cuts off has an unknown outcome, whereas giving up at the lock is definite.
-    `look_s`: how long the lock's status took, which is one or two round trips unless a response was late.
+    A prewrite that the deadline interrupts has an unknown outcome, whereas giving up at the lock is a definite failure.
+    `look_s` is the duration of the last status request, which is one or two round trips unless a response was late.
     """
     return left_s / 2 >= max(1.5 * min(look_s, _LONGEST_LOOK_S), min(_RESERVE_S, (slept_s + left_s) / 8))
 
@@ -167,14 +168,14 @@ class LockGroup:
         return has_mark(self.first.txn_size)
 
     def ttl_ms(self, status: TxnStatus) -> int:
-        """Return the TTL that counts for the transaction, which is alive."""
+        """Return the effective TTL of a running transaction, which is shorter if it has a quick heartbeat."""
         if not self.has_quick_beat:
             return status.ttl_ms
         # The primary key may not be prewritten yet, and then shows no sign of the commit.
         return shortened_ttl_ms(max(status.ttl_ms, self.first.lock_ttl))
 
     def needs_any(self, status: TxnStatus, is_held: Callable[[bytes], bool]) -> bool:
-        """Return whether these are locks of an optimistic commit that is known to write a key for which `is_held`."""
+        """Return True if the locks belong to an optimistic commit that also writes a key that `is_held`."""
         if self.is_pessimistic or self.first.lock_for_update_ts:
             return False
         secondaries = () if status.primary is None else status.primary.secondaries
@@ -272,7 +273,7 @@ _MARK: Final = int.from_bytes(b"qb")
 
 
 def with_mark(txn_size: int) -> int:
-    """Return the `txn_size` for the locks of a commit with a quick heartbeat."""
+    """Return `txn_size` with the mark that promises a quick heartbeat."""
     return _MARK << _SIZE_BITS | min(txn_size, _LARGEST_SIZE)
 
 
@@ -287,5 +288,5 @@ def without_mark(txn_size: int) -> int:
 
 
 def shortened_ttl_ms(ttl_ms: int) -> int:
-    """Return the TTL that counts for a marked lock."""
+    """Return the effective TTL of a lock with a quick heartbeat, given its stored `ttl_ms`."""
     return ttl_ms - MANAGED_TTL_MS + BASE_TTL_MS

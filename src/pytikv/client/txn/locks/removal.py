@@ -34,7 +34,7 @@ from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
 TOGETHER: Final = 16
-"""Number of transactions from which their locks are resolved by one request per region, not by one each."""
+"""With at least this many transactions, one request per region resolves all their locks."""
 
 _BACKGROUND_S: Final = 40.0
 
@@ -160,7 +160,7 @@ SendResolve = Callable[[Any, kvrpcpb.ResolveLockRequest, Call], Awaitable[None]]
 
 
 class _Round:
-    """The content of one request: commit_ts by start_ts; 0: rolled back."""
+    """One shared ResolveLock request. `ended` maps each start_ts to its commit_ts, or to 0 for a rollback."""
 
     def __init__(self, before: _Round | None) -> None:
         self.ended: dict[int, int] = {}
@@ -199,7 +199,7 @@ class JointResolve:
         try:
             await self._rt.sleep(0)
             if own.before is not None:
-                # `_send` then raises the proper error.
+                # After a timeout, `_send` raises the proper error.
                 with ignore_timeout():
                     await self._rt.wait(own.before.over, call.backoffer.deadline)
                 own.before = None

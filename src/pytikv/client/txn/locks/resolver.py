@@ -142,9 +142,9 @@ class LockResolver:
     ) -> int:
         """Resolve locks that block a write. Return the milliseconds to wait, or 0 if all were resolved.
 
-        `start_ts`: the writer's; 0 if its snapshot needs no protection from these transactions.
-        `resolve_pessimistic_region`: also roll back the transactions' other pessimistic locks in the region.
-        `is_held`: whether the writer has a pessimistic lock on a wire key. Raises like `resolve_for_read`.
+        `start_ts` is the writer's timestamp, or 0 if these transactions need not be pushed above it. With
+        `resolve_pessimistic_region`, their other pessimistic locks in the region are rolled back too. `is_held` returns
+        True for a wire key on which the writer has a pessimistic lock. Raises like `resolve_for_read`.
         """
         groups = group_locks(locks)
         statuses = await self._settle_all(
@@ -235,7 +235,7 @@ class LockResolver:
         in_background: bool,
         pessimistic_region: bool,
     ) -> TxnStatus:
-        """Remove the locks if their transaction has ended. Return the status after that."""
+        """Remove the locks of `group` if their transaction has ended or expired. Return its new status."""
         keys: list[bytes] | None = None
         if status.is_async_commit and not await self._wait_ms(group, status, call):
             try:

@@ -1,1 +1,1 @@
-"""What the calls of an open transaction do: its reads, scans, writes and locks, on top of the other folders."""
+"""The implementation of an open transaction's reads, scans, writes and locks, after their arguments are checked."""

@@ -38,14 +38,14 @@ class QueryView(FrozenWrites):
     ) -> None:
         super().__init__(whole)
         self.moment = moment
-        """That beginning, for the tracker."""
+        """The tracker's logical time at which the query began."""
         self.reads = reads
         """Where a serializable transaction notes the reads of the query."""
         self.part = part
         """What the query uses of each value that it reads through this view. None: all of it."""
 
     def noted_as(self, reads: Reads | None, part: ValuePart | None) -> QueryView:
-        """Return a view of the same writes, whose reads are noted in another way."""
+        """Return a view of the same writes that logs its reads in `reads`, as uses of `part`."""
         return QueryView(self._whole, self.moment, reads, part)
 
 
@@ -73,7 +73,7 @@ class TransactionReads:
         return self._reader
 
     def shared_with(self, writes: TransactionWrites) -> TransactionReads:
-        """Return the reads for a loan of this transaction. They have the same cache."""
+        """Return the reads for a loan (`for_tables.lending`) that has `writes`. They share this transaction's cache."""
         reads = TransactionReads(self._options, self._start_ts, writes)
         reads._reader = self._reader or self._new_reader()
         return reads
@@ -82,19 +82,19 @@ class TransactionReads:
         return [] if self._reader is None else self._reader.cached_keys(most_bytes)
 
     async def fetch_ahead(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Fetch distinct keys for later reads, except written ones. They count as read only when the program asks."""
+        """Prefetch distinct `keys`, except written ones. A key is logged as read only when the application reads it."""
         reader, written = self._reader or await self.reader(), self._writes.buffer.written
         return await reader.read_ahead([key for key in keys if written(key) is None])
 
     def needs_request(self, keys: Iterable[bytes]) -> bool:
-        """Tell whether one of some keys is neither written nor at hand."""
+        """Return True if one of `keys` is neither written nor cached."""
         reader, written = self._reader, self._writes.buffer.written
         if reader is not None:
             keys = itertools.filterfalse(reader.has, keys)
         return not all(map(written, keys))
 
     def keep(self, stored: Mapping[bytes, bytes]) -> None:
-        """Put pairs that a scan has got from the stores into the cache. With isolation RC there is none."""
+        """Cache pairs that a scan has read from the stores. With isolation RC there is no cache."""
         if self._reader is not None:
             self._reader.keep(stored)
 
@@ -169,7 +169,7 @@ class TransactionReads:
         return QueryView(self._writes.buffer.freeze(), moment, None if log is None else log.direct)
 
     def apart(self, view: QueryView, unused: Callable[[], Unused], is_void: IsVoid | None) -> QueryView:
-        """Return a copy of a view, whose reads are noted separately."""
+        """Return a copy of `view` whose reads are logged separately; see `ParallelReads.apart`."""
         assert self._writes.log is not None
         return view.noted_as(self._writes.log.new_query(unused, is_void), view.part)
 

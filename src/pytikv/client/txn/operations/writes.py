@@ -32,7 +32,7 @@ _NO_RANGE_LOCKS: Final[RangesByLockKey] = {}
 
 
 class Retry(Protocol):
-    """The call that a transaction is an attempt of; see `retries.attempts`."""
+    """What a transaction needs from the `run` call of which it is an attempt; see `retries.attempts`."""
 
     is_own: bool
     likely_keys: Sequence[bytes]
@@ -42,14 +42,14 @@ class Retry(Protocol):
     locks_first: bool
 
     async def lock_first(self, writes: TransactionWrites, now_ts: Timestamp) -> Timestamp:
-        """Lock the keys of the attempt's turn, and return its read timestamp. Call this only if `locks_first`."""
+        """Take the attempt's retry locks, and return its read timestamp. Call this only if `locks_first`."""
         ...
 
     def admit(self, writes: TransactionWrites, read_ranges: Sequence[ReadRange], start_ts: int) -> None:
         """Raise WriteConflict if the attempt should wait for its turn."""
 
     def can_avoid(self, writes: TransactionWrites, key: bytes) -> bool:
-        """Tell whether a retry without a locked key is better than a wait for that key."""
+        """Return True if the commit should fail at a lock on `key`, because the retry can use another key."""
         ...
 
     def used_iterators(self) -> UsedIterators:
@@ -199,7 +199,7 @@ class TransactionWrites:
         return Savepoint(self.savepoints)
 
     async def lock(self, keys: Sequence[bytes], spec: engine.LockSpec) -> dict[bytes, engine.LockResult]:
-        """Lock distinct keys now and return what `wish` asks for. An optimistic transaction only marks them."""
+        """Lock distinct keys now and return what `spec` asks for. An optimistic transaction only marks them."""
         if self.pipeline is not None:
             raise InvalidArgument("a pipelined transaction cannot lock keys")
         is_plain_mark = self.locks is None and not spec.is_shared and not spec.only_if_exists
@@ -215,7 +215,7 @@ class TransactionWrites:
             return {}
         if not keys:
             return {}
-        # A wait with a limit ends by itself, and the program may expect its usual error.
+        # A wait with a limit ends by itself, and the application may expect its usual error.
         if self.nest is not None and spec.wait_s is None:
             self.nest.refuse_wait(self.backend, keys, LockTimeout, spec.is_shared)
         # The wait for locks is added to the time of a call.
@@ -231,7 +231,7 @@ class TransactionWrites:
     async def _lock_and_log(
         self, locks: engine.PessimisticLocks, log: ReadLog, keys: Sequence[bytes], spec: engine.LockSpec, end: float
     ) -> dict[bytes, engine.LockResult]:
-        """Lock keys, and note what the caller learns about those that get no lock."""
+        """Lock `keys` in a serializable transaction. Log the existence of the keys that end up without a lock."""
         unlocked = [key for key in keys if not self.buffer.flags(key) & LOCKED]
         # The value shows whether an earlier read still holds, so that the commit need not read the key again.
         if len(unlocked) == len(keys) and any(map(log.has_key, keys)):
@@ -260,7 +260,7 @@ class TransactionWrites:
         return pairs
 
     def check_commit(self, read_ranges: Sequence[ReadRange], start_ts: int) -> None:
-        """Raise an error if a commit that has read these ranges must not go on."""
+        """Raise an error if a nested transaction or a wait queue forbids this commit now."""
         if self.nest is not None:
             if self.locks is None:
                 self.nest.refuse_commit(self.backend, self.buffer.sorted_keys())
@@ -270,7 +270,7 @@ class TransactionWrites:
             self.retry.admit(self, read_ranges, start_ts)
 
     def can_avoid(self, key: bytes) -> bool:
-        """Tell whether a retry without a locked key is better than a wait for that key."""
+        """Return True if the commit should fail at a lock on `key`, because the retry can use another key."""
         return self.retry is not None and self.retry.can_avoid(self, key)
 
     async def roll_back(self, *, waits: bool) -> None:

@@ -23,9 +23,9 @@ _OWN_CHUNK: Final = 256
 
 
 class MergedScan:
-    """The scan, for one consumer.
+    """A scan that merges the stored pages `theirs` with the transaction's writes `own`. For one consumer.
 
-    A page has at most as many pairs as the first page of `spec`, or as the page of the snapshot.
+    A page has at most as many pairs as the first page of `spec`, or as the current page of the snapshot.
     """
 
     def __init__(self, theirs: Pages, own: BufferView, spec: ScanSpec) -> None:
@@ -86,7 +86,7 @@ class MergedScan:
         return self._own[0] if self._own else None
 
     def _before(self, own: tuple[bytes, Entry] | None) -> int:
-        """Return where the stored pairs end that come before an own write."""
+        """Return the index in the current stored page of the first pair that does not come before the write `own`."""
         if own is None:
             return len(self._page)
         is_reached = own[0].__ge__ if self._reverse else own[0].__le__

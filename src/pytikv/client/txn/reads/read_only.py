@@ -1,4 +1,4 @@
-"""A helpful error for programs that call a writing method on a snapshot.
+"""A helpful error for applications that call a writing method on a snapshot.
 
 The error is also an AttributeError, so that `hasattr` returns False. Type checkers see no such methods.
 """

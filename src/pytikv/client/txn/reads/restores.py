@@ -1,7 +1,8 @@
-"""The records that restores and copies leave in their target. `docs/reference/backup-format.md` has their format.
+"""The reserved keys that restores and copies leave in their target. `docs/reference/backup-format.md` has the format.
 
-Restored pairs get new commit timestamps, and values may go back in time. Watches and leases ask here whether that has
-happened to their keys.
+A *marker* exists while a restore or copy is unfinished. A *record* stays, and says which ranges were written and when.
+Restored pairs get new commit timestamps, and their values may be older than those they replace. Watches and leases ask
+here whether that has happened to their keys.
 """
 
 from __future__ import annotations
@@ -20,14 +21,14 @@ TABLE_NOTE_PREFIX: Final = RECORD_PREFIX + b"~table/"
 
 
 def hides_records(start: bytes, end: bytes) -> bool:
-    """Return whether a scan passes over records. Only a scan that begins among the reserved keys returns them."""
+    """Return True if a scan of `[start, end)` must skip the records, as it must unless it begins at reserved keys."""
     return start < RESERVED_PREFIX and (not end or end > RECORD_PREFIX)
 
 
 def encode_record(operation: str, ranges: Iterable[tuple[bytes, bytes]], ts: int) -> bytes:
-    """Return the record that ranges of transactional keys were written up to `ts`."""
+    """Encode a record which says that `operation` wrote the transactional `ranges` up to the timestamp `ts`."""
     written = [[base64.b64encode(key).decode() for key in bounds] for bounds in ranges]
-    # Releases that know no records read this as the marker of a run without spans, which is in nobody's way.
+    # Releases that know no records read this as a marker without spans, which blocks nothing.
     marker = {"operation": operation, "source": "", "spans": [], "identity": ""}
     return json.dumps({**marker, "ts": int(ts), "written": written}).encode()
 
@@ -41,7 +42,7 @@ class _View(Protocol):
 
 
 async def unfinished_run(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> str:
-    """Name the unfinished restore or copy that writes to any of some ranges, or return "". Raises StorageError."""
+    """Describe the unfinished restore or copy that writes to any of `ranges`, or return "". Raises StorageError."""
     found = ""
     async for key, value in view.scan(RESERVED_PREFIX, RECORD_PREFIX):
         found = _run_into(key, value, ranges, counts_standby=True) or found
@@ -63,9 +64,9 @@ def _run_into(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes]], *
 async def restore_state(
     view: _View, ranges: Sequence[tuple[bytes, bytes]], others: Sequence[tuple[bytes, bytes]] = ()
 ) -> tuple[str, int]:
-    """Return `unfinished_run` and `last_restore` with one scan. Only the first also looks at the ranges `others`.
+    """Return the results of `unfinished_run` and `last_restore` with one scan.
 
-    A standby that has all data counts as finished.
+    `others` are further ranges that count only for the first result. A standby that has all data counts as finished.
     """
     unfinished, restored = "", 0
     async for key, value in view.scan(RESERVED_PREFIX, TABLE_NOTE_PREFIX):
@@ -77,14 +78,15 @@ async def restore_state(
 
 
 async def last_restore(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> int:
-    """Return the timestamp of the last restore or copy into any of some ranges, or 0. Raises StorageError."""
+    """Return the timestamp of the last restore or copy into any of `ranges`, or 0. Raises StorageError."""
     return max((await _records(view, ranges)).values(), default=0)
 
 
 async def ended_between(then: _View, now: _View, ranges: Sequence[tuple[bytes, bytes]]) -> bool:
-    """Return whether a restore or copy into any of some ranges has lost its marker between two views.
+    """Return True if a restore or copy into any of `ranges` had its marker in `then`, and has none in `now`.
 
-    A marker that is deleted by hand, as in a fail-over, leaves the record with the time at which the run began.
+    The record's timestamp cannot show this: if a marker is deleted by hand, as in a fail-over, the record keeps the
+    time at which the operation began.
     """
     for marker in await _records(now, ranges):
         if await now.get(marker) is None and await then.get(marker) is not None:
@@ -93,7 +95,7 @@ async def ended_between(then: _View, now: _View, ranges: Sequence[tuple[bytes, b
 
 
 async def _records(view: _View, ranges: Sequence[tuple[bytes, bytes]]) -> dict[bytes, int]:
-    """Return the timestamps of the records that concern some ranges, by the keys of their markers."""
+    """Return the timestamp of each record that overlaps `ranges`, by the key of its marker."""
     found: dict[bytes, int] = {}
     async for key, value in view.scan(RECORD_PREFIX, TABLE_NOTE_PREFIX):
         if (ts := _written_until(key, value, ranges)) is not None:
@@ -110,6 +112,6 @@ def _written_until(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes
 
 
 def _overlap(encoded: Iterable[tuple[str, str]], ranges: Sequence[tuple[bytes, bytes]]) -> bool:
-    """Return whether ranges in Base64 have a key in common with others."""
+    """Return True if one of the Base64 ranges `encoded` overlaps one of `ranges`."""
     written = [(base64.b64decode(low), base64.b64decode(high)) for low, high in encoded]
     return any((not end or low < end) and (not high or start < high) for low, high in written for start, end in ranges)

@@ -44,9 +44,10 @@ class SnapshotScan:
     def __init__(
         self, source: SnapshotReader | Callable[[], Awaitable[SnapshotReader]], spec: ScanSpec, *, hides: bool = False
     ) -> None:
-        """`source`: the reader, or a function that makes the reader for the first page.
+        """Prepare a scan. `source` is the reader, or a function that creates it when the first page is needed.
 
-        `hides`: pass over the records of restores whatever the range, which is a part of one that did.
+        With `hides`, the records of restores are always skipped. That is for rereading a part of a scan that skipped
+        them.
         """
         self._hides = hides
         self._spec = spec
@@ -79,7 +80,7 @@ def _new_scan(reader: SnapshotReader, spec: ScanSpec, *, hides: bool = False) ->
 
 
 async def scan_ahead(reader: SnapshotReader, spec: ScanSpec) -> None:
-    """Fetch the first page of a scan. The reader's next scan with the same `spec` takes it over."""
+    """Prefetch the first page of a scan. The reader's next scan with the same `spec` continues from it."""
     scan = _new_scan(reader, spec)
     page = await scan.next_page()
     if reader.scans_ahead is None:
@@ -123,7 +124,7 @@ class _SnapshotPages:
         return await self._read_past_locks(span, limit, is_ahead, call, answer)
 
     async def _read_past_locks(self, span: Span, limit: int, is_ahead: bool, call: Call, answer: Any) -> Page:
-        """Like `read`, through all failures. `answer` is None, or the response to a request for the whole `span`."""
+        """The slow path of `read`, which retries and resolves locks. `answer` is the fast path's response, if any."""
         reader = self._reader
         context, rest = reader.context, None
         while True:
@@ -142,7 +143,7 @@ class _SnapshotPages:
             return Page(self._shown(found), rest, limit, is_blocked=True)
 
     async def _ask(self, span: Span, limit: int, call: Call, context: RequestContext) -> tuple[Any, Span | None, int]:
-        """Ask the first region of `span`. Return its answer, the span after that region, and the final limit."""
+        """Scan the first region of `span`. Return the response, the rest of the span, and the limit that was used."""
         backend = self._reader.backend
         while True:
             piece = await backend.first_piece(*span, call, reverse=self._reverse)

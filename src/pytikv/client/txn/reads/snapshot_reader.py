@@ -58,13 +58,13 @@ class SnapshotReader:
     """Reads users' keys at `start_ts`. Safe for many tasks and threads."""
 
     before_resolve: Callable[[Sequence[kvrpcpb.LockInfo]], Awaitable[None]] | None = None
-    """Gets the locks that a read has met before anything is done about them, and may raise instead."""
+    """A hook that gets the locks that a read has met, before they are resolved. It may raise to end the read."""
     before_wait: Callable[[Sequence[kvrpcpb.LockInfo]], None] | None = None
-    """Gets the locks that are still in the way before the reader waits for one of them, and may raise instead."""
+    """A hook that gets the unresolved locks, before the reader waits for them. It may raise to end the read."""
     scans_ahead: dict[ScanSpec, tuple[Scan, Sequence[Pair]]] | None = None
     """The scans that were begun ahead, each with its first page; see `reads.scan`."""
     _ahead: dict[bytes, bytes | None] | None = None
-    """The values of the last `read_ahead`, if the cache has not taken them."""
+    """The values of the last `read_ahead` that are not in the cache."""
     _scanned: set[bytes] | None = None
     """The keys that scans have put into the cache. A retry scans them again, so it need not fetch them ahead."""
     _scanned_bytes = 0
@@ -117,7 +117,7 @@ class SnapshotReader:
             self._scanned_bytes += left - self._cache_left
 
     def cached_keys(self, most_bytes: int) -> list[bytes]:
-        """Return the cached keys that no scan has brought, or none if they take more than `most_bytes`."""
+        """Return the cached keys, except those from scans. Return [] if their entries exceed `most_bytes`."""
         if CACHE_BYTES - self._cache_left - self._scanned_bytes > most_bytes:
             return []
         return [key for key in self._cache if key not in (self._scanned or ())]
@@ -180,11 +180,11 @@ class SnapshotReader:
         return {key: value for key in keys if (value := values[key] if key in values else cache[key]) is not None}
 
     def has(self, key: bytes) -> bool:
-        """Tell whether the next read of a key needs no request."""
+        """Return True if the next read of a key needs no request."""
         return key in self._cache or key in (self._ahead or ())
 
     async def read_ahead(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Like `batch_get`, and the next read of each key needs no request."""
+        """Like `batch_get`, but also keep the values until their next read, even if the cache is full or disabled."""
         found = await self.batch_get(keys)
         self._ahead = {key: found.get(key) for key in keys if key not in self._cache}
         return found
@@ -244,7 +244,7 @@ class SnapshotReader:
         self._take(answer, keys, self._batch_size(), found, locks)
 
     def _take(self, answer: Any, keys: Sequence[bytes], size: PageSize, found: _Values, locks: _Locks) -> None:
-        """Put the answer to a request for `keys` into `found` and `locks`, and let `size` learn from it."""
+        """Add the response for `keys` to `found` and `locks`, and adapt the batch `size` to the size of the values."""
         if isinstance(answer, tuple):
             found.update(zip(*answer, strict=True))
             size.learn(len(answer[1]), sum(map(len, answer[1])))
@@ -327,11 +327,11 @@ class SnapshotReader:
 
 
 def _worth_asking(locks: Sequence[kvrpcpb.LockInfo], ended: TxnStatusCache, passed: int) -> Sequence[kvrpcpb.LockInfo]:
-    """Return the locks to resolve before the next read. That read meets the others again, if they are still there.
+    """Return the locks whose status to request now. The next read meets the others again if they are still there.
 
-    A lock without `min_commit_ts` cannot be pushed, so one running transaction of this kind is enough to make the
-    reader wait, and most others are gone afterwards. The oldest stays longest, so it is asked first. One more is asked
-    for each transaction that the reader has `passed`: if all are dead, the number doubles with each read.
+    A lock without `min_commit_ts` cannot be pushed. One running transaction of this kind makes the reader wait anyway,
+    and most others are gone after that wait. So only the oldest is resolved, plus one more for each of the `passed`
+    transactions that the reader has already got past. If all owners are dead, the number thus doubles with each read.
     """
     checks = {lock.lock_version for lock in locks if not lock.min_commit_ts}
     unknown = sorted(start_ts for start_ts in checks if ended.get(start_ts) is None)

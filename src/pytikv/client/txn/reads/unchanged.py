@@ -21,7 +21,7 @@ _CONTEXT: Final = RequestContext(isolation=kvrpcpb.RCCheckTS, priority="low", no
 
 
 class Seen(NamedTuple):
-    """Some ranges of user keys that had so many `pairs` together at `ts`."""
+    """The result of an earlier scan: the user key `ranges` held a total of `pairs` pairs at `ts`."""
 
     ranges: Sequence[tuple[bytes, bytes]]
     ts: int
@@ -29,7 +29,10 @@ class Seen(NamedTuple):
 
 
 async def is_unchanged(backend: TxnBackend, seen: Seen) -> bool:
-    """Return True if nothing has changed. False proves no change: a mere lock, or an old TiKV, also leads to it."""
+    """Return True if the ranges of `seen` are certainly unchanged.
+
+    False does not prove a change. It is also returned if a key is locked, or if TiKV is too old.
+    """
     left = seen.pairs
     for start, end in seen.ranges:
         try:

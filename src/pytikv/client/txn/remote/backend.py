@@ -231,7 +231,7 @@ class RemoteTxn(RemoteView):
         return feature.missing_at(self._cluster.stores) is None
 
     async def _require_isolation(self, call: Call | None) -> None:
-        """Check that the stores know RCCheckTS, the only isolation level besides SI that requests name."""
+        """Check that the stores support RCCheckTS, the only isolation level besides SI that is sent in requests."""
         deadline = (call or self.call()).backoffer.deadline
         await Feature.RC_CHECK_TS.require(self._cluster.stores, deadline)
 
@@ -371,7 +371,7 @@ class SafeTimestamp:
             return Timestamp(self._value)
 
     def stop(self) -> None:
-        """End the work in the background."""
+        """Stop the background refresh."""
         if self._task is not None:
             self._task.cancel()
 
@@ -416,7 +416,7 @@ class SafeTimestamp:
             await self._visibility.refresh(self._limit(deadline))
 
     def _limit(self, deadline: float) -> float:
-        """Return until when to wait for one server. Time must remain to go on without it."""
+        """Return the deadline for one server's response, which leaves time to continue without that server."""
         now = self._rt.now()
         return now + min(_RESPONSE_S, (deadline - now) / 2)
 
@@ -438,7 +438,7 @@ class SafeTimestamp:
             self._loaded_at = self._rt.now()
 
     async def _list_stores(self, deadline: float) -> None:
-        """Refresh the addresses now and then. The last ones serve while PD is down."""
+        """Refresh the store addresses every `_STORES_S`. While PD is down, the last addresses stay in use."""
         if self._addresses and self._rt.now() - self._listed_at < _STORES_S:
             return
         self._listed_at = self._rt.now()
@@ -451,7 +451,7 @@ class SafeTimestamp:
             self._addresses = [store.address for store in stores if store.address and not is_tiflash(store.labels)]
 
     async def _ask(self, address: str, until: float) -> int | str:
-        """Return a store's safe timestamp, or why it has not told it. TiKV does not forward this request."""
+        """Return a store's safe timestamp, or an error message. TiKV does not forward this request."""
         try:
             channel = await self._cluster.pool.channel(address, until)
             # The empty request asks for all regions of the store.

@@ -42,7 +42,7 @@ _seen_of: Final = operator.itemgetter(1)
 
 
 async def check_now(backend: TxnBackend, log: ReadLog, check: ReadCheck | None, call: Call) -> None:
-    """Raise ReadConflict unless all reads of a transaction that commits nothing hold at a new timestamp."""
+    """Check the reads of a transaction that commits nothing at a new timestamp. Raise ReadConflict if one differs."""
     if check is None and log.first_expiry is None:
         return
     ts = await backend.timestamp(call.backoffer.deadline)
@@ -52,7 +52,7 @@ async def check_now(backend: TxnBackend, log: ReadLog, check: ReadCheck | None, 
 
 
 class ReadCheck:
-    """The check of one commit. Make it just before the prewrite."""
+    """The check of one commit's reads. Create it just before the prewrite, whose duration it measures."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class ReadCheck:
         own_id: int,
     ) -> None:
         self.read_ranges = read_ranges
-        """The ranges of all waves."""
+        """The read ranges of all batches."""
         self._backend = backend
         self._options = at_leaders(options.read_options())
         self.read_batches = reads
@@ -80,7 +80,7 @@ class ReadCheck:
         return may_take_long(self.read_batches)
 
     async def run(self, ts: int, call: Call) -> None:
-        """Raise ReadConflict unless all reads give the same at `ts`, which is from PD. Raises the errors of reads."""
+        """Repeat the reads at `ts`, which is from PD. Raises ReadConflict if one differs, and the errors of reads."""
         now = self._backend.rt.now
         self._patience_s = patience_s(now() - self._made_s)
         reader = SnapshotReader(self._backend, ts, self._options)
@@ -99,7 +99,7 @@ class ReadCheck:
 
     def _concurrency(self) -> int:
         config = self._backend.config
-        # Each request of a blocking client takes a connection, and a limit would refuse a crowd of requests.
+        # Each request of a blocking client takes a connection, and a concurrency limit would refuse a large burst.
         if self._backend.rt.exclusive_connections or config.bulkhead is not None or config.adaptive_limit is not None:
             return config.batch_concurrency
         return max(config.batch_concurrency, _SHARED_CONNECTION_REQUESTS)
@@ -127,7 +127,7 @@ class ReadCheck:
             await compare_past_locks(reader, compare, lambda key: True)
 
     async def _compare_range(self, read_range: ReadRange, reader: SnapshotReader) -> None:
-        # One more pair than the range may have shows that it has grown.
+        # The limit allows one extra pair, which reveals an insert into the range.
         limit = read_range.length + len(read_range.own) + 1
         paging = Paging(min(limit, MAX_SCAN_PAGE), growth=1, long_after=None)
         ranges = await self._by_region(read_range)
@@ -143,7 +143,7 @@ class ReadCheck:
             raise conflicts.range_changed(read_range, read_range.first_change(stored), self._read_ts)
 
     async def _by_region(self, read_range: ReadRange) -> list[Range]:
-        """Divide a stretch at the known borders of regions, because a scan would ask them one after another."""
+        """Split a read range at region borders, so that its regions can be scanned concurrently."""
         backend = self._backend
         pieces = await backend.pieces(*backend.codec.encode_range(read_range.start, read_range.end), backend.call())
         borders = [backend.codec.decode_key(piece.start_key) for piece in pieces[1:]]
@@ -160,30 +160,33 @@ class ReadCheck:
             raise conflicts.key_is_changing(key, self._read_ts, lock.lock_version)
 
 
-# --- either way -------------------------------------------------------------------------------------------------------
-# Lets a check pass the lock of a writer that does not change what was read, without waiting for its outcome.
+# --- passing locks ----------------------------------------------------------------------------------------------------
+# Lets a check pass the lock of a writer that does not change what was read, without waiting for the writer's outcome.
 #
-# A locked key has one of two values at the check's timestamp: the one in the lock, or the one below it. A store returns
-# the first to a request that names the writer in `committed_locks`, and the second if it is in `resolved_locks`. If a
-# read holds with both, it holds whatever the writer does. Whoever locks the key after these reads commits after the
-# timestamp.
+# A locked key has one of two values at the check's timestamp: the value in the lock, or the committed value below it. A
+# store returns the first to a request that names the writer in `committed_locks`, and the second if the writer is in
+# `resolved_locks`. If a read holds with both values, it holds whatever the writer does. A transaction that locks the
+# key after these reads commits after the check's timestamp.
 #
-# This is tried only for reads of a part of a value, because a write nearly always changes the whole one.
+# This is tried only for reads of a value part, because a write nearly always changes the value as a whole.
 
 Compare = Callable[[SnapshotReader], Awaitable[None]]
 """Repeats some reads, and raises ReadConflict if they differ."""
 
 
 class _Holds(Exception):
-    """Ends a comparison that need not wait any more."""
+    """Ends a comparison early, because the reads hold whether or not the lock's transaction commits."""
 
 
 class _OtherLock(Exception):
-    """Ends a comparison that has met a further writer."""
+    """Ends a comparison that has met the lock of yet another writer."""
 
 
 async def compare_past_locks(reader: SnapshotReader, compare: Compare, is_part: Callable[[bytes], bool]) -> None:
-    """Run a comparison. `is_part` tells whether only a part of a key's value was read."""
+    """Run `compare`, without waiting for locks whose outcome cannot affect the result.
+
+    `is_part` returns True for a key of which only a value part was read. Only the locks of such keys are passed.
+    """
     tried: set[int] = set()
 
     async def try_both_values(locks: Sequence[kvrpcpb.LockInfo]) -> None:

@@ -12,21 +12,21 @@ _RETRY: Final = ": nothing was written, so retry the transaction"
 
 
 def key_changed(key: bytes, start_ts: int) -> ReadConflict:
-    """Return the error for a single key."""
+    """Return the error for a key that has changed since the transaction read it."""
     owner = owner_of(key)
     text = f"key {format_key(key)}{shown_owner(owner)} has changed since transaction {start_ts} read it"
     return _conflict(text, owner, ReadConflict(key=key, start_ts=start_ts))
 
 
 def key_expired(key: bytes, start_ts: int) -> ReadConflict:
-    """Return the error for a row that was live when the transaction began."""
+    """Return the error for a row that the transaction read, and whose TTL has run out since."""
     owner = owner_of(key)
     text = f"key {format_key(key)}{shown_owner(owner)} has expired since transaction {start_ts} began"
     return _conflict(text, owner, ReadConflict(key=key, start_ts=start_ts))
 
 
 def range_changed(read_range: ReadRange, key: bytes | None, start_ts: int) -> ReadConflict:
-    """Return the error for a range. `key`: the first one that differs, if it is known."""
+    """Return the error for a range that has changed. `key` is the first key that differs, if that is known."""
     owner = owner_of(read_range.start if key is None else key)
     where = "" if key is None else f", at key {format_key(key)}"
     text = (
@@ -39,7 +39,7 @@ def range_changed(read_range: ReadRange, key: bytes | None, start_ts: int) -> Re
 
 
 def key_is_changing(key: bytes, start_ts: int, lock_ts: int) -> ReadConflict:
-    """Return the error for a key whose writer the check does not wait for."""
+    """Return the error for a read key that another transaction has locked, when the check does not wait."""
     owner = owner_of(key)
     text = (
         f"transaction {lock_ts} is committing a write of key {format_key(key)}{shown_owner(owner)}, which transaction "
@@ -49,7 +49,10 @@ def key_is_changing(key: bytes, start_ts: int, lock_ts: int) -> ReadConflict:
 
 
 def must_wait(start: bytes, end: bytes | None, start_ts: int) -> WriteConflict:
-    """Return the error for a commit that stops because others have the turn at a key, or at a range with an `end`."""
+    """Return the error for a commit that must queue behind other transactions.
+
+    They compete for the range `[start, end)`, or for the single key `start` if `end` is None.
+    """
     owner = owner_of(start)
     others = f"{shown_owner(owner)} before transaction {start_ts}"
     if end is None:
@@ -60,7 +63,7 @@ def must_wait(start: bytes, end: bytes | None, start_ts: int) -> WriteConflict:
 
 
 def shown_range(start: bytes, end: bytes) -> str:
-    """Return a range as text."""
+    """Format a range for an error message."""
     return f"the range from {format_key(start)} to {format_key(end) if end else 'the last key'}"
 
 

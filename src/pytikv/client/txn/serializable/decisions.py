@@ -1,13 +1,14 @@
-"""Decides which reads a commit must repeat, in which portions, and whether their check waits for a lock. No I/O.
+"""Decides which reads a commit must repeat, in which batches, and whether the check waits for a lock. No I/O.
 
 *Guarded keys* need no check. The prewrite of an optimistic transaction fails if a key was written since the start, and
-its lock then keeps the key as it is. A pessimistic lock guards a key only from its own timestamp on, so the earlier
+its lock then keeps the key unchanged. A pessimistic lock guards a key only from its own timestamp on, so the earlier
 read must be known to agree with the locked value.
 
-*Locks of others.* A check runs while its transaction holds locks that readers cannot pass, so two checks can meet each
-other's locks. The younger transaction gives up at once and the older one waits, so the oldest always goes on. Any other
-holder may be in its prewrite, waiting for a lock of the checking transaction. So no check waits longer for one
-holder than a commit should take. Giving up costs little: the holder is writing something that the transaction has read.
+*Locks of other transactions.* A check runs while its transaction holds locks that readers cannot pass, so two checks
+can meet each other's locks. The younger transaction gives up at once and the older one waits, so the oldest always
+makes progress. The owner of any other lock may be in its prewrite, waiting for a lock of the checking transaction. So a
+check waits for one owner no longer than a commit should take. Giving up costs little, because that owner is writing a
+key that the transaction has read.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from pytikv.client.txn.serializable.read_ranges import PAIR_BYTES, ReadRange, Se
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
 
 READ_BATCH_BYTES: Final = 2 << 20
-"""The reads that are repeated at the same time are closed at this size."""
+"""A read batch is closed when its expected responses reach this size."""
 _QUICK_RANGES: Final = 32
 _QUICK_KEYS: Final = 1024
 _PATIENCE_PREWRITES: Final = 8
@@ -43,7 +44,7 @@ _NO_GUARD: Final = Guard.NONE  # looking up a member of an enum is slow
 
 
 class ReadBatch(NamedTuple):
-    """Reads that are repeated at the same time."""
+    """Reads that the check repeats concurrently."""
 
     keys: Sequence[tuple[bytes, Seen]]
     read_ranges: Sequence[ReadRange]
@@ -52,9 +53,9 @@ class ReadBatch(NamedTuple):
 def unguarded(
     keys: Iterable[tuple[bytes, Seen]], held: Container[bytes], guard_of: Callable[[bytes, Seen], Guard], start_ts: int
 ) -> list[tuple[bytes, Seen]]:
-    """Return the keys that must be read again. Raises ReadConflict for one that is known to have changed.
+    """Return the reads in `keys` that must be repeated. Raises ReadConflict for a key that is known to have changed.
 
-    `held`: the keys that may have a guard.
+    `held` has the keys that the transaction may have locked. Only those are passed to `guard_of`.
     """
     left = []
     for read in keys:
@@ -67,7 +68,7 @@ def unguarded(
 
 
 def read_batches(keys: Sequence[tuple[bytes, Seen]], read_ranges: Sequence[ReadRange]) -> list[ReadBatch]:
-    """Divide reads so that the responses to one wave fit into memory. A small transaction has a single wave."""
+    """Divide reads into batches whose responses fit into memory. A small transaction has a single batch."""
     if not keys and not read_ranges:
         return []
     key_bytes = sum([len(key) + (len(seen) if type(seen) is bytes else size_of_seen(seen)) for key, seen in keys])
@@ -83,7 +84,7 @@ def read_batches(keys: Sequence[tuple[bytes, Seen]], read_ranges: Sequence[ReadR
 
 
 def may_take_long(reads: Sequence[ReadBatch]) -> bool:
-    """Tell whether a check may outlast ordinary locks. Each range takes a request, even if it is empty."""
+    """Return True if the check may outlast the default lock TTL. Each range costs a request, even if it is empty."""
     return len(reads) > 1 or any(len(keys) > _QUICK_KEYS or len(ranges) > _QUICK_RANGES for keys, ranges in reads)
 
 
@@ -94,16 +95,16 @@ def _size_of(read: tuple[bytes, Seen] | ReadRange) -> int:
 
 
 def patience_s(prewrite_s: float) -> float:
-    """Return how long a check may wait for locks. The time of its own prewrite shows how fast the cluster is."""
+    """Return how long a check may wait for a lock. `prewrite_s`, its prewrite's duration, shows the cluster's speed."""
     return min(max(_PATIENCE_PREWRITES * prewrite_s, _LEAST_PATIENCE_S), _MOST_PATIENCE_S)
 
 
 def lock_to_yield_to(
     locks: Sequence[kvrpcpb.LockInfo], own_id: int, *, is_patience_over: bool
 ) -> kvrpcpb.LockInfo | None:
-    """Return the lock of a running transaction at which a check gives up, or None if it waits for all of them."""
+    """Return the lock that makes the check give up, or None if the check may wait for all `locks`."""
     for lock in locks:
-        # Only a transaction with a check, or an old client, leaves min_commit_ts out.
+        # Only a transaction that checks its reads, or an old client, omits min_commit_ts.
         is_older_check = not lock.min_commit_ts and lock.lock_version <= own_id
         if is_older_check or is_patience_over:
             return lock

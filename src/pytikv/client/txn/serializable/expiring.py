@@ -1,4 +1,4 @@
-"""The condition of a commit whose transaction has read something that time alone will change."""
+"""The commit condition of a transaction that has read a value with an expiry, such as a row with a TTL."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pytikv.client.txn.serializable.read_log import ReadLog
 
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
 class NotExpired:
-    """A `Condition`: nothing in the log has expired."""
+    """A `Condition` that holds until the first value in the read log expires."""
 
     backend: TxnBackend
     log: ReadLog
@@ -24,7 +24,7 @@ class NotExpired:
         return self.log.first_expiry[0]
 
     async def renew(self, txn_id: int) -> None:
-        """Raise ReadConflict if the time has come. A commit also calls this shortly before."""
+        """Raise ReadConflict if a value has expired. A commit also calls this shortly before the expiry."""
         self.log.refuse_expired(await self.backend.timestamp(self.backend.call().backoffer.deadline))
 
     def end_commit(self) -> None:

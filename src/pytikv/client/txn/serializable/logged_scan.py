@@ -1,8 +1,8 @@
-"""A scan that notes its pages in the read log.
+"""A scan that records its pages in the read log.
 
-A page covers the keys from where the last page ended up to its own last key. The rest of the range is covered only when
-the caller learns that no pair is left in it. So a scan that reached its limit or was left early covers no more than
-its pairs and the gaps before them.
+A page covers the keys from the end of the previous page up to its own last key. The rest of the range is covered only
+when the caller learns that no pair is left in it. So a scan that reached its limit or was abandoned covers only its
+pairs and the gaps before them.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ _OWN_CHUNK: Final = 1024
 
 
 class LoggedScan:
-    """Passes on the pages of `pages`, which is the scan `spec` merged with the writes `own`.
+    """Wraps `pages`, which is the scan `spec` merged with the writes `own`, and logs each page in `reads`.
 
-    `is_iterated`: whether the caller gets pair after pair. Otherwise each page counts as a whole.
-    `part`: what the caller uses of each value, or None for all of it.
+    With `is_iterated`, only the pairs that the caller has iterated over count as read. Otherwise each whole page
+    counts. `part` is what the caller uses of each value, or None for all of it.
     """
 
     __slots__ = (
@@ -58,7 +58,7 @@ class LoggedScan:
         self._reverse = spec.reverse
         self._left = spec.limit
         self._rest: Range | None = None if spec.is_empty else (spec.start, spec.end)
-        """What is not covered yet. None if the scan cannot cover more."""
+        """The part of the range that no page has covered yet. None if the scan has ended."""
         self._last: SeenPage | None = None
 
     @property

@@ -1,10 +1,10 @@
 """Range lock keys: keys that stand for ranges, because a store can lock only keys. No I/O.
 
-A transaction that changes a range which it has read, as with a count and an insert, conflicts with all others that do
-so. They derive the same key from the range. A retry locks that key, and the other commits check it (`retries`).
+A transaction that changes a range that it has read, as with a count and an insert, conflicts with all others that do
+so. They all derive the same key from the range. A retry locks that key, and the other commits check it (`retries`).
 
-The key lies at the start of its range, so it is usually in a region that the commit uses anyway. It never gets a
-value. Clients agree on it only by this code, so a change here ends the turns between two releases.
+The key lies at the start of its range, so it is usually in a region that the commit uses anyway. It never gets a value.
+If a release changed how the key is derived, its retries would no longer queue with those of other releases.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ RangesByLockKey = Mapping[bytes, Range]
 def range_lock_key(start: bytes, end: bytes) -> bytes:
     """Return the lock key of a range. Ranges share it if they have the same start, or end with the same prefix."""
     name = start
-    # The last keys of a prefix, such as those of the past hour, have another start in each transaction.
+    # A range such as "the past hour" ends with its prefix, but has a different start in each transaction.
     if end[-1:] > b"\0":
         prefix = end[:-1] + bytes([end[-1] - 1])
         if start.startswith(prefix):
@@ -37,7 +37,7 @@ def range_lock_key(start: bytes, end: bytes) -> bytes:
 
 
 def stand_in_for(key: bytes) -> bytes:
-    """Return a key beside another, as the primary of a retry that locks rows which it only reads. It gets no value."""
+    """Return a key next to `key` that never gets a value: the primary of a retry that locks rows to read them."""
     return _shortened(key) + STAND_IN_SUFFIX
 
 
@@ -48,7 +48,7 @@ def _shortened(key: bytes) -> bytes:
 
 
 def changed_ranges(read_ranges: Sequence[ReadRange], buffer: WriteBuffer) -> Iterator[Range]:
-    """Yield the ranges that a transaction has read, and that others would read differently after its commit."""
+    """Yield the ranges that the transaction has read, and whose scan its own writes in `buffer` would change."""
     whole: Range | None = None
     is_changed = False
     for read_range in sorted(read_ranges, key=lambda one: one.start):
@@ -87,9 +87,9 @@ def lock_key_for(key: bytes, ranges: RangesByLockKey) -> bytes:
 
 
 def are_alike(one: Range, other: Range) -> bool:
-    """Return True if two ranges overlap, and neither reaches beyond the other at both ends.
+    """Return True if two ranges overlap, and neither extends beyond the other at both ends.
 
-    A wide range is not like those inside it, because these need not conflict with each other.
+    A wide range does not match the ranges inside it, because those need not conflict with each other.
     """
     (first_start, first_end), (second_start, second_end) = sorted([one, other])
     is_inside = first_start < second_start and bool(second_end) and (not first_end or second_end < first_end)
@@ -97,6 +97,6 @@ def are_alike(one: Range, other: Range) -> bool:
 
 
 def has_any(bounds: Range, keys: Sequence[bytes]) -> bool:
-    """Return True if a range contains one of some sorted keys."""
+    """Return True if the range `bounds` contains one of the sorted `keys`."""
     at = bisect_left(keys, bounds[0])
     return at < len(keys) and (not bounds[1] or keys[at] < bounds[1])

@@ -1,16 +1,18 @@
 """What a serializable transaction has read from the stores. No I/O.
 
-A read stays in the log whatever happens later: the program may act on it even after a savepoint is rolled back.
+A read stays in the log even if a savepoint is rolled back, because the application may still act on it.
 
-Only what the program was given counts. A scan notes each page with a `CountedPage`, which knows how far it was
-iterated. A table's query reads ahead in several ways, so it has a `Reads` of its own and says what it did not use.
+Only results that reached the application count. A scan returns each page as a `CountedPage`, which knows how far it was
+iterated. A table's query prefetches data that it may not use, so it has a `Reads` of its own and reports what was
+`Unused`.
 
-A read may use only a `ValuePart` of each value. A key that was read in several ways counts with all that they used.
+A read may use only a `ValuePart` of each value. If a key was read several times, all parts that were used count.
 
-The log keeps up to `KEPT_BYTES` of values and as much of the newest pages, so that a conflict can name its key. The
-rest is kept as digests. So a scan of any length takes little memory, while each single key that was read takes some.
+The log keeps up to `KEPT_BYTES` of values, and the same amount of the newest pages, so that a conflict can name its
+key. Older pages are *folded*: their pairs are replaced by digests. So a scan of any length takes little memory, whereas
+each key that was read individually takes some.
 
-A page leaves out a range that another page has covered only if that other page is certain to be checked.
+A page omits a range that another page has covered only if that other page is certain to be checked.
 """
 
 from __future__ import annotations
@@ -44,14 +46,15 @@ from pytikv.client.txn.serializable.read_ranges import (
 # --- own keys ---------------------------------------------------------------------------------------------------------
 # The keys that scans took from the transaction's writes, and so did not read from the stores.
 #
-# A loop that takes the first pair and deletes it scans past more of its own writes each time. So pages share one list
-# of these keys, and a page adds to the check only the part of its range that earlier pages have not covered.
+# A loop that repeatedly scans the first pair and deletes it passes more of its own writes each time. To avoid quadratic
+# cost, pages share one list of these keys, and a page adds to the check only the part of its range that earlier pages
+# have not covered.
 
 
 class OwnKeys:
-    """The own keys of a series of numbered pages. A key that is own in one page is so in all later ones that span it.
+    """The own keys of a *series*: consecutive pages, during which the transaction's written keys only grow.
 
-    So where two of these pages overlap, the earlier one has read all that the later one has.
+    So where two pages of a series overlap, the earlier page has read from the stores all that the later page has.
     """
 
     __slots__ = ("_ordered", "_since", "last_page")
@@ -62,9 +65,10 @@ class OwnKeys:
         self.last_page = 0
 
     def add_page(self, bounds: Range, keys: list[bytes]) -> bool:
-        """Add a page with its own keys in ascending order. Return False if it does not continue the series.
+        """Add a page with its own `keys`, in ascending order. Return False if it cannot belong to this series.
 
-        That happens after the rollback of a savepoint, and in a scan that began before a write.
+        That is the case if it lacks an own key of an earlier page: after the rollback of a savepoint, or in a scan that
+        began before a write.
         """
         place = self._place(bounds)
         new = [key for key in keys if key not in self._since]
@@ -77,7 +81,7 @@ class OwnKeys:
         return True
 
     def within(self, page: int, bounds: Range) -> frozenset[bytes]:
-        """Return the own keys of a page in a part of its range."""
+        """Return the keys within `bounds` that were own keys when page number `page` was read."""
         return frozenset([key for key in self._ordered[self._place(bounds)] if self._since[key] <= page])
 
     def _place(self, bounds: Range) -> slice:
@@ -96,7 +100,7 @@ class RangeSet:
         """All keys from this one on are covered. The other ranges have an end."""
 
     def add(self, start: bytes, end: bytes) -> list[Range]:
-        """Add a range, and return the parts of it that are new."""
+        """Add `[start, end)`, and return the parts of it that were not covered before."""
         if self._tail is not None:
             if start >= self._tail:
                 return []
@@ -122,7 +126,7 @@ KEPT_BYTES: Final = 2 << 20
 _key_of: Final = operator.itemgetter(0)
 
 _Covers = collections.defaultdict[tuple[OwnKeys, ScanKind], RangeSet]
-"""What some pages have covered, for each series of pages and way of scanning."""
+"""The ranges that pages have covered so far, by series and kind of scan."""
 
 
 class Progress:
@@ -137,14 +141,14 @@ class Progress:
 
     @property
     def used(self) -> int:
-        """The number of items that the page's only iterator has handed out. Any other use counts as all items."""
+        """The number of items that were iterated over. After indexing or a second iteration, all items count."""
         if self.iterator is None or self.is_all_used:
             return self.size
         return self.size - operator.length_hint(self.iterator)
 
 
 class CountedPage(Sequence[T]):
-    """A page whose `progress` tells how far it was iterated. That costs nothing for each item."""
+    """A page whose `progress` shows how far it was iterated, at no cost per item."""
 
     __slots__ = ("_items", "progress")
 
@@ -170,9 +174,9 @@ class CountedPage(Sequence[T]):
 
 
 class SeenPage:
-    """A page of a scan and the range that it covers. It is the last page of the series `own`.
+    """A logged page of a scan, and the range `bounds` that it covers. It is the newest page of the series `own`.
 
-    `pairs` are in the order of the scan, with the transaction's own.
+    `pairs` are in the order of the scan, and include the transaction's own writes.
     """
 
     __slots__ = ("_bounds", "_folded", "_kind", "_own", "_pairs", "_reverse", "number", "progress", "scan", "size")
@@ -186,14 +190,14 @@ class SeenPage:
         self.number = own.last_page
         self.size = size_of_pairs(pairs)
         self._folded: list[ReadRange] | None = None
-        """What the page still adds to the check after it has given up its pairs. These stretches omit own keys."""
+        """The digests that remain to be checked after the page was folded. They do not store own keys."""
         self.progress: Progress | None = None
         """Set while the caller may not have taken all pairs."""
         self.scan: weakref.ref[object] | None = None
-        """The scan, which lives as long as the caller can take more pairs."""
+        """A weak reference to the scan, which is alive as long as the caller can take more pairs."""
 
     def read_ranges(self, covers: _Covers, unused: Sequence[Range] = ()) -> list[ReadRange]:
-        """Return what the caller has read of the page so far, without `unused` and what earlier pages have covered."""
+        """Return the ranges that the caller has read of this page, minus `unused` and what `covers` already has."""
         if self._folded is not None:
             return [one._replace(own=self._own.within(self.number, (one.start, one.end))) for one in self._folded]
         bounds = self._used_bounds()
@@ -219,7 +223,7 @@ class SeenPage:
         return ReadRange(self._kind, start, end, stored, len(stored), own)
 
     def fold(self, covers: _Covers) -> list[ReadRange]:
-        """Give up the pairs, and return digests of what `covers` lacked. The page then adds nothing to the check."""
+        """Drop the pairs, and return digests of the ranges that `covers` lacks. The caller must keep these digests."""
         # A digest cannot grow, so a page that may still be iterated counts as a whole.
         if self.scan is not None and self.scan() is not None:
             self.progress = None
@@ -228,25 +232,25 @@ class SeenPage:
         return digests
 
     def fold_alone(self) -> None:
-        """Replace the pairs by digests that stay with this page, and on which no other page relies."""
+        """Replace the pairs by digests that stay in this page, so that they can be discarded with it."""
         digests = self.fold(collections.defaultdict(RangeSet))
         # Many such pages may span the same own keys, so each looks them up again when it is checked.
         self._folded = [read_range._replace(own=frozenset()) for read_range in digests]
 
 
 class Unused(NamedTuple):
-    """What a query has fetched, or may have, without any effect on its result. The ranges are disjoint and end."""
+    """The ranges and keys that a query may have fetched without using them. The ranges are disjoint and bounded."""
 
     ranges: Iterable[Range] = ()
     keys: Collection[bytes] = ()
 
 
 IsVoid = Callable[[], bool]
-"""Tells whether the program depends on none of some reads so far, as with a path that a query has only tried."""
+"""Returns True if none of a query's reads so far has affected its result, as for the loser of a plan race."""
 
 
 class Reads:
-    """Some reads at the transaction's timestamp. `unused` returns those of them that do not count."""
+    """The keys and pages of one query, or of the transaction's direct reads. `unused` returns those to skip."""
 
     __slots__ = ("_is_void", "_twice", "budget", "keys", "pages", "unused")
 
@@ -256,7 +260,7 @@ class Reads:
         self._is_void = is_void
         self.budget = budget
         self._twice: set[bytes] = set()
-        """A query may have used the first read of these keys, and name only the second one as unused."""
+        """Keys that were read twice. They always count, because only one of the two reads may be unused."""
         self.keys: dict[bytes, Seen] = {}
         self.pages: list[SeenPage] = []
         self.unused = unused
@@ -305,14 +309,14 @@ class Reads:
     def note_page(
         self, kind: ScanKind, bounds: Range, pairs: list[Pair], own: list[bytes], *, reverse: bool
     ) -> SeenPage:
-        """Note a page of a scan. `own`: the keys in its range that the transaction had written, in ascending order."""
+        """Log a page of a scan. `own` has the keys in `bounds` that the transaction had written, in ascending order."""
         page = SeenPage(kind, bounds, pairs, self.budget.keep_own(bounds, own), reverse=reverse)
         self.pages.append(page)
         self.budget.keep_page(page, self._is_void)
         return page
 
     def used(self) -> tuple[Mapping[bytes, Seen], list[SeenPage], list[Range]]:
-        """Return the keys and the pages that count, and the sorted ranges within these pages that do not count."""
+        """Return the keys and pages that must be checked, and the sorted ranges within those pages to skip."""
         if self.unused is None:
             return self.keys, self.pages, []
         if self._is_void is not None and self._is_void():
@@ -328,7 +332,7 @@ class Reads:
 
 
 def _with_part(kept: bytes | Digest, value: bytes, lazy: Mapping[ValuePart, None]) -> Seen:
-    """Return what was seen of a value, of which the log has `kept` and the only part in `lazy` was used."""
+    """Return the `Seen` for a `value` of which the only part in `lazy` was used. `kept` is the value or its digest."""
     if isinstance(kept, bytes):
         return Parts(kept, lazy)
     # The value will be gone at the check, so the part is taken now.
@@ -344,9 +348,9 @@ class _MemoryBudget:
 
     def __init__(self) -> None:
         self.has_parts = False
-        """Whether some key was noted with a part."""
+        """Whether any key was logged with a value part."""
         self.digests: list[ReadRange] = []
-        """The folded pages on which later pages rely. They are checked even if their query takes them back."""
+        """The digests of folded pages. Later pages rely on them, so they are checked even if they were unused."""
         self._value_bytes = 0
         self._page_bytes = 0
         # Most transactions scan nothing, and each container adds to the work of the garbage collector.
@@ -365,7 +369,7 @@ class _MemoryBudget:
         return value
 
     def keep_values(self, values: Collection[bytes]) -> bool:
-        """Make room for all of some values, or return False."""
+        """Reserve memory for all `values`. Return False if they do not fit."""
         size = sum(map(len, values))
         if self._value_bytes + size > KEPT_BYTES:
             return False
@@ -373,7 +377,7 @@ class _MemoryBudget:
         return True
 
     def keep_own(self, bounds: Range, keys: list[bytes]) -> OwnKeys:
-        """Add the own keys of a new page to the current series of pages or to a new one, and return that."""
+        """Add a new page's own `keys` to the current series, or start a new series. Return the series."""
         while self._own is None or not self._own.add_page(bounds, keys):
             self._own = OwnKeys()
         return self._own
@@ -420,57 +424,57 @@ class ReadLog:
         self._direct: Reads | None = None
         self._queries: list[Reads] | None = None
         self.owners: dict[bytes, bytes] | None = None
-        """For a stored key that only changes together with another one: that other key. No rollback affects this."""
+        """For a key that only changes together with another key: that other key. Savepoints do not undo this."""
         self.first_expiry: tuple[int, bytes] | None = None
-        """The first timestamp at which something that was read has expired, and its key."""
+        """The earliest timestamp at which a value that was read expires, and the key of that value."""
         self.presences: set[tuple[bytes, bool]] | None = None
-        """Keys with whether they exist, as a later timestamp has shown. No lock of theirs keeps them so."""
+        """Keys whose existence was seen at a later timestamp without a lock, each with whether it existed."""
         self.has_later_reads = False
-        """Whether the program has learned something at a later timestamp that the transaction's locks keep true."""
+        """Whether the application has read at a later timestamp, under the protection of the transaction's locks."""
 
     @property
     def direct(self) -> Reads:
-        """The reads that always count."""
+        """The reads outside of queries, which are always checked."""
         if self._direct is None:
             self._direct = Reads(_MemoryBudget())
         return self._direct
 
     def new_query(self, unused: Callable[[], Unused], is_void: IsVoid | None = None) -> Reads:
-        """Return the place for the reads of a query."""
+        """Return a new `Reads` for one query, which can later discard some of its reads."""
         if self._queries is None:
             self._queries = []
         self._queries.append(Reads(self.direct.budget, unused, is_void))
         return self._queries[-1]
 
     def note_owner(self, key: bytes, owner: bytes) -> None:
-        """Add a pair to `owners`."""
+        """Record that `key` only changes together with `owner`."""
         if self.owners is None:
             self.owners = {}
         self.owners[key] = owner
 
     def note_presence(self, key: bytes, exists: bool) -> None:
-        """Add a pair to `presences`."""
+        """Record that `key` was seen to exist, or not, at a later timestamp."""
         if self.presences is None:
             self.presences = set()
         self.presences.add((key, exists))
 
     def has_key(self, key: bytes) -> bool:
-        """Tell whether a key was read directly, and not only as a part of a range."""
+        """Return True if a key was read directly, and not only as a part of a range."""
         presences = self.presences or ()
         return key in self.direct.keys or (key, False) in presences or (key, True) in presences
 
     def note_expiry(self, key: bytes, ts: int) -> None:
-        """Note that a read of a key would give something else from a timestamp on, even if nobody writes it."""
+        """Record that the value read for `key` expires at `ts`, even if nobody writes the key."""
         if self.first_expiry is None or ts < self.first_expiry[0]:
             self.first_expiry = ts, key
 
     def refuse_expired(self, ts: int) -> None:
-        """Raise ReadConflict if something that was read has expired at a timestamp."""
+        """Raise ReadConflict if a value that was read has expired by `ts`."""
         if self.first_expiry is not None and self.first_expiry[0] <= ts:
             raise key_expired(self.first_expiry[1], self.read_ts)
 
     def used(self) -> tuple[list[tuple[bytes, Seen]], list[ReadRange]]:
-        """Return all that counts. A key comes more than once only if it has `presences`."""
+        """Return the keys and the read ranges to check. A key is listed twice only if it is also in `presences`."""
         direct, presences = self._direct, sorted(self.presences) if self.presences else ()
         if direct is None:
             return [*presences], []
@@ -488,7 +492,7 @@ class ReadLog:
 
 
 def _read_ranges_of(pages: list[tuple[SeenPage, list[Range]]]) -> list[ReadRange]:
-    """Return what some pages add to the check. Each comes with the ranges that do not count."""
+    """Return the read ranges of `pages`. Each page is paired with the unused ranges to skip."""
     pages.sort(key=lambda one: one[0].number)
     covers: _Covers = collections.defaultdict(RangeSet)
     return [read_range for page, unused in pages for read_range in page.read_ranges(covers, unused)]

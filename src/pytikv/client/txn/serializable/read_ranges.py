@@ -1,7 +1,7 @@
-"""What a read has found, in a form that can be compared with a later read. No I/O.
+"""The results of reads, in a form that can be compared with a later read. No I/O.
 
-Keys are users' keys, and an empty end means no limit. Large results are kept as digests. A digest is SHA-256, because
-a sum of checksums, such as TiKV's own, misses two values that swap places.
+Keys are user keys, and an empty end means no limit. Large results are kept as digests. A digest is SHA-256, because a
+sum of checksums, such as TiKV's own, misses two values that swap places.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ PAIR_BYTES: Final = 130
 """The memory that a pair takes beside its key and value."""
 _JOINED_PAIRS: Final = 4096
 _NO_REFERENCES: Final = 2
-"""The last version of `marshal` that writes equal objects alike, whether or not they are the same object."""
+"""The last `marshal` version whose output depends only on the values, and not on the identity of objects."""
 
 Range = tuple[bytes, bytes]
 _key_of: Final = operator.itemgetter(0)
 
 
 class Digest(NamedTuple):
-    """Stands for a value or for some pairs. `size`: the memory that they would take."""
+    """The hash of a value or of a list of pairs, and the `size` that they would take in memory."""
 
     sha256: bytes
     size: int
@@ -37,10 +37,10 @@ class Parts(NamedTuple):
 
     whole: bytes | Digest
     digests: Mapping[ValuePart, Digest | None]
-    """Each part with its digest. That is None if `whole` is the value itself, from which the part can be taken."""
+    """The digest of each used part. It is None if `whole` is the value, from which the part can be computed."""
 
     def holds_for(self, value: bytes) -> bool:
-        """Tell whether another value has the same parts."""
+        """Return True if `value` agrees with the value that was read in all the parts that were used."""
         return is_as_seen(self.whole, value) or all(self._has(part, value) for part in self.digests)
 
     def _has(self, part: ValuePart, value: bytes) -> bool:
@@ -55,7 +55,7 @@ Seen = bytes | Digest | Parts | bool | None
 
 
 def both(first: Seen, second: Seen) -> Seen:
-    """Return what two reads of a key at one timestamp have seen together."""
+    """Combine two reads of one key at one timestamp into a `Seen` that covers what either has used."""
     if not isinstance(first, Parts):
         return first
     if not isinstance(second, Parts):
@@ -77,7 +77,7 @@ def digest_of_value(value: bytes) -> Digest:
 
 
 def is_as_seen(seen: Seen, value: bytes | None) -> bool:
-    """Tell whether a key with this value (None: missing) would be read as before."""
+    """Return True if reading a key that now has `value` (None: missing) would give the result `seen`."""
     if isinstance(seen, bool):
         return seen == (value is not None)
     if isinstance(seen, Digest):
@@ -111,11 +111,11 @@ class ScanKind(NamedTuple):
     keys_only: bool
     hides_records: bool
     part: ValuePart | None = None
-    """What was used of each value. None: all of it. Pairs that have become a digest are compared whole anyway."""
+    """What was used of each value, or None for all of it. After folding, whole values are compared anyway."""
 
 
 class ReadRange(NamedTuple):
-    """The range `[start, end)`, which is not empty, and the stored pairs in it."""
+    """A non-empty key range `[start, end)` that a scan has read, and the stored pairs that it found there."""
 
     kind: ScanKind
     start: bytes
@@ -133,13 +133,13 @@ class ReadRange(NamedTuple):
         return self.pairs.size if isinstance(self.pairs, Digest) else size_of_pairs(self.pairs)
 
     def folded(self) -> ReadRange:
-        """Return the stretch with a digest in place of its pairs."""
+        """Return a copy in which a digest replaces the pairs."""
         if isinstance(self.pairs, Digest) or not self.pairs:
             return self
         return self._replace(pairs=Digest(_hash_of(self.pairs), size_of_pairs(self.pairs)))
 
     def is_same(self, stored: list[Pair]) -> bool:
-        """Tell whether the range, which now has these pairs, would be read as before."""
+        """Return True if a scan that now finds the pairs `stored` would give the same result as before."""
         found = self._without_own(stored)
         if isinstance(self.pairs, Digest):
             return len(found) == self.length and _hash_of(found) == self.pairs.sha256
@@ -148,7 +148,7 @@ class ReadRange(NamedTuple):
         return self.kind.part is not None and self.first_change(stored) is None
 
     def first_change(self, stored: list[Pair]) -> bytes | None:
-        """Return the first key that differs from `stored`, or None if a digest cannot tell."""
+        """Return the first key whose pair in `stored` differs, or None if none does or only a digest is left."""
         if isinstance(self.pairs, Digest):
             return None
         old, new = dict(self.pairs), dict(self._without_own(stored))
@@ -156,7 +156,7 @@ class ReadRange(NamedTuple):
         return next(changed, None)
 
     def is_changed_by(self, key: bytes, new: bytes | None) -> bool:
-        """Tell whether a write (None: a deletion) of a key in the range changes what a scan like this one finds."""
+        """Return True if writing `new` (None: a deletion) to `key` would change the result of this scan."""
         if isinstance(self.pairs, Digest):
             return True
         at = bisect_left(self.pairs, key, key=_key_of)
@@ -176,7 +176,7 @@ class ReadRange(NamedTuple):
 
 
 def gaps(start: bytes, end: bytes, ranges: Sequence[Range]) -> Iterator[Range]:
-    """Return the parts of `[start, end)` between some ranges, which are sorted, disjoint and have an end."""
+    """Yield the parts of `[start, end)` that lie outside `ranges`, which are sorted, disjoint and bounded."""
     for at in range(bisect_right(ranges, start, key=operator.itemgetter(1)), len(ranges)):
         low, high = ranges[at]
         if end and low >= end:
@@ -189,15 +189,15 @@ def gaps(start: bytes, end: bytes, ranges: Sequence[Range]) -> Iterator[Range]:
 
 
 def is_in(key: bytes, ranges: Sequence[Range]) -> bool:
-    """Tell whether a key lies in one of some ranges, which are as in `gaps`."""
+    """Return True if `key` lies in one of `ranges`, which are sorted, disjoint and bounded."""
     at = bisect_right(ranges, key, key=_key_of)
     return at > 0 and key < ranges[at - 1][1]
 
 
 def joined(read_ranges: Iterable[ReadRange]) -> list[ReadRange]:
-    """Return fewer stretches that say the same. All must have been read at one timestamp."""
+    """Merge duplicate, overlapping and adjacent ranges where possible. All were read at the same timestamp."""
     result: list[ReadRange] = []
-    # Parts have no order, so the kinds are numbered as they come.
+    # Value parts cannot be sorted, so the kinds are numbered in the order of their appearance.
     numbers: dict[ScanKind, int] = {}
     for read_range in sorted(read_ranges, key=lambda one: (numbers.setdefault(one.kind, len(numbers)), one.start)):
         longer = _join(result[-1], read_range) if result else None
@@ -209,7 +209,7 @@ def joined(read_ranges: Iterable[ReadRange]) -> list[ReadRange]:
 
 
 def _join(first: ReadRange, second: ReadRange) -> ReadRange | None:
-    """Return one stretch for two, of which `second` does not begin earlier. None if there is no such stretch."""
+    """Merge two read ranges, or return None if that is not possible. `second` does not begin before `first`."""
     if first == second:
         return first
     if isinstance(first.pairs, Digest) or isinstance(second.pairs, Digest) or first.kind != second.kind:
@@ -235,20 +235,20 @@ def _join(first: ReadRange, second: ReadRange) -> ReadRange | None:
 
 
 class ValuePart(Protocol):
-    """What a read uses of a value. Two objects for the same part are equal, and have the same hash."""
+    """A function that extracts what a read uses of a value. Objects for the same part are equal and hash alike."""
 
     def __call__(self, value: bytes, /) -> bytes | None:
-        """Return bytes that decide what the read makes of a value, or None if all of it may matter. Never raises."""
+        """Return the bytes of `value` that the read depends on, or None if all of it may matter. Never raises."""
         ...
 
 
 def existence(value: bytes) -> bytes:
-    """The part of a read that only asks whether a key exists."""
+    """The `ValuePart` of a read that only asks whether a key exists."""
     return b""
 
 
 def is_same_part(part: ValuePart, old: bytes, new: bytes) -> bool:
-    """Tell whether two values would be read alike."""
+    """Return True if the values `old` and `new` have the same `part`."""
     if old == new:
         return True
     before = part(old)

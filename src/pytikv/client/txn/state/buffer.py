@@ -51,7 +51,7 @@ _LASTING: Final = LOCKED | LOCKED_SHARED | LOCKED_EXISTS | LOCKED_ABSENT
 
 MAX_KEY_BYTES: Final = 65_535
 _INSERTED_ONE_BY_ONE: Final = 128
-"""Moving the rest of a list this often costs less than the comparisons of sorting it again."""
+"""Up to this many new keys are inserted into the sorted list one by one, which is cheaper than a new sort."""
 
 
 Item = tuple[bytes, bytes, int]
@@ -161,7 +161,7 @@ class WriteBuffer:
         if key in self._values or self._stages or self._views:
             self._replace(key, value, self._flags.get(key, 0) & ~(_NO_VALUE | UNCHANGED) | add_flags)
             return
-        # The usual case: a new key, and nobody needs the old state.
+        # The usual case: a new key, and no savepoint or view needs the old state.
         self._values[key] = value
         if add_flags:
             self._flags[key] = add_flags
@@ -169,9 +169,10 @@ class WriteBuffer:
         self.byte_count = total
 
     def fill(self, writes: Mapping[bytes, bytes | None], new: Container[bytes]) -> bool:
-        """Put or delete (None) keys that were not written yet. Those put and in `new` must not exist.
+        """Put or delete (None) many unwritten keys in one step. The keys in `new` are inserts.
 
-        Do nothing and return False if that needs more than one step, or if a limit may be exceeded.
+        This is a fast path. It does nothing and returns False if a stage or view is open, if a key was already written,
+        or if a limit may be exceeded.
         """
         if self._stages or self._views:
             return False
@@ -181,7 +182,7 @@ class WriteBuffer:
             for key, value in writes.items():
                 if value is None:
                     values[key], flags[key] = b"", DELETED
-        # A program often locks the keys before it writes them.
+        # Applications often lock keys before they write them.
         marked = self._values.keys() & values.keys()
         for key in marked:
             old_flags = self._flags.get(key, 0)
@@ -211,7 +212,7 @@ class WriteBuffer:
         self._replace(key, b"", self._flags.get(key, 0) & ~(UNWRITTEN | UNCHANGED) | DELETED)
 
     def show(self, key: bytes, value: bytes) -> None:
-        """Give a key that was not written the value that it has in the store; see `UNCHANGED`."""
+        """Make reads of an unwritten `key` return `value`, which the commit does not write; see `UNCHANGED`."""
         if self.written(key) is None:
             self._replace(key, value, self.flags(key) & ~UNWRITTEN | UNCHANGED)
 
@@ -223,9 +224,10 @@ class WriteBuffer:
             self._replace(key, old.value, flags)
 
     def mark_new(self, keys: Sequence[bytes], flags: int) -> bool:
-        """Give flags to distinct keys that the buffer does not know yet.
+        """Set `flags` on distinct keys that are not in the buffer yet, in one step.
 
-        Do nothing and return False if that needs more than one step, or if a limit may be exceeded.
+        This is a fast path. It does nothing and returns False if a stage or view is open, if a key is already in the
+        buffer, or if a limit may be exceeded.
         """
         if self._stages or self._views or not self._values.keys().isdisjoint(keys):
             return False
@@ -374,11 +376,11 @@ class BufferView:
         return part
 
     def keep(self, key: bytes, old: Entry) -> None:
-        """Keep the entry that a write replaces; only the first one of a key counts."""
+        """Save the entry `old` that a write of `key` is about to replace. Later writes of the key do not change it."""
         self._kept.setdefault(key, old)
 
     def detach(self, keys: list[bytes]) -> None:
-        """Read from these keys and the kept entries from now on: the buffer is being cleared."""
+        """Take over the sorted `keys` of a buffer that is being cleared. Their entries were saved with `keep`."""
         self._keys = keys
 
     def chunk(self, size: int) -> list[tuple[bytes, Entry]]:
@@ -418,7 +420,7 @@ class BufferView:
 
 
 class FrozenWrites:
-    """A buffer as it is now, for several scans that begin later."""
+    """The writes of a buffer at one moment, from which several scans can later take their views."""
 
     __slots__ = ("_whole",)
 
@@ -438,6 +440,6 @@ class FrozenWrites:
         return self._whole.entry(key).found
 
     def view(self, start: bytes, end: bytes, *, reverse: bool) -> BufferView:
-        """Like `WriteBuffer.view`. There must be a key."""
+        """Like `WriteBuffer.view`. Do not call this if there were no writes."""
         assert self._whole is not None
         return self._whole.part(start, end, reverse=reverse)

@@ -5,9 +5,10 @@
 FAILED means that the commit raised; the transaction's `outcome` says whether the writes were applied. The loan that a
 function gets from a group commit ends as RETURNED (`for_tables.lending`).
 
-One operation runs at a time. Tasks that start another one meanwhile, as `asyncio.gather` does, wait in the order of
-their calls, but a task keeps the token for calls that follow each other directly (`task_order`). The order of threads
-would be random, so a second thread is refused. Taking the token from the list is atomic for threads too.
+One operation runs at a time, and holds the *token* meanwhile. Tasks that start another operation, as `asyncio.gather`
+does, wait in the order of their calls. But a task keeps the token between calls that follow each other directly
+(`task_order`). The order of threads would be random, so a second thread is refused. The token is the only item of a
+list, because `pop` is atomic for threads too.
 """
 
 from __future__ import annotations
@@ -51,18 +52,21 @@ class TokenKeeper(Protocol):
     """Keeps the token between two operations of one task while others wait."""
 
     def keep(self, lifecycle: Lifecycle) -> bool:
-        """Take the token from an operation that ends, and call `pass_on` later. Or return False."""
+        """Reserve the token for the task whose operation has just ended, and call `pass_on` later.
+
+        Return False if no task is running.
+        """
         ...
 
     def give_back(self) -> bool:
-        """Give up the token if it is kept for the running task. Return whether it was."""
+        """End the reservation and return True if the token is reserved for the running task."""
         ...
 
 
 class Lifecycle:
-    """Holds the state. Every operation of an open transaction runs inside `with lifecycle:`.
+    """Holds the state and the token. Every operation of an open transaction runs inside `with lifecycle:`.
 
-    A coroutine first calls `task_order.wait_for_token` unless there is a `token`. `enter_open` and `leave` do the same
+    If `token` is empty, a coroutine must first call `task_order.wait_for_token`. `enter_open` and `leave` do the same
     as `with` in a third of the time, for `put`.
     """
 
@@ -82,7 +86,7 @@ class Lifecycle:
         self._waiting.append(waiter)
 
     def give_up(self, waiter: Waiter) -> None:
-        """Take a future out of the queue, or pass on the token that it has just got."""
+        """Remove a cancelled `waiter` from the queue. If it has just been given the token, pass the token on."""
         assert self._waiting is not None
         if waiter.done() and not waiter.cancelled():
             self.pass_on()
@@ -104,7 +108,7 @@ class Lifecycle:
             self.pass_on()
 
     def resume(self) -> bool:
-        """Make the token available if it is kept for the running task, which must take it at once."""
+        """If the token is reserved for the running task, make it available and return True. Take it at once."""
         if self.keeper is None or self.state is not OPEN or not self.keeper.give_back():
             return False
         self.token.append(None)

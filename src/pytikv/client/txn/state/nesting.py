@@ -1,13 +1,13 @@
-"""Transactions that begin inside the block of another one.
+"""Transactions that begin inside the block of another transaction.
 
-Such an *inner* transaction is independent: it commits by itself, and stays if the outer one fails. That is right for an
-audit row, and for a helper that creates a missing row. If the two use the same key:
+Such an *inner* transaction is independent: it commits by itself, and its writes stay if the *outer* one fails. That is
+right for an audit row, and for a helper that creates a missing row. Two rules apply if both use the same key:
 
-* A transaction never waits without a limit for a lock of the other one, if the code that would release the lock is
-  waiting too. A task or thread that has only inherited the block may be meant to run beside it, so it waits as usual.
+* Neither waits without a limit for the other's lock if the code that would release the lock is itself waiting, which
+  would be a deadlock. A task or thread that has only inherited the block may run independently, so it waits as usual.
 * An outer transaction that conflicts with a write of its inner one is retried. If an inner transaction of the retry
-  repeats that write, its commit is refused, because each attempt would apply it again and fail again. But it may store
-  the same value again where the outer one only reads, because that changes nothing.
+  repeats that write, its commit is refused, because each attempt would apply the write again and fail again. It may
+  store the same value again if the outer transaction only reads the key, because that changes nothing.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from pytikv.settings.strictness import Hazard, report
 from pytikv.types import Timestamp
 
 MAX_KEYS: Final = 100_000
-"""An outer transaction remembers so many keys of its inner ones. A repetition of further ones gives only a warning."""
+"""The most inner keys that an outer transaction remembers. A repeated write of a further key only warns."""
 _REMEDY: Final = "pass the transaction to the helper, or call the helper after the block"
 _REPEATED: Final = (
     "a transaction is retried, and repeats a transaction that was begun inside its block and is already applied. If "
@@ -76,11 +76,11 @@ _Change = tuple[bytes, int | None]
 
 
 class Conflicts(NamedTuple):
-    """Where writes of inner transactions have made an outer one fail."""
+    """The keys and ranges in which writes of inner transactions have made an outer transaction fail."""
 
     keys: frozenset[bytes] = frozenset()
     ranges: frozenset[tuple[bytes, bytes]] = frozenset()
-    """The scans that they have changed. A repeated insert may have another key there."""
+    """The scanned ranges that inner writes have changed. A repeated insert may use another key in the range."""
     harmless: frozenset[_Change] = frozenset()
     """The inner writes whose exact repetition the outer transaction would not notice."""
 
@@ -90,7 +90,7 @@ class Conflicts(NamedTuple):
         return Conflicts(self.keys | other.keys, self.ranges | other.ranges, harmless)
 
     def covers(self, change: _Change) -> bool:
-        """Tell whether a write would repeat a conflict."""
+        """Return True if the inner write `change` would cause one of these conflicts again."""
         if change in self.harmless:
             return False
         key = change[0]
@@ -106,7 +106,7 @@ def runner_of(rt: Runtime) -> object:
 
 
 def is_waiting(member: Member) -> bool:
-    """Tell whether the code that uses a transaction cannot go on before the present code has ended."""
+    """Return True if the code that uses `member` is blocked until the running code has finished."""
     runner: Any = member._runner
     if runner is None or not member.is_open:
         return False
@@ -124,7 +124,7 @@ def _have_same_data(one: TxnBackend, other: TxnBackend) -> bool:
 
 
 class Nest:
-    """The relatives of one transaction. Most transactions have none, and so no such object."""
+    """The outer and inner transactions of one transaction. It is created only if there are any."""
 
     __slots__ = ("_inner", "_outer", "_written", "applied", "earlier_conflicts", "sources", "was_applied_before")
 
@@ -140,10 +140,10 @@ class Nest:
         self.applied = 0
         """The number of inner transactions that have written something, or may have."""
         self.was_applied_before = False
-        """Whether that happened in an earlier attempt too, and nobody was warned yet."""
+        """Whether an earlier attempt also had applied inner transactions, and no warning was given yet."""
 
     def begin_inside(self, own: Member, outer: Iterable[Member]) -> None:
-        """Note the transactions in whose blocks this one begins."""
+        """Record that `own`, the transaction of this object, begins inside the blocks of the transactions `outer`."""
         for member in outer:
             self._outer.append(weakref.ref(member))
             if member._runner == own._runner:
@@ -156,8 +156,8 @@ class Nest:
     # --- waits --------------------------------------------------------------------------------------------------------
 
     def refuse_wait(self, backend: TxnBackend, keys: Collection[bytes], kind: LockError, is_shared: bool) -> None:
-        """Raise an error of this kind if a relative that waits for the present code has locked one of these keys."""
-        # The program has limited the wait, and may expect its usual error.
+        """Raise `kind` if an outer or inner transaction has locked one of `keys` and waits for the running code."""
+        # A deadline ends the wait anyway, and the application may expect the usual timeout error.
         if current_deadline() is not None:
             return
         for member in (*self._open_outer(), *self._inner):
@@ -181,7 +181,7 @@ class Nest:
             conflicts = member._nest().earlier_conflicts
             if not conflicts.keys or not _have_same_data(member._backend, backend):
                 continue
-            # The store refuses a repeated insert itself, and the program may expect that KeyExists.
+            # The store refuses a repeated insert itself, and the application may expect that KeyExists.
             if any(flags & MUST_NOT_EXIST and key in conflicts.keys for key, _, flags in buffer.items()):
                 continue
             change = next(filter(conflicts.covers, _changes(buffer)), None)
@@ -189,7 +189,7 @@ class Nest:
                 raise _repeated_conflict(change[0])
 
     def warn_of_repetition(self) -> None:
-        """Warn, once for each call, if the retry of an outer transaction is about to repeat this one."""
+        """Warn, once per `run`, if this inner transaction is being repeated because an outer one is retried."""
         nests = [member._nest() for member in self._open_outer()]
         repeating = [nest for nest in nests if nest.was_applied_before]
         for nest in repeating:
@@ -207,9 +207,10 @@ class Nest:
                 nest._written.update(itertools.islice(_changes(buffer), room))
 
     def conflicts(self, error: WriteConflict | KeyExists, prewritten: Collection[bytes]) -> Conflicts:
-        """Return the inner writes that explain a conflict of this transaction.
+        """Return the inner writes that may have caused `error` in this transaction.
 
-        `prewritten`: the keys of an optimistic transaction. An error names only one cause, but each of them is one.
+        `prewritten` has the keys of an optimistic transaction. The error names only one key, but an inner write of any
+        of them would conflict.
         """
         # An inner transaction in another thread may commit meanwhile.
         changes = self._written.copy()
@@ -229,7 +230,7 @@ def _is_within(key: bytes, start: bytes, end: bytes) -> bool:
 
 
 def _changes(buffer: WriteBuffer) -> Iterator[_Change]:
-    """Leave out the keys that are only locked, such as the guards of references."""
+    """Yield the puts and deletions of `buffer`. Keys that are only locked, as for references, are skipped."""
     for key, value, flags in buffer.items():
         if not flags & (UNWRITTEN | UNCHANGED):
             yield key, None if flags & DELETED else hash(value)
@@ -244,7 +245,7 @@ def _first_locked(buffer: WriteBuffer, keys: Iterable[bytes], is_shared: bool) -
 
 
 def _locked_by_relative(key: bytes, lock_ts: int, kind: LockError) -> TikvError:
-    """Return the error for a wait that cannot end. `kind`: the class that the wait would have ended with."""
+    """Return the error for a wait that could never end. `kind` is the class that its timeout would have raised."""
     text = (
         f"key {format_key(key)} is locked by transaction {lock_ts} of the same code: one of the two transactions was "
         f"begun inside the block of the other, so a wait would never end. Neither has committed: {_REMEDY}"
@@ -269,7 +270,7 @@ def _conflict_text(key: bytes) -> str:
 
 
 def explain_conflict(error: WriteConflict, key: bytes, applied: int) -> None:
-    """Let a conflict say that an inner transaction has caused it."""
+    """Rewrite the message of `error` to say that an inner transaction's write of `key` has caused it."""
     error.args = (f"the transaction {_conflict_text(key)}. {applied_text(applied)}: {_REMEDY}", *error.args[1:])
 
 
@@ -284,25 +285,25 @@ def _repeated_conflict(key: bytes) -> WriteConflict:
 
 
 # --- open blocks ------------------------------------------------------------------------------------------------------
-# The guard against a client that stands in for a transaction, inside its block.
+# Detects a table call that gets the client instead of the transaction, inside that transaction's block.
 #
-# A table's call that is given the client there is no part of the transaction, which is nearly always a slip.
+# Such a call is not part of the transaction, which is nearly always a mistake.
 #
-# A task that is started inside a block inherits it with the context, and its calls are refused too. If the block is not
-# seen to wait for the task, the task may be meant to run beside the transaction, so its error has other advice. Once
-# the transaction has ended, the task is free.
+# A task that is started inside a block inherits the block with its context, and its calls are refused too. If the block
+# is not known to wait for the task, the task may be meant to run independently, so its error gives other advice. Once
+# the transaction has ended, the task may use the client.
 
 _UNSEEN: Final = "misses the transaction's writes, and the commit does not check it"
 
 
 def _guarded(backend: TxnBackend) -> list[Member]:
-    """Return the surrounding transactions that a client with the same connection has begun."""
+    """Return the surrounding open transactions that use the same connection as `backend`."""
     around: list[Member] = surrounding_transactions()
     return [txn for txn in around if txn._backend.shared is backend.shared]
 
 
 def check_read(backend: TxnBackend, kind: str = "table") -> None:
-    """Report a read of a table or counter that got the client in the block of a transaction of the same connection."""
+    """Report a read of a table or counter that was given the client inside a transaction of that client."""
     if current_block() and _guarded(backend):
         _report_read(backend, kind)
 

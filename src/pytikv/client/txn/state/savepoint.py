@@ -25,20 +25,20 @@ from pytikv.errors import InvalidArgument
 
 @dataclasses.dataclass(slots=True, eq=False)
 class _Block:
-    """A block that was entered. Contexts keep it for long, so it does not refer to its transaction."""
+    """The identity of one `with` block. Contexts may keep it for long, so it does not refer to its transaction."""
 
     has_ended: bool = False
 
 
 _Scope = tuple[_Block, ...]
-"""The blocks around some code, of any transaction."""
+"""The savepoint blocks that enclose a piece of code, outermost first. They may belong to any transaction."""
 
 _scope: Final[ContextVar[_Scope]] = ContextVar("pytikv_savepoints", default=())
 
 
 @dataclasses.dataclass(slots=True)
 class _Stage:
-    """A stage of the buffer: its block, the blocks around that, and who has written what in it."""
+    """A stage of the buffer, with its block, the enclosing blocks, and the scopes and changes of its writes."""
 
     number: int
     block: _Block
@@ -58,10 +58,10 @@ class Savepoints:
         self._stages: list[_Stage] = []
         self._failed: set[_Block] = set()
         self._undone_by_others: set[_Scope] = set()
-        """Writers whose writes were undone by a block that is not around them."""
+        """The scopes whose writes were undone by the rollback of a block that does not enclose them."""
 
     def check_write(self) -> None:
-        """Raise InvalidArgument for a write of code that belongs to a block that has failed."""
+        """Raise InvalidArgument if the running task was started inside a block that has since failed."""
         if not self._failed.isdisjoint(_scope.get()):
             raise InvalidArgument(
                 "this task was started in a savepoint that has failed, so it cannot write any more: if it must outlive "
@@ -69,13 +69,13 @@ class Savepoints:
             )
 
     def wrote(self, changes: Sequence[Change]) -> None:
-        """Note writes of the running code."""
+        """Record `changes` and the scope of the running code in the innermost stage."""
         if self._stages:
             self._stages[-1].writers.add(_scope.get())
             self._stages[-1].changes += changes
 
     def check_commit(self) -> None:
-        """Raise InvalidArgument if a write is missing although none of its blocks has failed."""
+        """Raise InvalidArgument if a rollback has undone a write that was made outside all failed blocks."""
         if any(self._failed.isdisjoint(writer) for writer in self._undone_by_others):
             raise InvalidArgument(
                 "the rollback of a savepoint also undid writes of another task, so nothing was committed: let no other "
@@ -89,13 +89,13 @@ class Savepoints:
         _scope.set((*outer, block))
 
     def leave(self, block: _Block, *, has_failed: bool) -> None:
-        """End a block."""
+        """End `block`, and undo its writes if it `has_failed`."""
         scope = _scope.get()
         _scope.set(tuple(other for other in scope if other is not block))
         block.has_ended = True
         if has_failed:
             self.undo(block)
-            # If another task has entered the block, that one still has it in its scope, and must be able to go on.
+            # If a different task entered the block, that task still has it in its scope, and must be able to write.
             if block in scope:
                 self._failed.add(block)
         while self._stages and self._stages[-1].block.has_ended:
@@ -110,7 +110,7 @@ class Savepoints:
             )
 
     def undo(self, block: _Block) -> bool:
-        """Undo the writes since a block began, and close the blocks inside it. Return False if it is closed itself."""
+        """Undo the writes since `block` began, and close its inner blocks. Return False if `block` is closed."""
         blocks = [stage.block for stage in self._stages]
         if block not in blocks:
             return False
@@ -138,7 +138,7 @@ class Savepoints:
 
 
 class Savepoint:
-    """One block, for `with` or `async with`. A savepoint can be used once."""
+    """A savepoint, for one `with` or `async with` block. It cannot be used twice."""
 
     __slots__ = ("_all", "_block")
 

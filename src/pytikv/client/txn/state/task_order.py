@@ -1,7 +1,7 @@
 """Lets a task wait for the operations that other tasks have started in the same transaction. See `lifecycle`.
 
-A task keeps the token until it ends or awaits something else than the transaction. So no other task gets between its
-read and its write, just as with an embedded store in memory, whose calls never suspend a task.
+A task keeps the token until it ends or awaits something other than the transaction. So no other task can run between
+its read and its write, just as with an embedded store in memory, whose calls never suspend a task.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _MAX_IN_A_ROW: Final = 1000  # a task may be polling for the write of one that w
 
 
 class _TaskKeeper:
-    """The `Keeper` for asyncio. Once the loop runs a callback, the task has stopped making calls."""
+    """The `TokenKeeper` for asyncio. It passes the token on in a loop callback, which runs once the task suspends."""
 
     __slots__ = ("_in_a_row", "_rt", "_task")
 
@@ -50,9 +50,9 @@ class _TaskKeeper:
 
 
 async def wait_for_token(lifecycle: Lifecycle, rt: Runtime) -> None:
-    """Wait for the earlier operations. The caller must then start its own before it waits for anything else.
+    """Wait until the token is available. The caller must take it before it awaits anything else.
 
-    Each of them has a deadline of its own, so only an ambient deadline ends this wait.
+    Each earlier operation has a deadline of its own, so only an ambient deadline limits this wait.
     """
     if rt.exclusive_connections:
         # This is a blocking transaction, so the other operation belongs to another thread.
@@ -72,5 +72,5 @@ async def wait_for_token(lifecycle: Lifecycle, rt: Runtime) -> None:
     if lifecycle.state is OPEN:
         lifecycle.token.append(None)
     else:
-        # The caller will be refused without taking the token, so it goes on to the next one now.
+        # The transaction has ended, so the caller will be refused without taking the token. Wake the next waiter.
         lifecycle.pass_on()

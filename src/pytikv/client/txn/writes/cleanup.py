@@ -64,10 +64,11 @@ async def roll_back_keys(backend: TxnBackend, keys: Sequence[bytes], start_ts: i
 
 
 async def record_rollbacks(backend: TxnBackend, locks: Sequence[tuple[int, bytes]]) -> None:
-    """Give each removed lock (start_ts, wire key) a record. A lock or a commit stays. Raises the first failure.
+    """Write a rollback record for each of `locks`, given as (start_ts, wire key). Raises the first failure.
 
-    A rollback has no record if another transaction committed the key at this start_ts. TiKV's change feed then counts
-    the lock for ever (`watch.feed`). CheckSecondaryLocks writes a protected rollback, but only for one key at a time.
+    A lock that still exists, or that was committed, is left unchanged. An ordinary rollback leaves no record if another
+    transaction committed the key at this start_ts. TiKV's change feed then tracks the lock for ever (`watch.feed`).
+    CheckSecondaryLocks writes a protected rollback, but only for one key at a time.
     """
 
     async def send(start_ts: int, key: bytes) -> None:
@@ -159,7 +160,7 @@ async def resolve_range(
 _TIME_S: Final = 41.0
 """Source: client-go txnkv/transaction/commit.go."""
 _MOST_POSTED: Final = 16
-"""Requests that one commit sends without waiting for any response."""
+"""The most requests that one commit sends without waiting. With more, a background job commits the keys."""
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -172,7 +173,7 @@ class Post(Protocol):
     ) -> bool:
         """Send a request to a region once. `tell` gets the response or the error later, in any thread.
 
-        Return False, without sending anything, if somebody must wait for the response.
+        Return False, without sending anything, if the request cannot be sent without a task that waits for it.
         """
         ...
 
@@ -237,7 +238,7 @@ class _Waiting:
         background.unanswered[self] = job
 
     def forget(self) -> Job | None:
-        """End the wait. Return the job, unless this or the end of the client has already taken the job."""
+        """Stop waiting for the response. Return the job, or None if an earlier call or `drain` has taken it."""
         return self._background.unanswered.pop(self, None)
 
     def tell(self, answer: bytes | BaseException) -> None:

@@ -151,18 +151,18 @@ class Committer:
     backend: TxnBackend
     options: TxnOptions
     params: CommitParams
-    """They have the primary, start_ts, for_update_ts and TTL. The rest is set here."""
+    """The caller sets the primary, start_ts, for_update_ts and TTL. The committer sets the rest."""
     plan: CommitPlan
-    """It has at least one mutation."""
+    """The plan has at least one mutation."""
     begun_s: float
     """When the transaction began (`rt.now()`)."""
     check: ReadCheck | None = None
-    """The reads that must give the same at the commit timestamp."""
+    """The check of a serializable transaction's reads, which runs at the commit timestamp."""
     beat: Heartbeat | None = None
     broken: TransactionError | None = None
     """An assertion that is known to be false. It is raised after the prewrite, unless the prewrite fails first."""
     flushed: KeyRange | None = None
-    """The wire keys among which a pipelined transaction has its locks. Its `plan` has the primary alone."""
+    """The range of wire keys in which a pipelined transaction has its locks. Its `plan` has only the primary."""
     conditions: Collection[Condition] = ()
     is_in_doubt: bool = False
     outcome: Outcome = _NOT_APPLIED
@@ -250,7 +250,7 @@ class Committer:
             await run_bounded(self.backend.rt, renewals, self.backend.config.batch_concurrency)
 
     def _let_stores_commit(self) -> None:
-        """Complete the terms of async commit and 1PC."""
+        """Set the parameters with which the stores can choose the commit timestamp, in async commit and 1PC."""
         params = self.params
         if params.is_async_commit and len(self.plan.keys) > 1:
             params.secondaries = [key for key in self.plan.keys if key != params.primary]
@@ -319,7 +319,7 @@ class Committer:
         return commit_ts
 
     def _commit_primary(self, commit_ts: Timestamp, call: Call) -> CoroutineType[Any, Any, list[SecondaryBatch]]:
-        """Commit the part that contains the primary. Return the others."""
+        """Commit the batch of keys that contains the primary. Return the other batches."""
         return as_step(self.backend.rt.now, "phase", "commit", self._send_primary(commit_ts, call))
 
     async def _send_primary(self, commit_ts: Timestamp, call: Call) -> list[SecondaryBatch]:
@@ -347,7 +347,7 @@ class Committer:
             commit_ts = await self._new_commit_ts(call, response.error.commit_ts_expired)
 
     async def _parts(self, call: Call) -> list[SecondaryBatch]:
-        """Divide the keys into requests."""
+        """Divide the keys into one batch for each commit request."""
         found = self.prewrite.groups
         if found is None or len(self.plan.keys) < len(self.plan.mutations):
             groups = await self.backend.group(self.plan.keys, None, call)
@@ -374,8 +374,7 @@ class Committer:
             logger.info(_CLOSED, self.params.start_ts)
 
     async def _end_failed(self, call: Call | None) -> None:
-        """Determine the outcome after a failure, and remove the locks. `call`: None if there is no time to ask a
-        store."""
+        """Determine the outcome after a failure, and remove the locks. `call` is None if no store may be asked now."""
         if self.outcome is _APPLIED:
             await self._finish_committed()
             return

@@ -1,4 +1,7 @@
-"""The end of a transaction that has writes or locks: the checks before its commit, and the choice of who commits it."""
+"""Prepares the commit of a transaction that has writes or locks, and restarts a commit that has withdrawn.
+
+After the preliminary checks, an embedded store may commit directly. Otherwise a `Committer` runs the protocol.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +60,7 @@ _UNDETERMINED: Final = Outcome.UNDETERMINED
 
 
 class Writes(Protocol):
-    """What a transaction brings to its commit; see `TransactionWrites`."""
+    """The state that a commit needs from its transaction; see `TransactionWrites`."""
 
     backend: TxnBackend
     buffer: WriteBuffer
@@ -81,21 +84,21 @@ class Writes(Protocol):
         """Raise an error if the commit must not go on."""
 
     def can_avoid(self, key: bytes) -> bool:
-        """Tell whether a retry without a locked key is better than a wait for that key."""
+        """Return True if the commit should fail at a lock on `key`, because the retry can use another key."""
         ...
 
 
 @dataclasses.dataclass(slots=True, eq=False, repr=False)
 class CommitCoordinator:
-    """Call `commit` once; then `outcome` and `commit_ts` are valid, even if it raised."""
+    """One commit. Call `commit` once; then `outcome` and `commit_ts` are valid, even if it raised."""
 
     options: TxnOptions
     writes: Writes
     read_ts: Timestamp
     own_id: Timestamp
-    """The start_ts in the transaction's locks. A withdrawal renews it.
+    """The start_ts in the transaction's locks. A commit that withdraws gets a new one.
 
-    `read_ts` is older if it was given, and newer if a retry has locked keys first.
+    `read_ts` is older than the id if the application gave it, and newer if the attempt took retry locks first.
     """
     begun_s: float
     """When the transaction got its id."""
@@ -128,7 +131,7 @@ class CommitCoordinator:
             if directly is not None and await self._commit_directly(directly, check):
                 return
             call = backend.call()
-            # All other commits ask PD anyway.
+            # A causal commit does not ask PD, so its for_update_ts must not be ahead of PD's clock.
             if locks is not None and self.options.causal:
                 await locks.catch_up(call)
             if pipeline is not None and pipeline.has_flushed:
@@ -136,13 +139,13 @@ class CommitCoordinator:
             else:
                 committer = self._committer(check)
         except BaseException:
-            # From here on, the committer releases the locks.
+            # No committer exists yet that would release the locks.
             if locks is not None:
                 await locks.roll_back(waits=False)
             raise
         if committer is None:
             if writes.log is not None and writes.log.presences:
-                # There is no commit, but reads at several timestamps must still all hold at one of them.
+                # Nothing is committed, but reads made at different timestamps must still all hold at a single one.
                 await check_now(backend, writes.log, check, call)
             self.outcome = _APPLIED
             return
@@ -162,7 +165,7 @@ class CommitCoordinator:
         except WriteConflict as error:
             if error.key is None or error.key not in writes.range_locks or error.key in writes.buffer:
                 raise
-            # The program knows its range, and not the range lock key.
+            # Report the range that the application has read, instead of its internal range lock key.
             raise must_wait(*writes.range_locks[error.key], self.read_ts) from None
 
     async def _begin_again(self, plan: CommitPlan, call: Call) -> Committer:
@@ -231,7 +234,7 @@ class CommitCoordinator:
         return Committer(backend, options, params, plan, self.begun_s, check, locks.beat, broken)
 
     def _plan(self, mutations: list[Mutation]) -> CommitPlan:
-        """Return the plan for the mutations of the buffer, with those that a turn adds."""
+        """Return the plan for the buffer's `mutations`, with those for range lock keys and retry locks added."""
         writes, held = self.writes, self.writes.held
         if not writes.range_locks and held is None:
             return CommitPlan(mutations)
@@ -248,10 +251,10 @@ class CommitCoordinator:
         return plan
 
     async def _refuse_existing(self, held: HeldKeys) -> None:
-        """Raise KeyExists for the inserts that a store does not check in a prewrite that takes over locks."""
+        """Raise KeyExists if an inserted key exists. Stores skip this check in a prewrite that takes over locks."""
         inserted = {key: flags for key, flags in self.writes.buffer.flagged() if flags & MUST_NOT_EXIST}
         existing = held.existing.intersection(inserted)
-        # The prewrite shows that these have not changed since.
+        # A read at `read_ts` is enough, because the prewrite fails if these keys have changed since.
         if unknown := [key for key, flags in inserted.items() if is_only_checked(flags) and key not in held.asked]:
             reader = SnapshotReader(self.writes.backend, self.read_ts, at_leaders(self.options.read_options()))
             existing.update(await reader.batch_get(unknown))
@@ -304,7 +307,7 @@ def _broken_assertion(buffer: WriteBuffer, start_ts: Timestamp) -> AssertionFail
 
 _NO_WAIT: Final = -1
 _PROBE_TTL_MS: Final = 1
-"""The locks of a probe protect nothing, so whoever meets one that was not released may remove it."""
+"""A probe's locks protect nothing, so any transaction that meets a leftover one may remove it."""
 
 
 async def wait_for_keys(
@@ -317,7 +320,7 @@ async def wait_for_keys(
     keys = list(map(mutation_key, plan.mutations))
     end = call.backoffer.deadline
     try:
-        # The probe is the older one, so that the commit does not give way to a lock that the probe has left.
+        # The probe gets the older id, because the commit would give up at a leftover lock with a younger id.
         probe = _Probe(backend, options.write_context(), plan, old_id, await backend.timestamp(end))
         new_id = await backend.timestamp(end)
         # After this read, no async commit of these keys can get a timestamp below the new id.
@@ -335,7 +338,7 @@ async def wait_for_keys(
 
 @dataclasses.dataclass(slots=True)
 class _Probe:
-    """Locks keys for a moment, to learn that they are free and have no record after `old_id`."""
+    """Locks keys briefly, to verify that they are unlocked and have no record after `old_id`."""
 
     backend: TxnBackend
     context: RequestContext

@@ -1,18 +1,18 @@
-"""Heartbeats: they prolong the lock on the primary key while its transaction runs.
+"""Heartbeats, which extend the TTL of the primary's lock while its transaction runs.
 
 One `Heartbeats` per connection serves all transactions of a client. A heartbeat is sent every `PERIOD_S`, so a shorter
 transaction costs no request. A failed heartbeat is repeated after `_RETRY_S`, well before the TTL is over. The new TTL
-is the transaction's age plus `MANAGED_TTL_MS`. The age is measured in PD's time, not by this machine's clock.
-A commit that holds up readers changes to a shorter period (`Beat.quicken`, `locks.decisions`).
+is the transaction's age plus `MANAGED_TTL_MS`. The age is measured in PD's time, not by this machine's clock. A commit
+that blocks readers changes to a shorter period (`Heartbeat.quicken`, `locks.decisions`).
 
-No heartbeat waits for another heartbeat or for background jobs, so a silent region costs no other transaction its lock.
-Heartbeats use the side channel, because on a slow link the pool's connections may have many seconds of writes queued.
+No heartbeat waits for another heartbeat or for background jobs, so an unresponsive region does not make the locks of
+other transactions expire. Heartbeats use the side channel, because on a slow link the pool's connections may have many
+seconds of writes queued.
 
 A heartbeat ends with its transaction (`end`), when the store no longer knows the lock, after `_MAX_FAILURES` failures
-in a row, or after an hour (of a pipelined transaction: a day). Then the locks expire, and `failure` says why.
-
-The flushed locks of a pipelined transaction also have a min_commit_ts, which each heartbeat sets to the present, so
-that readers need not wait.
+in a row, or after an hour (a day for a pipelined transaction). Then the locks expire, and `failure` says why. The
+flushed locks of a pipelined transaction also have a min_commit_ts, which each heartbeat sets to the present, so that
+readers need not wait.
 
 Source: client-go txnkv/transaction/2pc.go (ttlManager). Thread-safe.
 """
@@ -115,7 +115,7 @@ class Heartbeats:
         forget_record()
         try:
             while (due_s := self._first_due()) is not None:
-                # Nobody wakes this task, so it looks in time for a heartbeat that has become quick.
+                # Nothing wakes this task, so it sleeps briefly enough to notice a heartbeat that was quickened.
                 await self._backend.rt.sleep(min(max(0.0, due_s - self._backend.rt.now()), QUICK_PERIOD_S))
                 self._start_round()
         except BaseException:

@@ -74,7 +74,7 @@ _NEWER_VERSION: Final = frozenset((kvrpcpb.WriteConflict.PessimisticRetry, kvrpc
 
 
 class LockSpec(NamedTuple):
-    """How to lock keys. `wait_s` None: wait as long as the call may take."""
+    """The options of one lock call. If `wait_s` is None, the call waits until its deadline."""
 
     wait_s: float | None = None
     returns_values: bool = False
@@ -100,7 +100,7 @@ class _NewerVersion(Exception):
 
 
 class Acquisition:
-    """The state of one call."""
+    """The state of one call that locks `keys`, across all its requests."""
 
     def __init__(self, keys: Sequence[bytes], spec: LockSpec, call: Call, now: float) -> None:
         self.keys = keys
@@ -120,7 +120,7 @@ class Acquisition:
 
 
 class LockRequests:
-    """The base of `PessimisticLocks` that gets locks from the stores. It does not know the transaction's writes."""
+    """The base class of `PessimisticLocks`, which sends the lock requests. It does not know the write buffer."""
 
     has_heartbeat = True
 
@@ -143,14 +143,14 @@ class LockRequests:
         self._locked_at: dict[bytes, int] = {}
         """The timestamp at which each lock was granted, by user key. No version is newer while the lock is held."""
         self._queued_until = 0.0
-        """Until then, a store may queue a request without a response."""
+        """The time until which a store may still have one of this transaction's requests in its queue."""
         self._abandoned: list[tuple[Any, SharedFuture[Any]]] = []
         """The task and the response of each request that has outlived the last call."""
         self.beat: Heartbeat | None = None
         self.gives_way_after_s = math.inf
 
     async def catch_up(self, call: Call) -> None:
-        """Replace a for_update_ts that came from a store by one from PD. The client often has such a one already."""
+        """If a store chose the for_update_ts, advance it to a timestamp from PD, which may be a cached one."""
         if self.for_update_ts <= self._issued_ts:
             return
         issued_ts = await self._backend.low_resolution_timestamp(math.inf, call.backoffer.deadline)
@@ -265,7 +265,7 @@ class LockRequests:
         holder: object,
         channel: WaitChannel,
     ) -> Sequence[kvrpcpb.KeyError]:
-        """Like `_ask`. If a crowd at a contended key has filled the bulkhead, ask again on the side channel."""
+        """Like `_ask`. If waiters for a contended key have filled the bulkhead, ask again on the side channel."""
         try:
             return await self._ask(region, batch, acquisition, call, channel)
         except Overloaded as error:
@@ -276,7 +276,7 @@ class LockRequests:
         return await self._ask(region, batch, acquisition, call, WaitChannel.SIDE)
 
     def _is_over_limit(self, error: Overloaded, call: Call) -> bool:
-        """Return whether a request was refused for lack of room, and its call has time left."""
+        """Return True if `error` comes from a concurrency limit, not a circuit breaker, and `call` has time left."""
         return not isinstance(error, CircuitOpen) and self._backend.rt.now() < call.backoffer.deadline
 
     async def _ask(
@@ -297,7 +297,7 @@ class LockRequests:
         return ()
 
     async def _send(self, region: Any, request: kvrpcpb.PessimisticLockRequest, call: Call) -> Any:
-        """Send a request. One in force-lock mode gets its own task, unless only Ctrl-C can cancel the call."""
+        """Send a lock request. With asyncio, a force-lock request gets its own task, to survive cancellation."""
         rt = self._backend.rt
         send = partial(self._backend.send, KV_PESSIMISTIC_LOCK, region, request, call, self._context)
         if rt.exclusive_connections or request.wake_up_mode != kvrpcpb.WakeUpModeForceLock:
@@ -330,7 +330,7 @@ class LockRequests:
             is_first_lock=len(acquisition.keys) == 1 and self.beat is None,
             wait_timeout=self._store_wait_ms(acquisition, now, may_queue) if waits else _NO_WAIT,
             return_values=spec.returns_values or spec.only_if_exists,
-            # The prewrite keeps a lock's min_commit_ts, and may need it to be 0 (`Terms.makes_readers_wait`).
+            # The prewrite keeps this value, and may need it to be 0 (`CommitParams.makes_readers_wait`).
             min_commit_ts=0 if self._options.isolation == "serializable" else self.for_update_ts + 1,
             check_existence=spec.checks_existence,
             lock_only_if_exists=spec.only_if_exists,
@@ -408,7 +408,7 @@ class LockRequests:
     async def _resolve(self, locks: Sequence[kvrpcpb.LockInfo], spec: LockSpec, call: Call) -> int:
         """Remove the locks of transactions that have ended. Return the milliseconds to wait for the others, or 0."""
         resolver = LockResolver.of(self._backend)
-        # A call that does not wait closes no cycle.
+        # A call that does not wait cannot cause a deadlock.
         is_held = None if spec.wait_s == 0 else self._is_held
         try:
             return await resolver.resolve_for_write(locks, 0, call, resolve_pessimistic_region=True, is_held=is_held)
@@ -429,16 +429,16 @@ class LockRequests:
         raise LockTimeout(f"could not lock in time: {holder}", key=key, lock_ts=lock.lock_version)
 
 
-# --- lock places ------------------------------------------------------------------------------------------------------
-# Decides where a lock request waits. The rule: no limit of the client holds back a lock's owner behind its waiters.
+# --- wait slots -------------------------------------------------------------------------------------------------------
+# Decides where a lock request waits, so that the client's limits never block a lock's owner behind its waiters.
 #
-# A request that waits at a store keeps a connection busy, and a slot of the bulkhead. So only half of each may wait.
-# The others cannot wait in the client instead: a store finds a deadlock only among the requests in its queues, and
-# forgets a wait when it ends (TiKV src/server/lock_manager/waiter_manager.rs). They use a side channel
-# (`connections.side_channels`), which no limit counts.
+# A request that waits at a store occupies a connection and a slot of the bulkhead. So waiting requests may use only
+# half of each. The other requests cannot wait in the client instead: a store finds a deadlock only among the requests
+# in its queues, and forgets a wait when it ends (TiKV src/server/lock_manager/waiter_manager.rs). They use a side
+# channel (`connections.side_channels`), which no limit counts.
 #
-# That way is open only to transactions that want or hold a *contended* key: one at which a running call of this client
-# has met another transaction. So the limits still refuse new calls to a store that is merely slow.
+# Only transactions that want or hold a *contended* key may use the side channel. That is a key at which a running call
+# of this client has met another transaction. So the limits still refuse new calls to a store that is merely slow.
 
 MAX_SIDE_REQUESTS: Final = 10_000
 _PD_STREAMS: Final = 3  # for timestamps, regions and resource groups; each may keep a connection
@@ -461,9 +461,9 @@ def max_waiters_in_pool(config: ClientConfig) -> int:
 
 
 class WaitSlots:
-    """The places and the contended user keys of one client. Thread-safe.
+    """The slots in which one client's lock requests may wait, and its contended user keys. Thread-safe.
 
-    A *holder* is any object that stands for the requests for one batch of keys. It must `leave` in the end.
+    A *holder* is any object that identifies the requests for one batch of keys. It must call `leave` in the end.
     """
 
     def __init__(self, backend: TxnBackend) -> None:
@@ -486,7 +486,10 @@ class WaitSlots:
                 self._waiters_at.setdefault(key, set()).add(holder)
 
     def step_aside(self, holder: object, wanted: Iterable[bytes], held: KeysView[bytes]) -> WaitChannel:
-        """Return where a request waits if the limits are reached. Its transaction has locked the keys in `held`."""
+        """Choose the channel for a request for the keys `wanted` when the pool is full.
+
+        `held` has the keys that the request's transaction has already locked.
+        """
         self.pool.leave(holder)
         with self._lock:
             contended = self._waiters_at.keys()
@@ -496,7 +499,7 @@ class WaitSlots:
         return WaitChannel.SIDE
 
     def leave(self, holder: object) -> None:
-        """Free the place of `holder`, and forget its keys."""
+        """Free the slot of `holder`, and forget its contended keys."""
         self.pool.leave(holder)
         self.side.leave(holder)
         if holder not in self._keys_of:

@@ -64,19 +64,22 @@ class PessimisticLocks(LockRequests):
         """The stored values of locked user keys, as far as they were read and fit into `CACHE_BYTES`."""
         self._cache_left = CACHE_BYTES if options.cache else 0
         self._taken_at_once: set[bytes] = set()
-        """User keys for which the program did not want to wait."""
+        """The user keys that were locked with `wait=0`."""
         self._in_doubt: dict[bytes, None] = {}
-        """User keys of calls without a response. In force-lock mode, the store may have locked them at any later
-        for_update_ts, so only the end of the transaction can release them for sure. Also the missing keys of
-        `only_if_exists`, which TiKV before 6.3 locks without saying so."""
+        """User keys that may be locked, although no response has confirmed it.
+
+        In force-lock mode, the store may have locked them at any later for_update_ts, so only the end of the
+        transaction can release them for sure. This also has the missing keys of `only_if_exists`, which TiKV before 6.3
+        locks without saying so.
+        """
 
     # --- locking ------------------------------------------------------------------------------------------------------
 
     async def lock(self, keys: Sequence[bytes], spec: LockSpec, call: Call) -> dict[bytes, LockResult]:
-        """Lock distinct user keys, and return what `wish` asks for.
+        """Lock distinct user keys, and return their existence or values if `spec` asks for them.
 
-        Raises TransactionAborted, and KeyLocked, LockTimeout, KeyExists or Deadlock, after which the transaction is
-        still usable.
+        Raises TransactionAborted. Also raises KeyLocked, LockTimeout, KeyExists or Deadlock, after which the
+        transaction is still usable.
         """
         self._check(keys, spec)
         # A request of an earlier call must not be repeated beside those of this call.
@@ -105,7 +108,7 @@ class PessimisticLocks(LockRequests):
             raise InvalidArgument("a transaction's first lock cannot be shared: lock or write another key first")
 
     async def _look_at_held(self, keys: Sequence[bytes], spec: LockSpec, call: Call) -> dict[bytes, LockResult]:
-        """Return what `wish` asks for about keys that this transaction has locked but not written."""
+        """Return what `spec` asks for about those `keys` that this transaction has locked but not written."""
         if not (spec.returns_values or spec.checks_existence or spec.must_not_exist):
             return {}
         found: dict[bytes, LockResult] = {}
@@ -191,7 +194,7 @@ class PessimisticLocks(LockRequests):
             self._taken_at_once.add(key)
 
     def awaited(self) -> list[bytes]:
-        """Return the keys with exclusive locks for which the program was ready to wait, in its order."""
+        """Return the keys that were locked exclusively and without `wait=0`, in the order of their locks."""
         exclusive = (key for key, flags in self._buffer.flagged() if flags & LOCKED and not flags & LOCKED_SHARED)
         return [key for key in exclusive if key not in self._taken_at_once]
 
@@ -200,7 +203,7 @@ class PessimisticLocks(LockRequests):
         return bool(self._buffer.flags(key) & LOCKED) and self._locked_at[key] <= ts
 
     def stored(self, key: bytes) -> LockResult | None:
-        """Return what the stores have for a key, if it is locked and that is known without a request."""
+        """Return the stored value of a locked key, or None if that is not known without a request."""
         if self._buffer.flags(key) & LOCKED_ABSENT:
             return LockResult(False)
         return LockResult(True, self._values[key]) if key in self._values else None
@@ -272,7 +275,7 @@ class PessimisticLocks(LockRequests):
         return [encode(key) for key in self._in_doubt if not self._buffer.flags(key) & LOCKED]
 
     def _release_late(self) -> None:
-        """Release again what a store may still lock, because the store does not know that nobody waits any more."""
+        """Schedule another release of the keys in doubt, because a queued request may still get its lock."""
         rt, keys = self._backend.rt, self._keys_in_doubt()
         wait_s = self._queued_until - rt.now()
         if not keys:

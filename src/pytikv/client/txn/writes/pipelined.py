@@ -209,7 +209,7 @@ class Pipeline:
             found[codec.decode_key(pair.key)] = pair.value or None
 
     async def committer(self, call: Call) -> Committer:
-        """Flush the rest, and return the committer for all. Rolls back if that fails."""
+        """Flush the remaining writes, and return the transaction's committer. Roll back if the flush fails."""
         try:
             await self.flush(call)
             self.check()

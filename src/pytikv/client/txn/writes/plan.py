@@ -103,7 +103,7 @@ write_size: Final[Callable[[Mutation], int]] = operator.itemgetter(2)
 
 
 def put_of(key: bytes) -> Mutation:
-    """Return a mutation that stands for a key whose lock is written already."""
+    """Return a placeholder mutation for `key`, whose lock a flush has already written."""
     return key, b"", len(key), Intent(kvrpcpb.Put)
 
 
@@ -169,7 +169,10 @@ def _assertion(flags: int) -> int:
 
 
 def add_missing(mutations: list[Mutation], keys: Iterable[bytes], op: int) -> list[bytes]:
-    """Give the wire keys that have no mutation one with `op`, and return them. A key twice would crash TiKV."""
+    """Add a mutation with `op` for each of the wire `keys` that has none, and return those keys.
+
+    A duplicate key in a request would crash TiKV.
+    """
     missing = [key for key in keys if not has_key(mutations, key)]
     for key in missing:
         insort(mutations, (key, b"", len(key), Intent(op)), key=mutation_key)
@@ -177,9 +180,10 @@ def add_missing(mutations: list[Mutation], keys: Iterable[bytes], op: int) -> li
 
 
 def taking_over(mutations: Iterable[Mutation], held: Mapping[bytes, int]) -> list[Mutation]:
-    """Return optimistic mutations for a prewrite that takes over locks. `held`: their expected for_update_ts, or 0.
+    """Convert optimistic `mutations` for a prewrite that takes over retry locks.
 
-    A store then does not check whether a held key exists. It also refuses CheckNotExists, which becomes Lock.
+    `held` maps each locked wire key to its expected for_update_ts, or to 0. In such a prewrite, a store does not check
+    whether a held key exists. It also refuses CheckNotExists, which therefore becomes Lock.
     """
     found = []
     for key, value, size, intent in mutations:
@@ -190,7 +194,7 @@ def taking_over(mutations: Iterable[Mutation], held: Mapping[bytes, int]) -> lis
 
 
 def late_lock_request(params: CommitParams, batch: Sequence[Mutation]) -> kvrpcpb.PessimisticLockRequest:
-    """Return a request that locks the rest of such a batch at once, unless a key has changed since the reads."""
+    """Return a request that locks the rest of `batch`, and fails if a key has changed since the reads."""
     request = kvrpcpb.PessimisticLockRequest(
         primary_lock=params.primary,
         start_version=params.start_ts,
@@ -207,12 +211,12 @@ def late_lock_request(params: CommitParams, batch: Sequence[Mutation]) -> kvrpcp
 
 
 def all_locked(batch: Sequence[Mutation]) -> list[Mutation]:
-    """Return a batch for the prewrite after a successful `late_lock_request`."""
+    """Return `batch` with every key marked as locked, for the prewrite after a successful `late_lock_request`."""
     return [(key, value, size, dataclasses.replace(intent, action=_CHECK_LOCK)) for key, value, size, intent in batch]
 
 
 def broken_assertion(items: Iterable[Item]) -> tuple[bytes, int] | None:
-    """Return the first key whose assertion is known to be false since the key was locked, with the assertion."""
+    """Return the first key whose lock has shown its assertion to be false, with the assertion's flag."""
     for key, _, flags in items:
         if flags & ASSERT_EXIST and flags & LOCKED_ABSENT:
             return key, ASSERT_EXIST
@@ -222,12 +226,12 @@ def broken_assertion(items: Iterable[Item]) -> tuple[bytes, int] | None:
 
 
 class CommitPlan:
-    """The mutations of a commit, and their sums.
+    """The mutations of a commit, with their totals and the commit's restrictions.
 
-    `keys`: those that get a lock, which must be committed. `size`: bytes of all keys and values. `can_avoid` tells
-    by a user key whether the commit should fail at a pessimistic lock there, because its retry will not need the key.
-    `range_locks`: the wire keys that are checked only for locks and newer records, and may exist.
-    `needs_one_request`: the commit is aborted instead of being divided, so that a refusal leaves no rollback record.
+    `keys` are the keys that get a lock, which must be committed. `size` is the number of bytes in all keys and values.
+    `can_avoid` returns True for a user key at whose pessimistic lock the commit should fail, because its retry will not
+    need the key. `range_locks` are wire keys that are checked only for locks and newer records, and may exist. With
+    `needs_one_request`, the commit is aborted instead of being divided, so that a refusal leaves no rollback record.
     """
 
     __slots__ = ("can_avoid", "has_shared_locks", "keys", "mutations", "needs_one_request", "range_locks", "size")
@@ -323,11 +327,11 @@ class CommitParams:
     is_one_pc: bool = False
     secondaries: Sequence[bytes] = ()
     makes_readers_wait: bool = False
-    """Whether readers cannot push the commit timestamp, because each new one would need another check of the reads."""
+    """Whether readers must wait instead of pushing the commit timestamp, which would need a new check of the reads."""
     has_quick_beat: bool = False
     """Whether the locks promise a quick heartbeat; see `locks.decisions`."""
     takes_over_locks: bool = False
-    """Whether the transaction is optimistic, and has a for_update_ts only for the locks of its retry."""
+    """Whether the transaction is optimistic, and has a for_update_ts only because of its retry locks."""
 
     @property
     def is_pessimistic(self) -> bool:
@@ -336,7 +340,7 @@ class CommitParams:
 
 
 def needs_quick_beat(params: CommitParams, options: TxnOptions) -> bool:
-    """Return whether a commit whose locks have a long TTL could hold up readers until they expire."""
+    """Return True if the commit's locks block readers, and so should expire soon if the client dies."""
     if options.lock_ttl_ms is not None:
         return False
     return options.isolation == "serializable" or (params.is_async_commit and params.is_pessimistic)

@@ -3,7 +3,7 @@
 Each batch is sent until it gets a response. If its region changes, its keys are grouped again. If a batch meets a lock,
 the lock is resolved or waited for. An optimistic transaction that meets the lock of a younger transaction gives up at
 once, because it would conflict anyway. It does not wait for a pessimistic lock while other batches may hold locks
-(`ending`), or if a retry can do without the key. A prewrite that takes over the locks of a retry never waits. The
+(`coordinator`), or if a retry can do without the key. A prewrite that takes over retry locks never waits. The
 first failure cancels the other batches.
 
 *Fallback.* A store that cannot commit before `max_commit_ts` returns the timestamp 0. Then the whole transaction
@@ -64,7 +64,7 @@ from pytikv.types import Timestamp
 
 
 class MustWithdraw(WriteConflict):
-    """The commit must give up its locks before it waits for a pessimistic lock; see `ending`. Internal."""
+    """The commit must release its locks before it waits for a pessimistic lock; see `coordinator`. Internal."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -91,7 +91,7 @@ class Prewrite:
 
     backend: TxnBackend
     params: CommitParams
-    """A fallback changes them."""
+    """Shared with the committer. A fallback to 2PC changes them."""
     plan: CommitPlan
     context: RequestContext
     on_primary: Callable[[], None] | None
@@ -218,7 +218,7 @@ class Prewrite:
     ) -> Sequence[Mutation]:
         """Return what to send after a store has refused a batch. Raises the errors that end the commit."""
         params, first = self.params, errors[0]
-        # The program has a key of its own there, so the commit does without this range lock key.
+        # The application has stored a value under this range lock key, so the commit omits the key's check.
         if first.HasField("already_exist") and first.already_exist.key in self.plan.range_locks:
             return [mutation for mutation in batch if mutation_key(mutation) != first.already_exist.key]
         if params.takes_over_locks and _needs_late_lock(first, params):
@@ -233,7 +233,7 @@ class Prewrite:
         return batch
 
     async def _has_resolved(self, locks: Sequence[kvrpcpb.LockInfo], call: Call) -> bool:
-        """Resolve the locks of transactions that have ended or died, and tell whether there were only such."""
+        """Resolve the locks of transactions that have ended or expired. Return True if that removed all `locks`."""
         resolver = LockResolver.of(self.backend)
         return bool(locks) and not await resolver.resolve_for_write(locks, self.params.start_ts, call)
 
@@ -259,7 +259,7 @@ class Prewrite:
 
 
 def _needs_late_lock(error: kvrpcpb.KeyError, params: CommitParams) -> bool:
-    """Tell whether a request for locks may get past an error of a prewrite that takes over locks."""
+    """Return True if a `late_lock_request` may get past this error of a prewrite that takes over locks."""
     if error.HasField("locked"):
         # An old lock may have expired, and only the response to that request has its real TTL.
         age_ms = Timestamp(params.for_update_ts).physical_ms - Timestamp(error.locked.lock_version).physical_ms
@@ -269,7 +269,7 @@ def _needs_late_lock(error: kvrpcpb.KeyError, params: CommitParams) -> bool:
 
 
 def _refused_takeover(backend: TxnBackend, error: kvrpcpb.KeyError, params: CommitParams) -> TikvError:
-    """Return the error that an optimistic transaction would know, for a prewrite that takes over locks."""
+    """Convert the error of a prewrite that takes over locks to the error that an optimistic commit would raise."""
     start_ts, found = params.start_ts, key_error(error, backend.codec, params.start_ts)
     # The store gives such a prewrite a TTL of 0 for each lock, so resolving one would end a live transaction.
     if isinstance(found, KeyLocked):
@@ -312,7 +312,7 @@ def settle_locks(
 
 
 def _is_of_reader(lock: kvrpcpb.LockInfo) -> bool:
-    """Tell whether a lock belongs to a retry that may only read its key, and then leaves no record there."""
+    """Return True if `lock` belongs to a retry that may only read the key, and would then cause no conflict."""
     return lock.lock_type == kvrpcpb.PessimisticLock and lock.primary_lock.endswith(STAND_IN_SUFFIX)
 
 

@@ -49,7 +49,7 @@ from pytikv.types import Timestamp
 
 TTL_MS: Final = BASE_TTL_MS
 MAX_STORE_MOVES: Final = 8
-"""Two calls could chase each other for long. After so many moves, a call holds its smallest key and polls."""
+"""Two calls could keep moving to each other's keys. After this many moves, a call holds its smallest key and polls."""
 _POLLING_S: Final = 0.1
 PERIOD_MS: Final = 1000
 WINDOW_MS: Final = 500
@@ -79,13 +79,17 @@ class RetryLocks:
         obeys_window: bool,
         attempt_s: float,
     ) -> None:
-        """`keys`: the busiest comes first. `until`: when all waits end. `is_reader`: it only reads some of the keys."""
+        """Prepare to lock `keys`, of which the most contended comes first. All waits end at the time `until`.
+
+        `is_reader` says that the attempt only reads some of the keys. `attempt_s` is the expected duration of the
+        attempt.
+        """
         self._backend = backend
         self._options = dataclasses.replace(options, pessimistic=True, fair_locking=True, lock_ttl_ms=TTL_MS)
         self._keys = keys
         self._is_reader = is_reader
         self._obeys_window = obeys_window
-        # An attempt that is longer than the window could begin in one gap after another.
+        # An attempt that is longer than the window could otherwise begin outside the window every time.
         self._waits_for_window = obeys_window and attempt_s >= WINDOW_MS / 1000
         self._until = until
         self._locks: HeldKeys | None = None
@@ -118,14 +122,14 @@ class RetryLocks:
             await rt.sleep(closed_s)
 
     async def _wait_for(self, locks: HeldKeys, key: bytes, window_s: float) -> None:
-        """Wait for a key while its queue at the store moves, and the lock window is open."""
+        """Wait for the lock on `key` for as long as its owner keeps changing, and the lock window is open."""
         owner = 0
         while True:
             try:
                 await locks.take([key], min(window_s, TTL_MS / 2000), self._until)
                 return
             except LockTimeout as error:
-                # No retry keeps a lock for two such waits. The commit knows best whether to wait for that owner.
+                # No retry keeps a lock through two such waits. The commit decides whether to wait for this owner.
                 if error.lock_ts == owner or self._obeys_window:
                     raise
                 owner = error.lock_ts
@@ -152,7 +156,7 @@ class RetryLocks:
         wanted = dict.fromkeys([self._backend.codec.decode_key(locks.primary), *self._keys])
         if others := [key for key in wanted if key not in locks.asked]:
             await locks.take(others, None if polls else 0, end_of_call(self._backend.rt.now(), self._backend.config))
-        # A lock has found a newer version. Its timestamp will not do, because another transaction may have the same.
+        # A lock has found a newer version. Its timestamp cannot be the read timestamp, which must be unique.
         if locks.for_update_ts > read_ts:
             read_ts = await self._timestamp()
             locks.advance_to(read_ts)
@@ -171,7 +175,7 @@ class RetryLocks:
 
 
 class HeldKeys(PessimisticLocks):
-    """The locks of one id. They are not in the transaction's buffer, because the program has not asked for them."""
+    """The retry locks under one id. They stay out of the write buffer, because the application did not ask for them."""
 
     has_heartbeat = False
 
@@ -182,7 +186,7 @@ class HeldKeys(PessimisticLocks):
         self.asked: frozenset[bytes] = frozenset()
         """The user keys that are locked or may be."""
         self.existing: set[bytes] = set()
-        """Those that have a value."""
+        """The locked keys that have a value."""
         self._committed: Collection[bytes] = ()
         self._taking: SharedFuture[None] | None = None
         self._is_released = False

@@ -1,7 +1,8 @@
-"""The check of a pessimistic serializable transaction that ends without a commit.
+"""Checks the reads of a pessimistic serializable transaction that ends without a commit.
 
-Its plain reads see its start, and its locks see the newest values. If the two do not fit together, the program may have
-given up because of a state that never existed. It then gets ReadConflict in place of its own result, and is retried.
+Its plain reads see the data at start_ts, and its locking reads see the newest values. If the two are inconsistent, the
+application may have given up because of a state that never existed. It then gets ReadConflict instead of its own
+result, and `run` retries it.
 """
 
 from __future__ import annotations
@@ -23,7 +24,10 @@ _NOT_FROM_DATA: Final = (ClientClosed, ConnectionFailed, DeadlineExceeded)
 async def check_reads_at_rollback(
     writes: Writes, options: TxnOptions, own_id: int, reason: BaseException | None
 ) -> None:
-    """Raise ReadConflict from `reason` unless the transaction has seen one state. It must still hold its locks."""
+    """Raise ReadConflict if the transaction's reads did not come from one consistent state.
+
+    `reason` is the exception that caused the rollback, if any. Call this before the locks are released.
+    """
     backend, log, locks = writes.backend, writes.log, writes.locks
     if log is None or locks is None or not _may_come_from_data(reason):
         return
@@ -44,7 +48,7 @@ async def check_reads_at_rollback(
 
 
 def _may_come_from_data(reason: BaseException | None) -> bool:
-    """Tell whether a transaction may have ended because of what it has read, and would not be retried anyway."""
+    """Return True if the rollback's `reason` may result from what was read, and would not cause a retry anyway."""
     if reason is None:
         return True
     return isinstance(reason, Exception) and not isinstance(reason, _NOT_FROM_DATA) and not may_retry(reason, None)

@@ -1,10 +1,11 @@
-"""When the callers of one transaction have read and written its keys, and which write would lose an update. No I/O.
+"""Records when each caller read and wrote the keys of a transaction, and finds stale writes. No I/O.
 
 A write is *stale* if another caller has changed the key since this caller last read it. It is not stale if the two set
-different fields of a row, or if both delete the key. Time is a counter that each write and each rollback advances.
+different fields of a row, or if both delete the key. A *moment* is a value of a counter that each write and each
+rollback advances.
 
-A task that the caller started after its read, and that has ended, is a *helper*. It races with nothing, so its changes
-count as the caller's own, like those of a function.
+A task that the caller started after its read, and that has ended, is a *helper*. It cannot race with the caller, so its
+changes count as the caller's own, like those of a function.
 
 A scan counts as a read of its whole range. Beyond `MAX_ENTRIES` reads of a caller, or as many written keys, the older
 half is forgotten, so that a transaction can still be larger than memory.
@@ -22,7 +23,7 @@ MAX_ENTRIES: Final = 100_000
 _NEVER: Final = (-1, 0)
 
 _Read = tuple[int, int]
-"""The moment that a read saw, and the number of its caller's call."""
+"""The moment at which a read saw the transaction, and the caller's `calls` at that time."""
 
 Fields = frozenset[str] | None
 """The fields of a row that a write sets. None is the whole value."""
@@ -30,7 +31,7 @@ Fields = frozenset[str] | None
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Caller:
-    """A task that runs code of the program; see `tracker`."""
+    """A task that runs application code; see `tracker`."""
 
     task: Callable[[], Any] = lambda: None
     """A weak reference."""
@@ -40,7 +41,7 @@ class Caller:
     calls: int = 0
 
     def acts_for(self, other: Caller, since_call: int) -> bool:
-        """Tell whether this is `other`, or a helper that it started after one of its calls."""
+        """Return True if this is `other`, or a helper that `other` started after its call number `since_call`."""
         if self is other:
             return True
         task = self.task()
@@ -59,11 +60,11 @@ class Change:
     undone_at: int | None = None
 
     def is_in_effect(self, moment: int) -> bool:
-        """Tell whether a read at this moment sees the change."""
+        """Return True if a read at this moment sees the change."""
         return self.at <= moment and (self.undone_at is None or moment < self.undone_at)
 
     def is_replaced_by(self, value: bytes | None, fields: Fields) -> bool:
-        """Tell whether a write would take the place of this change, or of its rollback."""
+        """Return True if writing `value` to `fields` would overwrite this change or its rollback."""
         if value is None and self.is_deletion:
             return False
         return fields is None or self.fields is None or not fields.isdisjoint(self.fields)
@@ -81,7 +82,7 @@ class AccessLog:
         self._ranges: dict[Caller, dict[tuple[bytes, bytes], _Read]] = {}
         self._changes: dict[bytes, list[Change]] = {}
         self._only_writer: dict[bytes, Caller] = {}
-        """Saves the search through the changes of a key that one caller writes again and again."""
+        """The keys that only one caller has written. They need no search through their changes."""
 
     def note_keys(self, caller: Caller, keys: Iterable[bytes], moment: int) -> None:
         """Note that a caller has read keys as they were at a moment."""
@@ -112,7 +113,7 @@ class AccessLog:
         return changes
 
     def note_undo(self, caller: Caller, changes: Iterable[Change]) -> None:
-        """Note that a caller has rolled changes back. To others who have read them, that is a write of this caller."""
+        """Record that `caller` has rolled `changes` back. For callers that read them, this counts as a new write."""
         self.now += 1
         for change in changes:
             if change.caller is not caller:
@@ -121,7 +122,7 @@ class AccessLog:
             change.undone_at = self.now
 
     def is_stale(self, caller: Caller, key: bytes, value: bytes | None, fields: Fields) -> bool:
-        """Tell whether a write would lose the update of another caller."""
+        """Return True if a write would lose the update of another caller."""
         if key not in self._changes or self._only_writer.get(key) is caller:
             return False
         read = self._last_read(caller, key)
@@ -131,7 +132,7 @@ class AccessLog:
         for change in reversed(self._changes[key]):
             was_seen = change.is_in_effect(read_at)
             is_kept = change.undone_at is None
-            # A rollback undoes the newest changes, so nothing has happened to those before this one.
+            # A rollback undoes the newest changes first, so all older changes were seen and kept too.
             if was_seen and is_kept:
                 return False
             if (

@@ -1,10 +1,10 @@
-"""Keeps the `Ledger` of an asyncio transaction, and refuses stale writes.
+"""Maintains the `AccessLog` of an asyncio transaction, and refuses stale writes.
 
 A write is stale if another task has changed the key since this task read it. Two tasks that both store 90 may have
 meant to take 10 each from 100. A task that means to replace the other's write shows that by reading the key again.
 
-A call of a table or pattern takes several operations, and declares them as one `TableCall`. If it writes, what it reads
-for that never reaches the program, so it does not count as a read.
+A call of a table or pattern consists of several operations, and declares them as one `TableCall`. If the call writes,
+the results of its own reads never reach the application, so they do not count as reads.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from pytikv.rt.running_task import running_task
 
 
 class Intent(NamedTuple):
-    """Whether a call of a table writes, and which fields it sets to values from the program."""
+    """Describes a table call: whether it writes, and which fields it sets to values from the application."""
 
     writes: bool
     fields: Fields = None
     is_derived: Callable[[bytes], bool] = lambda key: False
-    """Tells whether the call computes a key's write from the current rows, so that it cannot be stale."""
+    """Returns True for a key whose write the call computes from the current rows, so it cannot be stale."""
     computed: frozenset[str] = frozenset()
-    """Further fields that it computes from the current row. They cannot be stale, but can make other writes stale."""
+    """Fields that the call computes from the current row. They are never stale, but can make other writes stale."""
 
 
 READS: Final = Intent(writes=False)
@@ -53,7 +53,7 @@ table_call: Final[ContextVar[TableCall]] = ContextVar("pytikv_table_call", defau
 
 
 class Tracker:
-    """Follows the callers of one transaction."""
+    """Records which caller makes each read and write of one transaction, and checks the writes."""
 
     __slots__ = ("_access_log", "_first", "_has_warned", "_is_shared")
 
@@ -82,13 +82,13 @@ class Tracker:
         return caller, intent
 
     def is_alone(self) -> bool:
-        """Tell whether no other caller has read anything, so that a write needs neither `check` nor `wrote`."""
+        """Return True if no other caller has read anything, so that a write needs neither `check` nor `wrote`."""
         if self._first is None:
             return True
         return not self._is_shared and current_caller() is self._first
 
     def moment(self) -> int:
-        """Return the present, for later reads that see the transaction as it is now."""
+        """Return the current moment, for later reads that see the transaction as it is now."""
         self._call()
         return self.access_log.now
 
@@ -121,9 +121,9 @@ class Tracker:
                 )
 
     def wrote(self, writes: Mapping[bytes, bytes | None], *, may_be_undone: bool) -> Sequence[Change]:
-        """Note writes, and return their changes."""
+        """Record `writes`. Return their changes, which a savepoint passes to `undid` if it rolls them back."""
         caller, intent = self._call()
-        # The usual case: whoever joins later reads after these writes.
+        # The usual case: there is one caller, and any later caller will read after these writes.
         if not self._is_shared and not may_be_undone:
             return ()
         fields = None if intent.fields is None else intent.fields | intent.computed
@@ -135,11 +135,11 @@ class Tracker:
 
 
 # --- callers ----------------------------------------------------------------------------------------------------------
-# Who makes a call: a *caller* is a task that runs code of the program.
+# Identifies the *caller* of an operation: the task that runs application code.
 #
 # `asyncio.gather(txn.get(a), txn.get(b))` wraps each call in a task, and so does `wait_for` before Python 3.12. Such a
-# task only carries a value for its creator, so it counts as the same caller. asyncio does not tell who created a task,
-# but copies the creator's context. So this works if the creator has been asked for before.
+# task only carries a value for its creator, so it counts as the same caller. asyncio does not record who created a
+# task, but copies the creator's context. So this works if the creator was registered before it started the task.
 
 _MAX_CREATORS: Final = 16  # each task of an endless chain may start the next
 _NO_TASK: Final = Caller()
@@ -150,7 +150,7 @@ _creator: Final[ContextVar[tuple[Caller, int] | None]] = ContextVar("pytikv_call
 
 
 def current_caller() -> Caller:
-    """Return the caller."""
+    """Return the caller that the running task counts as."""
     task = running_task()
     if task is None:
         return _NO_TASK
@@ -158,7 +158,7 @@ def current_caller() -> Caller:
 
 
 def count_call() -> Caller:
-    """Return the caller, and let the tasks that it starts from now on know that they come after this call."""
+    """Return the current caller and count its call, so that tasks it starts later are ordered after this call."""
     task = running_task()
     if task is None:
         return _NO_TASK
