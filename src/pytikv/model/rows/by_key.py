@@ -35,7 +35,6 @@ from pytikv.model.rows.hooks import Pending, read_ahead_to_write
 from pytikv.model.rows.ids import Ids
 from pytikv.model.rows.indexes import Indexes, UncheckedValues, UniqueValues, UnsettledValues
 from pytikv.model.rows.new_rows import Encoder, NewRow
-from pytikv.model.rows.row_checks import Checks, RowChecks
 from pytikv.model.rows.stamps import Revisions, Updated
 from pytikv.model.rows.unset_keys import UnsetKeys, numbering_fields
 from pytikv.model.rows.writer import Writer
@@ -109,9 +108,11 @@ class Rows(Generic[R]):
             UniqueValues(),
             UncheckedValues(),
             None if updated is None else Updated(updated, schema, records, revision),
-            Checks(RowChecks(schema.name, schema.checks, records.get)) if schema.checks else None,
         )
         self.writer: Writer[R] = Writer(encoder, self.catalog, tuple(filter(None, hooks)), self.bindings)
+        # The bound `Rows` enforces checks, but a batch asks this writer. If the batch dropped an earlier put of a row,
+        # and a check refused the later one, neither would be written.
+        self.writer.put_needs_old_row |= bool(schema.checks)
         self.origin: Callable[[], tuple[Any, ...]] | None = None
         """Implements `__reduce__`. A declared table sets it, so that jobs can send this object to their workers."""
         self.relatives: Sequence[object] = ()
