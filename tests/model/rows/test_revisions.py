@@ -172,7 +172,7 @@ def test_bad_input(db, pages):
             Table("page", Page, key="id", revision=field)
     with pytest.raises(SchemaError, match="of a group"):
         Table("other", Page, key="id", revision="rev", groups={"g": ["rev"]})
-    with pytest.raises(RowError, match="is the revision, which every write raises"):
+    with pytest.raises(RowError, match="is the revision, which every write increments"):
         pages.update(db, 1, rev=5)
     with pytest.raises(RowError, match="is the revision"):
         pages.select(id=1).update(db, rev=5)

@@ -309,7 +309,7 @@ def model_with(hint):
         (Post, {"updated": "title"}, "needs a field of the type datetime"),
         (Post, {"key": ("id", "changed")}, "cannot be part of the key"),
         (Post, {"groups": {"times": ["changed"]}}, "or of a group"),
-        (Post, {"expires": "changed"}, "every write would end the row"),
+        (Post, {"expires": "changed"}, "every write would expire the row"),
         (model_with(datetime | str), {}, "needs a field of the type datetime"),
         (model_with(pydantic.NaiveDatetime), {}, "cannot be a NaiveDatetime"),
         (model_with(pydantic.PastDatetime), {}, "cannot be a PastDatetime"),

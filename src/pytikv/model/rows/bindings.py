@@ -130,7 +130,7 @@ class Bindings(Generic[T]):
             attempts += 1
             if attempts > _STORE_ATTEMPTS:
                 raise TransactionAborted(
-                    f"other programs kept changing the schema of table {self._place.name!r}, so nothing was written: "
+                    f"other processes kept changing the schema of table {self._place.name!r}, so nothing was written: "
                     "retry the transaction"
                 )
             await self._store(backend_of(txn), builds)

@@ -100,7 +100,7 @@ def noted_entries(note: bytes) -> tuple[bytes, ...]:
     """Return the stored keys of the entries in a late note. Raises InvalidArgument if it is damaged."""
     entries = decode(note)
     if not all(isinstance(entry, bytes) for entry in entries):
-        raise InvalidArgument("a late note has a value that is no key")
+        raise InvalidArgument("a stored list of expiring index entries is damaged")
     return entries
 
 

@@ -153,7 +153,7 @@ def _fault(field: object, schema: DeclaredTable, records: Records[Any]) -> str:
     if field in schema.key_fields or field not in schema.main_fields:
         return "cannot be part of the key or of a group"
     if field == schema.expires:
-        return "cannot also be the time at which the row expires, or every write would end the row"
+        return "cannot also be the time at which the row expires, or every write would expire the row"
     if records.kind == "protobuf":
         message: Any = records.cls
         declared = message.DESCRIPTOR.fields_by_name[field]
@@ -196,7 +196,7 @@ class Revisions(WriteHook, Generic[R]):
 
     def __init__(self, field: str, records: Records[R]) -> None:
         self.field = self.old_field = field
-        text = "is the revision, which every write raises: leave it out. To save only an unchanged row, use put"
+        text = "is the revision, which every write increments: leave it out. To refuse a stale record, use put"
         self.owns = (field, text)
         self._records = records
 
@@ -218,7 +218,7 @@ class Revisions(WriteHook, Generic[R]):
             self._records.check(record)
         revision = self._records.get(record, self.field)
         if isinstance(revision, bool) or not isinstance(revision, int):
-            raise self._records.error(f"must be an int, since it counts versions, not {shown(revision)}", self.field)
+            raise self._records.error(f"must be an int, since it is the revision, not {shown(revision)}", self.field)
         return revision
 
     def stamp(self, write: Write[R], record: R) -> R:
