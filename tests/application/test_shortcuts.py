@@ -10,7 +10,7 @@ from pytikv.client.txn.reads import scan
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.model import batch
 from pytikv.model.references import parents
-from pytikv.model.rows import changes, writes
+from pytikv.model.rows import changes, pipeline
 from pytikv.model.rows.changes import INSERT, PROGRAM, PUT
 from pytikv.model.rows.indexes import Indexes
 from pytikv.model.rows.writer import Writer
@@ -36,7 +36,7 @@ def write_stays_encoded_for_the_last_schema(monkeypatch):
 
     monkeypatch.setattr(Writer, "take_over", keep_rows)
     # This step would give the rows the entries of the present schema.
-    for module in (changes, writes):
+    for module in (changes, pipeline):
         monkeypatch.setattr(module, "follow_write_plan", lambda write: write in guessed or follow_write_plan(write))
 
 

@@ -227,7 +227,7 @@ def _checked(folder: Folder, command: Command, given: dict[str, Any]) -> Options
     skip = listed("skip", given.pop("skip", ()))
     known = {name + suffix for name in filter(None, map(skip_name, folder.tasks)) for suffix in ("", AGAIN)}
     for name in skip:
-        # The store may still need a file that was squashed.
+        # The database may still need a migration that was squashed.
         may_be_replaced = any(one.replaced for one in folder.migrations) and not str(name).startswith(folder.names)
         if not may_be_replaced and not (isinstance(name, str) and name in known):
             raise InvalidArgument(f"cannot skip {name!r}: name a data migration, as in 0002_cents.to_cents")

@@ -96,7 +96,7 @@ class WriteHook:
 
 
 def _has_plain_indexes(write_plan: WritePlan) -> bool:
-    """Tell whether there are indexes, all ready, whose entries follow from the values of the indexed fields alone."""
+    """Return True if there are indexes, all ready, whose entries depend only on the values of the indexed fields."""
     layout, schema = write_plan.layout, write_plan.layout.schema
     # An expired row gives up its unique values, which `Expiry` finds among the new entries.
     if layout.sees_records or schema.expires is not None:

@@ -295,7 +295,7 @@ class Writer(Generic[R]):
 
     def orphans(self, error: TikvError) -> Mapping[bytes, tuple[bytes, TikvError]]:
         """Return all rows without a parent that the transaction found before it failed with `error`."""
-        return error._orphans if isinstance(error, ReferenceViolation) else {}  # noqa: SLF001 (not for programs)
+        return error._orphans if isinstance(error, ReferenceViolation) else {}  # noqa: SLF001 (private to the package)
 
     @property
     def schema_links(self) -> dict[str, Link]:
