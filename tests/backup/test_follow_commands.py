@@ -44,7 +44,7 @@ def test_a_second_signal_pauses_a_copy(data, keyspaces, tmp_path):
         # The lock keeps the follower from catching up.
         _leave_locks(db, [b"locked"])
         follower.send(signal.SIGINT)
-        follower.wait_for("a second signal leaves at once")
+        follower.wait_for("a second signal exits at once")
         reports = follower.stderr.count("following,")
         until(lambda: follower.stderr.count("following,") > reports + 1, 60)
         follower.stop(signal.SIGINT, code=130)

@@ -214,7 +214,7 @@ def test_an_error_in_freeing_a_name_leads_to_no_second_change(filled, monkeypatc
         assert backfill(on_progress=break_at_the_end).changed == ROWS
         returned.append(True)
     assert bool(returned) == is_lost
-    assert ("job 'raise' has finished, but may still be stored" in caplog.text) == is_lost
+    assert ("job 'raise' has finished, but its checkpoints may" in caplog.text) == is_lost
     assert len(stored_jobs(filled)) == (not is_applied)
     if not is_applied:
         assert backfill().changed == 0

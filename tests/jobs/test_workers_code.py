@@ -299,7 +299,7 @@ def test_a_value_of_a_migration_file_gets_advice_that_a_backfill_can_follow(tmp_
     monkeypatch.setenv("TENANT", "second")
     source.load(again=True)
     [text] = of_caller.warnings()
-    assert "start the workers anew" in text
+    assert "restart the workers" in text
 
 
 def test_a_session_without_a_file_may_have_a_cache_but_no_other_constant(monkeypatch):

@@ -113,7 +113,7 @@ def secret(authority: Authority) -> Secret:
 def test_from_created_to_data(k8s: OperatorClient, operator: SimulatedOperator, pods: Pods, generation: Any) -> None:
     url = f"k8s://{pods.namespace}/orders"
     k8s.create_tikv_cluster("orders", pd=1, tikv=1, operator=generation)
-    with pytest.raises(ConnectionFailed, match="not ready: no PD serves yet"):
+    with pytest.raises(ConnectionFailed, match="not ready: no member of PD is serving"):
         pytikv.TransactionClient.connect(url)
     pods.start()
     (operator.settle_v1 if generation == "v1" else operator.settle_v2)("orders")

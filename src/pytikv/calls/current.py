@@ -155,7 +155,7 @@ class deadline(_Surrounding):
         self._seconds = _check_seconds(seconds, "a deadline")
         self._reserve = _check_seconds(reserve, "a reserve")
         if self._reserve == math.inf:
-            raise InvalidArgument("a reserve must be a finite number of seconds")
+            raise InvalidArgument("reserve must be a finite number of seconds")
         self._token = None
 
     def _inside(self, outer: Ambient) -> Ambient:

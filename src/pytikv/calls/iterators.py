@@ -123,7 +123,7 @@ class UsedIterators:
             return
         self._reported.add((type(iterator), may_be_ids))
         retry = f"with the same {type(iterator).__name__}"
-        harm = "The items that the failed attempt has taken from it may not come again"
+        harm = "The retry may miss the items that the failed attempt has already read from it"
         error = InvalidArgument(
             f"the transaction must be retried {retry}. {harm}. It has written nothing: {_REMEDY}. If the retry "
             "needs none of them, as with new ids, let the function take it from an outer scope. With strict=False, "

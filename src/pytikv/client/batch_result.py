@@ -59,8 +59,11 @@ def raise_errors(result: BatchResult[Any]) -> None:
 
 def _incomplete(result: BatchResult[Any]) -> IncompleteWrite:
     first = next(iter(result.errors.values()))
-    advice = "The written items stay. To go on without the others, catch IncompleteWrite and read its `result`"
-    text = f"a batch has not written all its items ({_counts(result)}). {advice}. The first: {first}"
+    advice = (
+        "The written items remain stored. To continue without the failed items, catch IncompleteWrite and read its "
+        "`result`"
+    )
+    text = f"a batch has not written all its items ({_counts(result)}). {advice}. The first error: {first}"
     error = IncompleteWrite(text, result=result)
     settle(error, result.written + any(one.outcome is not Outcome.NOT_APPLIED for one in result.errors.values()))
     error.__cause__ = first
@@ -72,7 +75,7 @@ def log_errors(result: BatchResult[Any]) -> None:
     if not result.errors:
         return
     first = next(iter(result.errors.values()))
-    head = f"a batch has ended with errors ({_counts(result)}), see its `result`. The first: "
+    head = f"a batch has ended with errors ({_counts(result)}), see its `result`. The first error: "
     logger.warning("%s", quoting(head + str(first), head + redacted_error(first)))
 
 
@@ -82,5 +85,7 @@ def _counts(result: BatchResult[Any]) -> str:
 
 def unanswered() -> TikvError:
     """Return the error of an item that was sent before the batch was cancelled. It is safe to write the item again."""
-    text = "the batch was cancelled before an answer came: the item may have been written, and is safe to write again"
+    text = (
+        "the batch was cancelled before a response arrived: the item may have been written, and is safe to write again"
+    )
     return TikvError(text, outcome=Outcome.UNDETERMINED, retryable=True)

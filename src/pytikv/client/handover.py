@@ -56,7 +56,10 @@ class Address(NamedTuple):
         client = self.kind(core, rt)
         if client.cluster_id != self.cluster_id:
             client.close()
-            raise ConfigError(f"{self.place} is another cluster here: connect with an address that all machines share")
+            raise ConfigError(
+                f"{self.place} leads to another cluster on this worker than on the caller: connect with an address "
+                "that is the same for all machines"
+            )
         return client
 
 

@@ -217,7 +217,7 @@ class _AsyncPairs(AsyncGenerator[Pair, None]):
         # The scan is put back only with its next page.
         scan, self._scan = self._scan, None
         if scan is None:
-            raise InvalidArgument(f"{SCAN_FAILED}. Or another task is reading it")
+            raise InvalidArgument(f"{SCAN_FAILED}. This error also occurs if two tasks read one scan at the same time")
         page = await scan[0].next_page()
         if not page:
             self._has_ended = True

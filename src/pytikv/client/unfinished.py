@@ -42,7 +42,7 @@ async def refuse_unfinished(backend: Backend, url: str, *, is_raw: bool) -> None
     for operation in filter(None, map(_unfinished_operation, markers)):
         problem = f"{url} has only a part of its data, because of {operation}"
         error = RestoreUnfinished(
-            f"{problem}: let that finish, or run it again with the URL as its target. "
+            f"{problem}: wait until that operation has finished, or run it again with the URL as its target. "
             "`pytikv restore --give-up` accepts the data as it is"
         )
         report(Hazard.UNFINISHED_RESTORE, error, strict=backend.config.strict, text=problem)

@@ -81,7 +81,8 @@ def command(path: str, wanted: dict[str, Any]) -> Any:
     """Send a command to the launcher at `path` and return its result. Raises ClusterError."""
     if not path:
         raise ClusterError(
-            "this cluster takes no commands: it is still starting, or a Python program runs it and must change it"
+            "this cluster takes no commands: it is still starting, or a Python program runs it and must change it "
+            "through LocalCluster"
         )
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:

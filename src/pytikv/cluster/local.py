@@ -376,7 +376,9 @@ class LocalCluster:
         wanted = launcher.pd("config/replicate")["max-replicas"]
         left = [one for one in self.stores if one.name != store.name and one.state == "running"]
         if len(left) < wanted:
-            raise ClusterError(f"{store.name} is needed: only {len(left)} stores would remain for {wanted} replicas")
+            raise ClusterError(
+                f"{store.name} cannot be removed: only {len(left)} stores would remain for {wanted} replicas"
+            )
         store_id = store.id
         launcher.pd(f"store/{store_id}", "DELETE")
         try:

@@ -87,7 +87,9 @@ def perform(cluster: LocalCluster, wanted: Mapping[str, Any]) -> Any:
         store = _store(cluster, options["server"])
         cluster.transfer_leader(options["region"], store)
         return f"{store.name} is the leader of region {options['region']}"
-    raise ClusterError(f"unknown command {command!r}: the cluster was started by another pytikv than {__version__}")
+    raise ClusterError(
+        f"unknown command {command!r}: the cluster was started by a version of pytikv other than {__version__}"
+    )
 
 
 def _store(cluster: LocalCluster, name: str) -> LocalStore:

@@ -383,7 +383,7 @@ def _take_text(data: bytes, at: int, end: bytes) -> tuple[bytes, int]:
 
 def _past(data: bytes, at: int, end: bytes) -> int:
     if not data.startswith(end, at):
-        raise ValueError("a text or tuple is not terminated")
+        raise ValueError("a string or tuple is not terminated")
     return at + len(end)
 
 

@@ -19,9 +19,9 @@ def check_name(name: object, once: object = False) -> None:
     if not isinstance(once, bool):
         raise WrongType(f"once must be True or False, not {type(once).__name__}")
     if once and name is None:
-        raise InvalidArgument("once=True needs a name, by which later calls find the job")
+        raise InvalidArgument("once=True needs a name, so that later calls can tell that the job has already run")
     if name is not None and not isinstance(name, str):
-        raise WrongType(f"name must be a text, not {type(name).__name__}")
+        raise WrongType(f"name must be a string, not {type(name).__name__}")
     if name is not None and not _NAME.fullmatch(name):
         raise InvalidArgument(f"{name!r} is not a valid name for a job: use 1 to 100 letters, digits, _, - or .")
 

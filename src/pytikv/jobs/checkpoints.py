@@ -160,12 +160,14 @@ class Directory(NamedTuple):
             raise JobFinished(name)
         if record.is_cancelled:
             cause = f", because {record.notes['cause']}" if "cause" in record.notes else ""
-            text = f"job {name!r} was cancelled{cause}: the work of its finished steps stays"
+            text = f"job {name!r} was cancelled{cause}: the changes that it has committed are not undone"
             if self.table:
                 text += f". To run it again from the first row, free its name with `pytikv jobs forget {name}`"
             raise JobCancelled(text)
         if record.run != run:
-            raise JobCancelled(f"job {name!r} was ended and begun anew by another program")
+            raise JobCancelled(
+                f"job {name!r} has stopped here, because another process has ended it and started it again"
+            )
         return record
 
 
@@ -207,7 +209,10 @@ class Checkpoint(NamedTuple):
         if value is not None:
             return self.directory.decode_part(self.key, value)
         await self._read_record(snapshot_at(backend_of(txn), None))
-        raise JobCancelled(f"job {self.name!r} has lost a part: cancel it with `pytikv jobs cancel`, and start again")
+        raise JobCancelled(
+            f"job {self.name!r} cannot continue, because the checkpoint of one of its key ranges is missing: cancel "
+            "it with `pytikv jobs cancel`, and start again"
+        )
 
     async def write(self, txn: AsyncTransaction, part: JobPart) -> None:
         """Write the part in a transaction, with the transaction's start as its `updated_ts`."""

@@ -27,7 +27,7 @@ from pytikv.rt.interface import Runtime
 SLICE_S: Final = 1.0
 _NOT_REPEATABLE: Final = (
     "The job has no name, so another call would start at the first row and change some rows twice, unless its "
-    "conditions or its function leave out the rows that are done"
+    "conditions or its function skip the rows that it has already changed"
 )
 
 
@@ -122,7 +122,8 @@ class Job:
             # No other caller knows an unnamed job, so its record was deleted rather than finished.
             if isinstance(self.ledger, CallLedger):
                 raise JobCancelled(
-                    "the job has stopped, because its table was dropped or it paused for a day"
+                    "the job has stopped, because its table was dropped, or because its checkpoints expired after it "
+                    "paused for a day"
                 ) from None
             return None
         except (Exception, KeyboardInterrupt, rt.Cancelled) as error:

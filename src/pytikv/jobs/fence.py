@@ -78,7 +78,7 @@ class Fence(NamedTuple):
                 await Fence(one).check(backend, snapshot.ts)
             raise RestoreUnfinished(f"table {table!r} is incomplete, because of {unfinished}: finish that first")
         if self.call in note.revoked:
-            raise JobCancelled("the call that started this task has ended")
+            raise JobCancelled("this task was stopped, because the call that started its job has ended")
         generation = (self.generation or Generation())._replace(
             restored=restored, emptied=note.emptied if has_files else 0
         )

@@ -145,7 +145,9 @@ class FileLedger(MemoryLedger):
                 parts = {part.number: part for part in map(JobPart.from_json, map(json.loads, lines[1:]))}
                 return State(Record.from_json(first), [parts[number] for number in sorted(parts)])
         except (ValueError, TypeError, LookupError, AttributeError):
-            raise InvalidArgument(f"{self._path} is not the file of a job: delete it, or choose another") from None
+            raise InvalidArgument(
+                f"{self._path} is not a progress file of pytikv: delete it, or choose another file"
+            ) from None
         raise InvalidArgument(
             f"{self._path} has format {first['format']}, and this version of pytikv reads format {FORMAT}: continue "
             "with the version that wrote the file, or delete it to start again"

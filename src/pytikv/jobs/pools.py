@@ -195,7 +195,9 @@ class _ExecutorPool(ABC):
         error = future.exception()
         if _is_from_executor(error) and not isinstance(error, BrokenExecutor):
             self._has_lost_task = True
-            raise WorkerFailed(f"the executor has given up a task ({type(error).__name__}: {error})") from error
+            raise WorkerFailed(
+                f"the executor could not run a task of the job ({type(error).__name__}: {error})"
+            ) from error
         return future.result()
 
     async def _wait(self, future: Future[Any], seconds: float) -> None:
@@ -208,7 +210,8 @@ class _ExecutorPool(ABC):
                 raise DeadlineExceeded("the deadline has passed while the job waited for its workers")
             if now >= silent_at:
                 raise WorkerFailed(
-                    f"no worker has ended a task for {now - self._heard_at:.0f} s, so the executor may have none"
+                    f"no worker has finished a task for {now - self._heard_at:.0f} s, so the executor may have no "
+                    "workers left"
                 )
             with contextlib.suppress(TimeoutError):
                 await self._rt.wait(done, min(silent_at, now + SILENCE_S, deadline or silent_at))

@@ -41,19 +41,25 @@ from pytikv.introspection.used_globals import (
 )
 from pytikv.jobs.source_modules import source_of
 
-_ADVICE: Final = "start the workers again with the caller's release, and the caller too if its own files have changed"
-_OWN_VALUE: Final = "a worker has its own value of {}: if it needs the caller's, pass that with functools.partial"
+_ADVICE: Final = (
+    "start the workers again with the caller's release, and restart the caller too if its source files have changed "
+    "since it started"
+)
+_OWN_VALUE: Final = (
+    "a worker has its own value of {}: if the job needs the caller's value, pass it to the function with "
+    "functools.partial"
+)
 _OWN_RUN: Final = (
     "a worker has its own value of {}, since it runs a migration file only once: if that value comes from the "
-    "environment, such as the name of a tenant, start the workers anew with the caller's environment"
+    "environment, such as the name of a tenant, restart the workers with the caller's environment"
 )
 _UNCOMPARED: Final = (
-    "a worker uses its own value of {}, which cannot be compared with the caller's: if that may be out of date, start "
-    "the workers again"
+    "a worker uses its own value of {}, which cannot be compared with the caller's: if the worker's value may be out "
+    "of date, start the workers again"
 )
 _EDITED: Final = (
-    "a worker may have another version of module {} than the caller. The job runs, because its functions and constants "
-    "are equal: if it depends on anything else there, start the workers again"
+    "a worker may have another version of module {} than the caller. The job runs, because the functions and "
+    "constants that it uses are equal: if it depends on anything else in that module, start the workers again"
 )
 
 _OTHER_PYTIKV: Final = "a worker has pytikv {}, but the caller has {}: install the same version for both"

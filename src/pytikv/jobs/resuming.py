@@ -36,7 +36,7 @@ def describe_new_generation(then: Generation | None, now: Generation | None) -> 
     if then is None or now is None or then == now:
         return ""
     if then.store != now.store:
-        return "the table is in another store"
+        return "the table is in another database"
     if then.restored != now.restored:
         return "the table was restored"
     return "the table was truncated or dropped"

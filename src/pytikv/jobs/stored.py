@@ -71,8 +71,9 @@ class StoreLedger(MemoryLedger):
     ) -> None:
         super().__init__(label, identity, fence)
         advice = (
-            "only the same call on the same data continues it. Choose another name, or give the job up with "
-            f"`pytikv jobs cancel {label.name}`. Either way, the next call also works on the rows that are done"
+            "only the same call on the same data can resume it. Choose another name, or cancel the job with "
+            f"`pytikv jobs cancel {label.name}`. Either way, the next call also processes the rows that this job has "
+            "already processed"
         )
         self._restart = restart or Restart(advice, in_new_generation=False, with_other_identity=False)
         self._db = db
@@ -171,7 +172,8 @@ class StoreLedger(MemoryLedger):
                 break
         # The job may have been deleted. An error would make the application call again, and so repeat all the work.
         logger.warning(
-            "job %r has finished, but may still be stored, because the store has not responded. If `pytikv jobs ls` "
+            "job %r has finished, but its checkpoints may still be stored, because the database has not responded. "
+            "If `pytikv jobs ls` "
             "lists it, cancel it, or the next call with its name will do nothing",
             name,
         )
@@ -258,7 +260,7 @@ async def _lock_to_edit(txn: AsyncTransaction, directory: Directory, name: str) 
     key = directory.record_key(name)
     if directory.table and (run := await unfinished_run(txn, [(key, key + b"\0")])):
         raise RestoreUnfinished(
-            f"job {name!r} was not changed, because its table is a part of {run}: finish that first"
+            f"job {name!r} was not changed, because its table is being written by {run}: finish that first"
         )
     return await directory.lock_record(txn, name)
 

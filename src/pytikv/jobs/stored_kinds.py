@@ -21,8 +21,8 @@ from pytikv.jobs.table_notes import note_directory
 UNNAMED: Final = "unnamed"
 """The `Label.kind` of jobs that use a `CallLedger`."""
 _SAME_CALL: Final = (
-    "repeat that call, with fixed values in its conditions. A job with another name would also change the rows that "
-    "are done"
+    "repeat that call, with fixed values in its conditions. A job with another name would change the rows again that "
+    "this job has already changed"
 )
 _NO_CALL: Final = (
     "if this is the same job, remove its call. Give a new job another name, and use fixed values in its conditions"

@@ -63,7 +63,10 @@ class _Reading(abc.ABC, Generic[R]):
             return self._complete().get(("", name))
         namespace = self._namespace if namespace is None else namespace
         if namespace == ALL_NAMESPACES:
-            raise InvalidArgument(f"{self._cache.kind.kind} {name!r}: name one namespace instead of ALL_NAMESPACES")
+            raise InvalidArgument(
+                f"{self._cache.kind.kind} {name!r} cannot be identified without its namespace: name one namespace "
+                "instead of ALL_NAMESPACES"
+            )
         return self._complete().get((namespace, name))
 
     def list(self, namespace: str | None = None) -> builtins.list[R]:

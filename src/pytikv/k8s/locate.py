@@ -109,7 +109,9 @@ def reach(
         pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
     if not route.endpoints:
         route.close()
-        raise ConnectionFailed(f"cluster {name!r} in namespace {namespace!r} is not ready: no PD serves yet")
+        raise ConnectionFailed(
+            f"cluster {name!r} in namespace {namespace!r} is not ready: no member of PD is serving requests yet"
+        )
     return route
 
 
@@ -195,7 +197,10 @@ def _last_visible(client: OperatorClient, cluster: TidbCluster) -> TidbCluster:
             raise ConfigError(
                 f"{at.name!r} joins cluster {joined.name!r} in {namespace!r}, which does not exist"
             ) from None
-    raise ConfigError(f"cluster {cluster.name!r} has no PD: the clusters that it joins form a circle")
+    raise ConfigError(
+        f"cluster {cluster.name!r} has no PD: the clusters that it joins with spec.cluster refer to each other in a "
+        "cycle"
+    )
 
 
 def _endpoints(cluster: TidbCluster, owner: TidbCluster) -> Iterator[str]:

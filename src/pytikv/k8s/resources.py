@@ -265,7 +265,10 @@ class AsyncResources(Generic[R]):
     def _path_of(self, name: str) -> str:
         """Return the path of one object."""
         if self.kind.is_namespaced and self.namespace == ALL_NAMESPACES:
-            raise InvalidArgument(f"{self.kind.kind} {name!r}: name one namespace instead of ALL_NAMESPACES")
+            raise InvalidArgument(
+                f"{self.kind.kind} {name!r} cannot be identified without its namespace: name one namespace instead of "
+                "ALL_NAMESPACES"
+            )
         return f"{self._path()}/{_segment(name, self.kind.kind)}"
 
     async def _send(

@@ -33,7 +33,8 @@ from pytikv.rt.clock import monotonic
 T = TypeVar("T")
 
 FORKED: Final = (
-    "this process was forked, and what began before the fork belongs to the parent process: begin again in this process"
+    "this process was forked, and this object was created before the fork, so it belongs to the parent process: "
+    "create a new one in this process"
 )
 """The message of ClientClosed for a transaction, scan, watch or other object of the parent."""
 

@@ -28,7 +28,7 @@ FOR_TTL: Final = (
     "`pytikv serve --api-version 2`"
 )
 _FOR_RETRIES: Final = (
-    "limit the runs of a transaction with db.run(function, attempts=3), and the requests of each call with "
+    "limit the attempts of a transaction with db.run(function, attempts=3), and the requests of each call with "
     "connect(url, retry=pytikv.RetryPolicy(max_attempts=3))"
 )
 _SECRET: Final = re.compile(

@@ -28,7 +28,7 @@ ADVICE = r"no store responded while the client connected.*API v2.*connect again.
 @contextlib.contextmanager
 def no_store_responds():
     async def unknown(*_):
-        raise pytikv.ConnectionFailed("no store has named its API version")
+        raise pytikv.ConnectionFailed("no store has reported its API version")
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(StoreConfigs, "ask_stores", unknown)
@@ -39,7 +39,7 @@ def test_a_write_is_not_acknowledged_outside_the_keyspace(new_place, caplog):
     cluster = urllib.parse.urlsplit(new_place("served v2").url)._replace(path="")
     with no_store_responds():
         db = pytikv.TransactionClient.connect(cluster.geturl())
-    assert "the client assumes API v1, because no store has named its API version" in caplog.text
+    assert "the client assumes API v1, because no store has reported its API version" in caplog.text
     with db:
         with pytest.raises(pytikv.ConfigError, match=ADVICE) as raised:
             db.run(lambda txn: txn.put(b"token", b"v"))
@@ -147,7 +147,7 @@ def test_gc_waits_for_a_store_that_confirms_the_version(is_silent):
         async def main():
             async with await AsyncRawClient._open(rt, URL, {}) as kv:
                 began = rt.now()
-                with pytest.raises(OUTAGE, match="no store has named its API version"):
+                with pytest.raises(OUTAGE, match="no store has reported its API version"):
                     await kv.gc(timeout=8)
                 assert rt.now() - began < 8.1
                 _, report = await rt.gather(revive(), kv.gc())

@@ -95,7 +95,7 @@ def test_no_store_responds(more: dict[str, Any]) -> None:
 def test_a_busy_store_is_worth_asking_again_but_an_old_store_is_not() -> None:
     busy = kvrpcpb.RawGetResponse(region_error=errorpb.Error(server_is_busy=errorpb.ServerIsBusy()))
     for answers in ({}, {"a:1": busy}, {"a:1": busy, "b:1": ConnectionFailed("refused")}):
-        with pytest.raises(ConnectionFailed, match="no store has named its API version"):
+        with pytest.raises(ConnectionFailed, match="no store has reported its API version"):
             Stores(answers).ask(StoreConfigs.ask_stores)
     assert Stores({"a:1": NO_REGION, "b:1": ConnectionFailed("refused")}).ask(StoreConfigs.ask_stores) is None
 

@@ -293,7 +293,8 @@ def test_a_bulkhead_refuses_surplus_calls_and_names_the_limit(play):
         assert {type(value) for value, _ in shed} == {Overloaded}
         assert all(value.outcome is Outcome.NOT_APPLIED and value.retryable for value, _ in shed)
         assert any(
-            "store-1:20160: all 4 concurrent requests are in use and the queue is full" in str(v) for v, _ in shed
+            "store-1:20160: the limit of 4 concurrent requests is reached, and the queue is full" in str(v)
+            for v, _ in shed
         )
         state = scene.guards(client)["store-1"]
         assert (state.in_flight, state.queued, state.limit) == (0, 0, 4)

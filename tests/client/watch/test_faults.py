@@ -240,7 +240,7 @@ def test_many_lost_locks_from_before_a_watch_cost_one_warning_and_no_more_delay_
                 assert watch.lag.reason == "none"
 
     play(test)
-    assert caplog.text.count("stands still without a lock") == 1
+    assert caplog.text.count("is stuck although no lock") == 1
 
 
 def test_a_lost_lock_from_before_the_safe_point_does_not_end_the_watch(play):

@@ -99,7 +99,7 @@ def test_a_progress_file_names_its_format_and_its_store(db, tmp_path):
     progress.write_text(text)
     with type(db).connect("embedded://:memory:") as other:
         report = load(other, events, source, checkpoint=progress)
-    assert (report.rows, "in another store" in "".join(report.notes)) == (30, True)
+    assert (report.rows, "in another database" in "".join(report.notes)) == (30, True)
 
 
 @dataclasses.dataclass

@@ -147,7 +147,7 @@ def test_a_caller_whose_check_another_has_finished_gets_no_empty_report(db, dama
 
 
 def test_a_wrong_name_or_a_position_beside_it_is_refused(db, table):
-    with pytest.raises(WrongType, match="name must be a text"):
+    with pytest.raises(WrongType, match="name must be a string"):
         table.check(db, name=1)
     with pytest.raises(InvalidArgument, match="is not a valid name"):
         table.check(db, name="a b")

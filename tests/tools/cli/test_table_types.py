@@ -206,8 +206,8 @@ def test_a_table_does_not_hide_a_type(run: Run, out: Path) -> None:
     ("file", "error"),
     [
         ("typed_app/tables.py", "was not written by this command"),
-        ("typed_app", "is no name for a module"),
-        ("my-types.py", "is no name for a module"),
+        ("typed_app", "is not a valid file name for a module"),
+        ("my-types.py", "is not a valid file name for a module"),
         ("nowhere/typed.py", "the folder nowhere does not exist"),
     ],
 )

@@ -155,7 +155,7 @@ CASES: list[tuple[Callable[[Any], list[Finding]], Any, Severity, str]] = [
     (maintenance_rules.followers, [ev.Follower("log", ev.Barrier("b", 900, 60))], WARNING, "15 min behind"),
     (maintenance_rules.followers, [ev.Follower("log", ev.Barrier("b", 900, 60), is_starting=True)], INFO, "full copy"),
     (maintenance_rules.tables, ev.Tables((USERS,), "m"), OK, "1 table"),
-    (maintenance_rules.tables, ev.Tables((USERS,), "m", is_complete=False), INFO, "too many other keys"),
+    (maintenance_rules.tables, ev.Tables((USERS,), "m", is_complete=False), INFO, "too many keys outside tables"),
     (maintenance_rules.tables, ev.Tables((with_index("undeclared"),), "m"), INFO, "is not declared"),
     (maintenance_rules.tables, ev.Tables((with_index("leaving"),), "m"), WARNING, "is not ready"),
     (maintenance_rules.jobs, [ev.Job("slugs", "backfill", "", 5)], OK, "1 job running"),

@@ -198,7 +198,8 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         seconds = await self._present_ttl(key, value) if ttl is KEEP else check_ttl(ttl)
         if ttl is None and expected is not None and await self._present_ttl(key, value):
             raise InvalidArgument(
-                f"{format_key(key)} expires, and a swap without a ttl would end that. Nothing was written: pass "
+                f"{format_key(key)} has an expiry time, which compare_and_swap without a ttl would remove. Nothing "
+                "was written: pass "
                 "ttl=pytikv.KEEP, a new ttl, or ttl=pytikv.NO_EXPIRY"
             )
         return await self._swap(key, expected, value, seconds)

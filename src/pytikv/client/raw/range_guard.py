@@ -93,8 +93,9 @@ async def refuse_transactional_data(backend: RawBackend, start: bytes, end: byte
                 if (key := _transactional_key(stored, suffix_bytes)) is not None:
                     raise InvalidArgument(
                         f"the range has transactional data, such as {format_key(key)}, which a raw delete would damage "
-                        "in a store with API v1: delete that with `pytikv txn delete-range START END` or a "
-                        "transactional client, and raw keys beside it one by one"
+                        "in a store with API v1: delete the transactional data with `pytikv txn delete-range START "
+                        "END` or a "
+                        "transactional client, and the raw keys of this range one by one"
                     )
 
 

@@ -95,7 +95,7 @@ async def _report_first_expiry(backend: RawBackend, key: bytes) -> None:
     harm = "another client's increment can undo an expire that follows an increment, so the counter would never expire"
     remedy = "call increment(key, ttl=...) for every increment of the key"
     error = InvalidArgument(
-        f"{harm}. {format_key(key)} has not got the expiry: {remedy}. With strict=False, this is a warning"
+        f"{harm}. {format_key(key)} was left without an expiry: {remedy}. With strict=False, this is a warning"
     )
     report(Hazard.EXPIRE_AFTER_INCREMENT, error, strict=backend.config.strict, text=f"{harm}: {remedy}")
 
@@ -114,7 +114,9 @@ async def _in_turn(
             with deadline(max(0.0, until - began)):
                 turns.enter(turn)
                 if turn.come is not None and not await turns.wait(turn, rt, until - margin_s):
-                    raise DeadlineExceeded(f"timed out behind other calls for {format_key(key)}: nothing was written")
+                    raise DeadlineExceeded(
+                        f"timed out while queued behind other calls for {format_key(key)}: nothing was written"
+                    )
                 return await update(_Tries(rt, key, until, margin_s))
         finally:
             turns.leave(turn)

@@ -95,7 +95,7 @@ class ForwardingStores(StoreCache):
             store.search = SharedFuture()
             store.changed()
         try:
-            self._rt.spawn(self._search(store), name=f"search for a way to store {store_id}")
+            self._rt.spawn(self._search(store), name=f"find a route to store {store_id}")
         except ClientClosed:
             self._end_search(store)
 
@@ -191,7 +191,7 @@ class ForwardingStores(StoreCache):
             store.recheck_at = now + _RECHECK_S
             store.changed()
         with contextlib.suppress(ClientClosed):
-            self._rt.spawn(self._recheck(store), name=f"test the direct way to store {store.id}")
+            self._rt.spawn(self._recheck(store), name=f"test the direct route to store {store.id}")
 
     async def _recheck(self, store: CachedStore) -> None:
         forget_record()

@@ -139,7 +139,9 @@ class StoreConfigs:
             return Storage(found.args[0])
         errors = [failure.result() for failure in failures]
         if _may_tell_later(errors):
-            raise ConnectionFailed(f"no store has named its API version: {errors[-1] if errors else 'PD knows none'}")
+            raise ConnectionFailed(
+                f"no store has reported its API version: {errors[-1] if errors else 'PD knows none'}"
+            )
         return None
 
     async def version_at(self, address: str, deadline: float) -> Storage | None:
@@ -151,7 +153,7 @@ class StoreConfigs:
             return self._known.get(store.id) or await self._ask(store, deadline)
         except (TikvError, RpcError, ValueError) as error:
             if _is_outage(error):
-                raise ConnectionFailed(f"store {store.id} has not named its API version: {error}") from None
+                raise ConnectionFailed(f"store {store.id} has not reported its API version: {error}") from None
             return None
 
     async def require_ttl(self, store_id: int, declared: bool | None, deadline: float) -> None:
@@ -187,7 +189,7 @@ class StoreConfigs:
             raise Overloaded(f"store {store.id} is busy")
         found = _ANSWER.search(answer.error)
         if found is None:
-            raise ValueError("it does not say which API version it has")
+            raise ValueError("the store's response has no API version")
         storage = self._known[store.id] = Storage(found[1])
         return storage
 

@@ -33,7 +33,9 @@ PartT = TypeVar("PartT")
 _CACHED_BORDERS: Final = 1024
 _MAX_DEPTH: Final = 16
 """A part that was divided so often sends its own parts in sequence, because parallel parts nest on the stack."""
-_OTHER_VERSION: Final = "the cluster's regions have borders of another API version: check api_version"
+_OTHER_VERSION: Final = (
+    "the keys at the borders of the cluster's regions are encoded for another API version: check api_version"
+)
 _RAW_BORDERS: Final = (
     "the cluster's regions are split between raw keys, and API v1 does not allow raw data and transactions together: "
     "use separate clusters, or a cluster with API v2"

@@ -356,7 +356,7 @@ class FailureHandler:
         backoffer = request.call.backoffer
         current = [region_of(meta) for meta in error.epoch_not_match.current_regions]
         if self._regions.apply_epoch_not_match(request.region, current, peer.store_id, self._rt.now()):
-            await _wait_for_moved_region(backoffer, "the store is behind the region's epoch")
+            await _wait_for_moved_region(backoffer, "the store has an outdated epoch of the region")
             return
         if not current or not self._may_retry_at_once(request.call):
             await _wait_for_moved_region(backoffer, "epoch not match")

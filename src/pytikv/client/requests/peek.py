@@ -31,7 +31,7 @@ async def peek(
 ) -> list[bytes]:
     """See `Backend.peek`. `codec` is that of the keys."""
     if cluster.assumed is not None:
-        raise ConnectionFailed("no store has named its API version")
+        raise ConnectionFailed("no store has reported its API version")
     now = cluster.rt.now()
     # The caller's next calls may share its deadline.
     until = now + min(_PATIENCE_S, (effective(now, config.timeout) - now) / 2)
@@ -65,7 +65,7 @@ async def peek(
 
 async def _pause(cluster: Cluster, until: float) -> None:
     if cluster.rt.now() + _PAUSE_S >= until:
-        raise RegionUnavailable("the region of the keys has not responded")
+        raise RegionUnavailable("no store has responded for the region of these keys")
     await cluster.rt.sleep(_PAUSE_S)
 
 

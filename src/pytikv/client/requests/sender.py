@@ -155,7 +155,7 @@ class RequestSender(FailureHandler):
         """Choose a replica and ask it."""
         choice = request.selector.next()
         if choice is None:
-            raise await self._relocation(request, "no replica is left to ask")
+            raise await self._relocation(request, "all replicas have been tried")
         if not request.is_for_leader:
             if (record := current_record()) is not None:
                 self._record_diversion(record, request, choice)
@@ -454,7 +454,10 @@ class Patience:
     def error(self) -> RpcError:
         """Return the result of an attempt that `extend` has ended."""
         is_same_way = self._route.store.way == self.way
-        return RpcError(Status.DEADLINE_EXCEEDED, _MOVED if is_same_way else "no response on the old way")
+        return RpcError(
+            Status.DEADLINE_EXCEEDED,
+            _MOVED if is_same_way else "no response, and the route to the store has changed since the request was sent",
+        )
 
 
 def _unary(

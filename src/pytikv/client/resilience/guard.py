@@ -173,7 +173,7 @@ class Guard:
                 breaker.on_unknown(ticket)
                 if is_further_part:
                     return _QUEUE
-                raise self._refuse("queue_full", f"all {bulkhead.limit} concurrent requests are in use")
+                raise self._refuse("queue_full", f"the limit of {bulkhead.limit} concurrent requests is reached")
         return ticket
 
     async def queue(self, holder: object, deadline: float, *, is_patient: bool = False) -> int:
@@ -212,10 +212,10 @@ class Guard:
         try:
             await bulkhead.enter(holder, deadline, is_patient=is_patient)
         except QueueFull:
-            text = f"all {bulkhead.limit} concurrent requests are in use and the queue is full"
+            text = f"the limit of {bulkhead.limit} concurrent requests is reached, and the queue is full"
             raise self._refuse("queue_full", text) from None
         except QueueTimeout:
-            text = f"all {bulkhead.limit} concurrent requests stayed in use for too long"
+            text = f"the request waited too long, because the limit of {bulkhead.limit} concurrent requests is reached"
             # Another part of the call may have been admitted during the wait.
             if is_patient or self.address in addresses:
                 raise StillQueued(f"{self.address}: {text}") from None

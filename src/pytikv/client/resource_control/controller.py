@@ -252,7 +252,9 @@ class ResourceControl:
             data = await self._stream.exchange(request.SerializeToString(), now + _PD_TIMEOUT_S)
             answers = {one.resource_group_name: one for one in rmpb.TokenBucketsResponse.FromString(data).responses}
         except (RpcError, TikvError, DecodeError) as error:
-            logger.warning("got no tokens for resource groups from PD, they continue at their own rate: %s", error)
+            logger.warning(
+                "could not get request units from PD, so the resource groups continue at their own rate: %s", error
+            )
         finally:
             self._take(asked, answers)
 

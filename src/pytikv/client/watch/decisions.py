@@ -39,7 +39,9 @@ def classify(error: cdcpb.Error) -> Verdict:
             f"a store says that the watch has subscribed region {error.duplicate_request.region_id} twice"
         )
     if error.HasField("server_is_busy"):
-        return Verdict("the store has too many scans to do", has_moved=False, min_pause_s=_BUSY_PAUSE_S)
+        return Verdict(
+            "the store is running too many initial scans for watches", has_moved=False, min_pause_s=_BUSY_PAUSE_S
+        )
     if error.HasField("congested"):
         return Verdict("the store's memory for watches is full", has_moved=False, min_pause_s=_BUSY_PAUSE_S)
     if error.HasField("not_leader"):
@@ -78,6 +80,6 @@ def check_api_v1(start_key: bytes, end_key: bytes, *, is_allowed: bool) -> None:
         )
     if start_key < b"s" and (not end_key or end_key > b"r"):
         raise InvalidArgument(
-            "with API v1, a watch cannot include keys that begin with b'r': TiKV takes them for raw keys and loses "
+            "with API v1, a watch cannot include keys that begin with b'r': TiKV mistakes them for raw keys and loses "
             f"their changes. {move}, or watch a range without these keys"
         )

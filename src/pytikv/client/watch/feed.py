@@ -85,7 +85,7 @@ async def _refuse_restore(plan: WatchPlan, history: History, start_ts: int, *, i
     if start_ts < restored or (restored and not is_open and await history.restore_ended_after(*keys, start_ts)):
         raise SnapshotTooOld(
             f"the watch needs the changes after {int(start_ts)}, but its range was restored or copied since then, "
-            "and every restored pair would come as a change: read a new snapshot and watch from its timestamp"
+            "and every restored pair would be reported as a change: read a new snapshot and watch from its timestamp"
         )
 
 
@@ -123,7 +123,8 @@ def _refuse_notes(plan: WatchPlan, notes: list[DeletionNote]) -> None:
 
 def _range_deleted() -> SnapshotTooOld:
     return SnapshotTooOld(
-        "delete_range or unsafe_destroy_range has removed keys of the watched range, and no change reports that: read "
+        "delete_range or unsafe_destroy_range has removed keys of the watched range, and a watch cannot report such "
+        "deletions: read "
         "a new snapshot and watch from its timestamp"
     )
 
@@ -298,7 +299,7 @@ class Feed:
             if not decisions.is_passing(error):
                 raise
             for subscription in finished:
-                subscription.part.trouble = f"PD does not tell the safe point: {error}"
+                subscription.part.trouble = f"the GC safe point cannot be read from PD: {error}"
             return
         finished = [subscription for subscription in finished if subscription in scanning]
         for subscription in finished:
@@ -331,12 +332,15 @@ class Feed:
         if subscription is not None and part.is_verified and (holder := subscription.blocker()) is not None:
             return "lock", f"the transaction {holder.start_ts} has locked {format_key(holder.key)}"
         if part.lost_ts:
-            return "lock", f"a store stands still at {part.lost_ts} and waits for a lock that is gone"
+            return "lock", f"a store's resolved timestamp is stuck at {part.lost_ts}, because of a lock that is gone"
         if subscription is None or not part.is_verified:
             return "scan", "" if subscription is None else f"region {subscription.place.region_id}"
         if self._rt.now() - subscription.advanced_at > _STILL_S:
             place = subscription.place
-            return "unavailable", f"store {place.store_id} does not advance region {place.region_id}"
+            return (
+                "unavailable",
+                f"store {place.store_id} does not advance the resolved timestamp of region {place.region_id}",
+            )
         return "none", ""
 
 
@@ -408,7 +412,7 @@ class Guard:
             self.error = copy.copy(error)
             self.wake()
         else:
-            self.trouble = f"the notes of range deletes and restores cannot be read: {error}"
+            self.trouble = f"the records of past range deletes and restores cannot be read: {error}"
 
 
 class Lookout:
@@ -461,7 +465,7 @@ class Lookout:
             notes = await history.notes_due_after(min(guard.seen.ts for guard in held), now)
         except SnapshotTooOld:
             for guard in held:
-                guard.trouble = "garbage collection has passed even a new timestamp"
+                guard.trouble = "the GC safe point is ahead of a timestamp that PD has just issued"
         except TikvError as error:
             for guard in held:
                 guard.fail(error)
@@ -631,7 +635,12 @@ class Stalls:
         # One warning is enough until the store has caught up with the watch.
         level = logging.DEBUG if matcher.reported < matcher.clear_ts else logging.WARNING
         region_id = subscription.place.region_id
-        logger.log(level, "a watch subscribes again, because region %d stands still without a lock", region_id)
+        logger.log(
+            level,
+            "a watch subscribes again, because the resolved timestamp of region %d is stuck although no lock holds "
+            "it back",
+            region_id,
+        )
         # The pause lets the store forget the region's locks, if it has no other watcher.
         self._subscriptions.end(subscription, STALL_S / 4)
         part.clear_ts = clear_ts

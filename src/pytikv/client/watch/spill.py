@@ -92,7 +92,9 @@ class Spill:
         try:
             blocks = [self._write(block) for block in _blocks_of(versions, self._limit // _BLOCKS_IN_BUFFER)]
         except OSError as error:
-            logger.warning("a watch reads its backlog in slow passes, because a temporary file failed: %s", error)
+            logger.warning(
+                "a watch could not use its temporary file, so it catches up slowly, in several passes: %s", error
+            )
             self._room, self._has_failed = 0, True
             return False
         for block in blocks:

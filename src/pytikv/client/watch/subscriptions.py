@@ -231,7 +231,7 @@ class Subscriptions:
             self.note_failure(part, f"region {event.region_id}: {reason}")
             return 0
         except LateRow as error:
-            raise WatchBroken(f"region {event.region_id} broke the order of its changes: {error}") from None
+            raise WatchBroken(f"region {event.region_id} sent its changes out of order: {error}") from None
         if was_scanning:
             part.trouble = ""
             subscription.heard_at = subscription.advanced_at = subscription.stream.heard_at

@@ -131,7 +131,7 @@ class AsyncWatch(Generic[C]):
         """
         keeper, position = self._feed.keeper, self._position if handled is None else getattr(handled, "resume_ts", None)
         if not isinstance(position, int):
-            raise WrongType(f"done needs a change or a transaction of the watch, not {type(handled).__name__}")
+            raise WrongType(f"done() takes a Change or a ChangeSet from this watch, not {type(handled).__name__}")
         if position > self._position:
             raise InvalidArgument(f"the watch has not reached the position {int(position)}")
         self._check_client()
@@ -207,7 +207,7 @@ class AsyncWatch(Generic[C]):
             if rt.now() >= until:
                 return False
             if ambient is not None and rt.now() >= ambient:
-                raise DeadlineExceeded("no change came before the deadline; the watch goes on")
+                raise DeadlineExceeded("no change arrived before the deadline; the watch is still open")
             if (arrival := inbox.arrival()) is not None:
                 with ignore_timeout():
                     await rt.wait(arrival, min(until, rt.now() + _MAX_WAIT_S, ambient or until))

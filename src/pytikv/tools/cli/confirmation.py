@@ -17,7 +17,7 @@ def refuse_empty(advice: str, **arguments: str | None) -> None:
     """Raise Failure if an argument that limits a destructive action is empty, as from a variable that is not set."""
     for name, text in arguments.items():
         if text == "":
-            raise Failure(f"the {name} is empty, which could destroy more than you mean", advice=advice, code=USAGE)
+            raise Failure(f"the {name} is empty, which could delete more than you intend", advice=advice, code=USAGE)
 
 
 def _is_interactive() -> bool:

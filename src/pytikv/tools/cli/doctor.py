@@ -62,7 +62,7 @@ def _scope(flags: DutyFlags) -> Scope:
         # The variable may be set for other commands, and a cluster must be examined even if a release is broken.
         if flags.tables is None or flags.tables != os.environ.get("PYTIKV_TABLES"):
             raise
-        output.warn(f"{failure}, so the tables are checked as the store describes them")
+        output.warn(f"{failure}, so the tables are checked against their stored schemas")
         return dataclasses.replace(flags, tables=None).scope()
 
 

@@ -62,7 +62,7 @@ class CsvFlags:
         ),
     ] = None
     spreadsheet: Annotated[
-        bool, typer.Option(help="Mark the texts of CSV that a spreadsheet would run as formulas.")
+        bool, typer.Option(help="Escape the CSV cells that a spreadsheet would run as formulas.")
     ] = True
 
 

@@ -32,7 +32,7 @@ def gc(
     life_time: LifeTimeOption = 600.0,
     every: Annotated[float | None, typer.Option(min=1, help="Repeat after this many seconds.")] = None,
     delete_barrier: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Only delete this barrier, which holds the collection back.")
+        str | None, typer.Option(metavar="NAME", help="Only delete this barrier, which holds garbage collection back.")
     ] = None,
     yes: YesOption = False,
     url: UrlOption = DEFAULT_URL,

@@ -34,7 +34,7 @@ def heat(
         typer.Option(min=0.1, help="Time between samples. Default: the stores' heartbeat interval, at most 10 s."),
     ] = None,
     html: Annotated[
-        Path | None, typer.Option(dir_okay=False, help="Also write the picture as one page that needs no network.")
+        Path | None, typer.Option(dir_okay=False, help="Also write the heat map as a self-contained HTML page.")
     ] = None,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,

@@ -30,10 +30,14 @@ _STALLED_S: Final = 60
 
 JobArgument = Annotated[str, typer.Argument(metavar="JOB", help="The name that `pytikv jobs ls` shows.")]
 FolderOption = Annotated[
-    str | None, typer.Option("--folder", metavar="FOLDER", help="The folder of a backup, in place of the store.")
+    str | None,
+    typer.Option(
+        "--folder", metavar="FOLDER", help="Use the jobs in this backup folder instead of those in the database."
+    ),
 ]
 TableOption = Annotated[
-    str | None, typer.Option("--table", metavar="TABLE", help="The job's table, if several have a job of that name.")
+    str | None,
+    typer.Option("--table", metavar="TABLE", help="The job's table, if several tables have a job of that name."),
 ]
 
 
@@ -90,9 +94,12 @@ class _StoreJobs:
         directory = self._directories[name, False]
         if self._call(is_of_migration, name, directory):
             raise Failure(
-                f"job {name!r} is the Backfill of a migration, which would change rows twice without its positions",
-                advice="stop the program that runs it, or slow it down with `pytikv jobs limit`. To give it up, "
-                "list a Cancel step in a new migration",
+                f"job {name!r} is the Backfill of a migration, which would change rows twice if its checkpoints were "
+                "deleted",
+                advice=(
+                    "stop the process that runs it, or slow it down with `pytikv jobs limit`. To abandon it, add a "
+                    "Cancel step in a new migration"
+                ),
             )
         self._call(cancel_job, name, directory)
 

@@ -60,7 +60,7 @@ def setting(name: str) -> Setting | None:
     if name == "tables" and isinstance(value, list):
         value = ",".join(map(str, value))
     if not isinstance(value, str) or not value:
-        raise Failure(f"{name} under [tool.pytikv] in {path} must be a text, not {value!r}", code=USAGE)
+        raise Failure(f"{name} under [tool.pytikv] in {path} must be a string, not {value!r}", code=USAGE)
     return Setting(value, path.parent)
 
 

@@ -45,9 +45,10 @@ def serve(
     keyspace: Annotated[
         list[str] | None, typer.Option(metavar="NAME", help="Keyspace to create at start. Can be repeated.")
     ] = None,
-    sync: Annotated[bool, typer.Option("--sync/--no-sync", help="Write to the disk before answering.")] = True,
-    region_split_keys: Annotated[int, typer.Option(min=1, help="Split regions with more keys.")] = 2_560_000,
-    region_split_bytes: Annotated[int, typer.Option(min=1, help="Split regions with more bytes.")] = 256 << 20,
+    sync: Annotated[bool, typer.Option("--sync/--no-sync", help="Sync each write to disk before responding.")] = True,
+    region_split_keys: Annotated[int, typer.Option(min=1, help="Split regions with more keys than this.")] = 2_560_000,
+    region_split_bytes: Annotated[int, typer.Option(min=1, help="Split regions with more bytes than this.")] = 256
+    << 20,
     cdc_min_ts_interval: Annotated[
         float, typer.Option(metavar="SECONDS", help="Time between resolved timestamps, for ordered watches.")
     ] = 1.0,

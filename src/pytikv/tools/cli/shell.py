@@ -43,7 +43,9 @@ _SCRIPT: Final = "<standard input>"
     "echo 'user.select(user.c.age >= 18).iter(db)' | pytikv shell --json",
 )
 def shell(
-    plain: Annotated[bool, typer.Option("--plain", help="Use Python's own prompt, although IPython is there.")] = False,
+    plain: Annotated[
+        bool, typer.Option("--plain", help="Use Python's own prompt, even if IPython is installed.")
+    ] = False,
     tables: TablesOption = None,
     url: UrlOption = DEFAULT_URL,
     as_json: Annotated[bool, typer.Option("--json", help="Print the value or the error of a script as JSON.")] = False,

@@ -47,11 +47,14 @@ def watch(
     table: Annotated[str | None, typer.Option(metavar="NAME", help="Print the rows of this table instead.")] = None,
     tables: TablesOption = None,
     unordered: Annotated[
-        bool, typer.Option("--unordered", help="Print each change at once. Only each key is in order.")
+        bool, typer.Option("--unordered", help="Print each change at once. Only the changes of one key stay in order.")
     ] = False,
-    limit: Annotated[int | None, typer.Option(min=1, help="End after so many changes.")] = None,
+    limit: Annotated[int | None, typer.Option(min=1, help="Exit after this many changes.")] = None,
     buffer_bytes: Annotated[
-        int, typer.Option(min=4096, help="Memory for changes. In order, a transaction may take 8 times as much.")
+        int,
+        typer.Option(
+            min=4096, help="Memory for buffered changes. In an ordered watch, a transaction may be 8 times as large."
+        ),
     ] = 64 << 20,
     api_v1: Annotated[
         bool, typer.Option("--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.")

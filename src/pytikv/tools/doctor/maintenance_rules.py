@@ -24,8 +24,8 @@ _STALLED_S: Final = 600.0
 _FOREVER_S: Final = 100 * 365 * DAY_S
 
 _START_MAINTAIN: Final = "keep `pytikv maintain` running, or schedule `pytikv maintain --once`"
-_WAIT_FOR_RESTORE: Final = "first let the restore or copy into this table finish, or turn to its source. Then: "
-_GIVE_UP: Final = "To give these backups up, move them out of the folder of --backups"
+_WAIT_FOR_RESTORE: Final = "first let the restore or copy into this table finish, or use its source instead. Then: "
+_GIVE_UP: Final = "If you no longer need these backups, move them out of the folder of --backups"
 _ASK_TIDB: Final = "TiDB collects the garbage of this cluster: check that it runs, and its tidb_gc_life_time"
 
 
@@ -104,7 +104,14 @@ def tables(found: ev.Tables) -> list[Finding]:
     findings = findings or [Finding(OK, f"{plural(len(found.tables), 'table')}, nothing to do")]
     if not found.is_complete:
         advice = "name them all with --tables"
-        findings.append(Finding(INFO, "the store has too many other keys to find all tables", (), advice))
+        findings.append(
+            Finding(
+                INFO,
+                "the search for tables ended early, because the database has too many keys outside tables",
+                (),
+                advice,
+            )
+        )
     return findings
 
 
@@ -140,7 +147,7 @@ def _migration_findings(table: ev.TableState) -> Iterator[Finding]:
         shown = tuple(one.reason for one in table.migrations if one.name == file)[:SHOWN]
         advice = f"run {_command('schema', command)}"
         if command == "finish":
-            advice = f"when the release before it has stopped for good, {advice}"
+            advice = f"once the previous release has stopped permanently, {advice}"
         yield Finding(WARNING, title, shown, advice, Kind.MIGRATION_UNFINISHED, f"{table.label}.{file}")
 
 
@@ -176,7 +183,7 @@ def followers(found: Sequence[ev.Follower]) -> list[Finding]:
                 f" To give it up, run {_deletion(barrier)}"
             )
             title = f"{what} is {duration(barrier.age_s)} behind"
-            shown = ("the commits since then would be lost with this store",)
+            shown = ("the newer commits would be lost if this database were lost",)
             findings.append(Finding(WARNING, title, shown, advice, Kind.FOLLOWER_BEHIND, name or barrier.name))
     return findings or [Finding(OK, f"{plural(len(found), 'follower')}{', up to date' if found else ''}")]
 
@@ -219,7 +226,7 @@ def _standby_finding(one: ev.Restore) -> Finding:
     title = f"this standby is {duration(max(0.0, one.idle_s))} behind {one.source}"
     if one.ended:
         advice = (
-            f"if the source is sound, run {_command(*follow, '--start-over')} once, with the same options."
+            f"if the source has the right data, run {_command(*follow, '--start-over')} once, with the same options."
             " It deletes the standby's data first"
         )
         return Finding(WARNING, f"{title}, and cannot go on", (one.ended,), advice, Kind.FOLLOWER_BEHIND, one.source)

@@ -106,7 +106,9 @@ def _decode_marker(key: bytes, value: bytes) -> Unfinished:
     try:
         return msgspec.json.decode(value, type=Unfinished)
     except ValueError as error:
-        raise StorageError(f"the reserved key {format_key(key)} is no marker ({error}): delete that key") from None
+        raise StorageError(
+            f"the reserved key {format_key(key)} is not a valid marker of a restore or copy ({error}): delete that key"
+        ) from None
 
 
 async def restores(site: Site, deadline: float) -> list[ev.Restore]:

@@ -43,7 +43,7 @@ _STORED_STATES: Final = {
     BUILDING: ("unbuilt", "its build has not finished"),
     LEAVING: ("leaving", "its drop has not finished"),
 }
-_UNBUILT: Final = ("unbuilt", "it was never built, or a program could not maintain it")
+_UNBUILT: Final = ("unbuilt", "it was never built, or a writer could not maintain it")
 
 
 async def tables(site: Site, deadline: float) -> ev.Tables:
@@ -171,6 +171,6 @@ def _reasons(record: TableRecord, folder: Position) -> Iterator[tuple[str, str]]
     if record.needs_purge:
         yield own.files[own.applied - 1], "rows still have the values of dropped fields"
     if own.applied < folder.applied:
-        yield folder.files[own.applied], "the table was restored from before it"
+        yield folder.files[own.applied], "the table was restored from a backup that is older than this migration"
     elif own.applied < len(own.files) and own.files[own.applied] in map(file_of, record.done):
         yield own.files[own.applied], "only some of its steps are applied"

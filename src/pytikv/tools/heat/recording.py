@@ -388,7 +388,7 @@ class Namer:
             places, is_complete = await _places(db, _user_keys(codec, busiest))
             parts = await _parts(await db.snapshot(), places)
         if not is_complete:
-            self.problems[name] = "the search ended after many keys of no table"
+            self.problems[name] = "the search ended after many keys that belong to no table"
         found = [_with_borders(part, codec)._replace(keyspace=name) for part in parts]
         if name:
             async with connect_async_for_admin(AsyncRawClient, self._url, **options) as raw:

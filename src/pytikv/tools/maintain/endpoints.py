@@ -41,7 +41,7 @@ class Collector:
         """Return the current metrics."""
         status, findings = self._status, self._status.all_findings()
         active = {(): bool(status.is_active)}
-        yield self._gauge("active", "1 if this copy collects garbage and sweeps, 0 if it stands by.", [], active)
+        yield self._gauge("active", "1 if this process collects garbage and sweeps, 0 if it stands by.", [], active)
         failing = {(task,): bool(error) for task, error in status.errors.copy().items()}
         yield self._gauge("failing", "1 if the last attempt of a task has failed.", ["task"], failing)
 

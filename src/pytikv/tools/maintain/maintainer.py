@@ -166,7 +166,9 @@ class Maintainer:
         try:
             await self._rt.with_deadline(work(), until, self._turn.held_until)
         except TimeoutError:
-            self._status.note_attempt("turn", "it could not be renewed in time, so the work was interrupted")
+            self._status.note_attempt(
+                "turn", "the right to run maintenance could not be renewed in time, so the work was interrupted"
+            )
             self._status.note_turn(False)
         finally:
             renewals.cancel()

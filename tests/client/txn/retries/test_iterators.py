@@ -36,7 +36,7 @@ from tests.support.retrying import LEVELS, MODES, STORES, STRICTNESS, TWINS, pla
 __all__ = ["places"]
 
 USED_UP = r"its earlier attempt has used up a \w+, so the items would be missing.*make a list of it"
-DOUBT = "with the same .* may not come again"
+DOUBT = "with the same .* may miss the items"
 
 
 @dataclasses.dataclass
@@ -495,7 +495,7 @@ def test_each_call_that_is_retried_with_spent_rows_is_logged(places, source, cap
                 await program.retried(work, source(["a"]))
 
     play(script, places["embedded"], strict=False)
-    assert sum("may not come again" in line for line in caplog.messages) == 2
+    assert sum("may miss the items" in line for line in caplog.messages) == 2
 
 
 @TWINS

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 _ECHO_S: Final = 0.2
 """`timeout` and other wrappers send one signal twice: to the process and to its group."""
-_STOPPING: Final = "catching up to this moment; a second signal leaves at once"
+_STOPPING: Final = "catching up to this moment before stopping; a second signal exits at once"
 
 _option: Final = functools.partial(typer.Option, rich_help_panel="Following")
 
@@ -32,12 +32,17 @@ _option: Final = functools.partial(typer.Option, rich_help_panel="Following")
 class FollowFlags:
     """The options of a follower, as they were given."""
 
-    follow: Annotated[bool, _option("--follow", help="Go on with the later commits, until Ctrl-C or SIGTERM.")] = False
+    follow: Annotated[bool, _option("--follow", help="Then keep passing on new commits, until Ctrl-C or SIGTERM.")] = (
+        False
+    )
     hold_gc: Annotated[
         str | None,
-        _option(metavar="TIME", help="Hold garbage collection back for so long after the last progress. Default: 24h."),
+        _option(
+            metavar="TIME",
+            help="Hold garbage collection back for this long after the follower's last progress. Default: 24h.",
+        ),
     ] = None
-    buffer_bytes: Annotated[int | None, _option(min=4096, help="Memory for changes. Default: 32 MiB.")] = None
+    buffer_bytes: Annotated[int | None, _option(min=4096, help="Memory for buffered changes. Default: 32 MiB.")] = None
     api_v1: Annotated[
         bool, _option("--api-v1", help="Allow API v1, where a raw put into a watched region can crash TiKV.")
     ] = False
@@ -57,7 +62,10 @@ class LogFlags(FollowFlags):
         bool | None,
         _option(
             "--hand-over/--no-hand-over",
-            help="At the stop, end the log for good if a newer one runs in a folder beside it. Default: hand over.",
+            help=(
+                "On stopping, close this log permanently if a newer log is being written in a sibling folder. "
+                "Default: hand over."
+            ),
             show_default=False,
         ),
     ] = None

@@ -26,13 +26,13 @@ def backups(
     root: Annotated[str, typer.Argument(help="Folder that holds the backups: a path or a URL.")],
     max_age: Annotated[
         str | None,
-        typer.Option(metavar="AGE", help="Fail unless a complete backup or its log is younger, such as 26h."),
+        typer.Option(metavar="AGE", help="Fail unless a complete backup or its log is newer than this, such as 26h."),
     ] = None,
     allow_empty: Annotated[
         bool, typer.Option("--allow-empty", help="For --max-age, also count backups without any data.")
     ] = False,
     prune: Annotated[bool, typer.Option("--prune", help="Delete old backups. Needs --keep.")] = False,
-    keep: Annotated[int | None, typer.Option(min=1, help="Number of complete backups to keep of each origin.")] = None,
+    keep: Annotated[int | None, typer.Option(min=1, help="Number of complete backups to keep for each source.")] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what --prune would delete.")] = False,
     yes: YesOption = False,
     as_json: JsonOption = False,
@@ -78,7 +78,7 @@ def _show(found: list[tuple[BackupInfo, str | None]], *, as_json: bool) -> None:
             if info.problem and not action:
                 output.note(f"warning: {info.problem}")
             if info.ended and not action:
-                output.note(f"the log in {info.folder} has ended for good, because {info.ended}")
+                output.note(f"the log in {info.folder} cannot be continued, because {info.ended}")
 
 
 def _record(info: BackupInfo) -> dict[str, Any]:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from pytikv.backup import PartsLost
 
 ReplaceOption = Annotated[
-    bool, typer.Option("--replace", help="First delete the data that is in the way. Asks before it begins.")
+    bool, typer.Option("--replace", help="First delete the existing data in the target range. Asks for confirmation.")
 ]
 
 GiveUpOption = Annotated[
@@ -58,7 +58,7 @@ def restore(
     replace: ReplaceOption = False,
     yes: YesOption = False,
     skip_damaged: Annotated[
-        bool, typer.Option("--skip-damaged", help="Restore the sound files, name what is lost, and exit with code 1.")
+        bool, typer.Option("--skip-damaged", help="Restore the intact files, list what is lost, and exit with code 1.")
     ] = False,
     allow_partial: Annotated[
         bool, typer.Option("--allow-partial", help="Restore a range although it has only a part of a table.")
@@ -116,7 +116,7 @@ def restore(
 
 
 def _refuse_empty(scope: ScopeFlags) -> None:
-    refuse_empty("leave the option out if you mean that", prefix=scope.prefix, start=scope.start, end=scope.end)
+    refuse_empty("leave the option out if you want no limit", prefix=scope.prefix, start=scope.start, end=scope.end)
 
 
 def _give_up(source: str | None, url: str, scope: ScopeFlags, tables: list[str], *, as_json: bool) -> None:

@@ -60,12 +60,12 @@ class SaveScopeFlags:
     end: Annotated[str | None, typer.Option(metavar="KEY", help="End of the range (escaped, exclusive).")] = None
     kind: Annotated[
         Literal["txn", "raw", "auto"] | None,
-        typer.Option(help="Only transactional or only raw data. Needed with API v1; auto takes what is there."),
+        typer.Option(help="Only transactional or only raw data. Needed with API v1; auto detects the kind."),
     ] = None
     rate: Annotated[
         str | None, typer.Option(metavar="BYTES", help="Limit for keys and values per second, such as 20MB.")
     ] = None
-    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of regions or parts at once.")] = 4
+    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of regions or data files to process at once.")] = 4
 
     def keys_text(self) -> str:
         return keys_text(self.prefix, self.start, self.end)

@@ -74,7 +74,10 @@ def verify(
     source: Annotated[str, typer.Argument(help="Folder of the backup, or the URL of a copy's source.")],
     against: Annotated[str | None, typer.Option(metavar="URL", help="Compare the contents with this store.")] = None,
     same_ts: Annotated[
-        bool, typer.Option("--same-ts", help="Compare with the saved store as of the backup's timestamp, or of --to.")
+        bool,
+        typer.Option(
+            "--same-ts", help="Compare with the database that was backed up, as of the backup's timestamp, or of --to."
+        ),
     ] = False,
     identity: IdentityOption = None,
     scope: ScopeFlags = ScopeFlags(),

@@ -45,7 +45,8 @@ class AnswerFlags:
     value: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="TABLE.FIELD=VALUE", help="The value for rows without a new or dropped field. Repeatable."
+            metavar="TABLE.FIELD=VALUE",
+            help="The stored default for rows that lack a new or dropped field. Repeatable.",
         ),
     ] = None
 
@@ -66,7 +67,10 @@ def make(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="List the steps, and write nothing.")] = False,
     empty: Annotated[bool, typer.Option("--empty", help="Write a migration without steps.")] = False,
     from_store: Annotated[
-        bool, typer.Option("--from-store", help="Create the tables as their first writes have stored them.")
+        bool,
+        typer.Option(
+            "--from-store", help="Write the first migration from the schemas that are stored in the database."
+        ),
     ] = False,
     answers: AnswerFlags = AnswerFlags(),
     url: UrlOption = DEFAULT_URL,
@@ -207,10 +211,10 @@ class RunFlags:
     """The options of `apply` and `finish`."""
 
     folder: FolderOption = None
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="List the steps that are due, and write nothing.")] = False
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="List the pending steps, and write nothing.")] = False
     skip: Annotated[
         list[str] | None,
-        typer.Option(metavar="MIGRATION.FUNCTION", help="A data migration to leave out for good. Repeatable."),
+        typer.Option(metavar="MIGRATION.FUNCTION", help="A data migration to skip permanently. Repeatable."),
     ] = None
     yes: YesOption = False
     url: UrlOption = DEFAULT_URL
@@ -224,7 +228,10 @@ class RunFlags:
 )
 def apply(
     to: Annotated[str | None, typer.Option(metavar="MIGRATION", help="Stop after this migration.")] = None,
-    stopped: Annotated[bool, typer.Option("--stopped", help="No old release runs, so also finish.")] = False,
+    stopped: Annotated[
+        bool,
+        typer.Option("--stopped", help="State that no old release is running, so that the steps of finish run too."),
+    ] = False,
     flags: RunFlags = RunFlags(),
     pace: PaceFlags = PaceFlags(),
     workers: WorkerFlags = WorkerFlags(),
@@ -318,7 +325,7 @@ class _Report:
 @command("pytikv schema status --folder shop/migrations")
 def status(
     folder: FolderOption = None,
-    check: Annotated[bool, typer.Option("--check", help="Exit with 1 if apply or finish is due.")] = False,
+    check: Annotated[bool, typer.Option("--check", help="Exit with 1 if apply or finish has pending steps.")] = False,
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:

@@ -75,7 +75,7 @@ def query(
         typer.Argument(
             metavar="CONDITION",
             help="field=value, field!=value, field>=value (also <, <=, >), field=low..high (high excluded; either can "
-            "be omitted; not for texts), field==text (exactly this text), field^=prefix, field~=part or element.",
+            "be omitted; not for strings), field==text (exactly this string), field^=prefix, field~=part or element.",
         ),
     ] = None,
     limit: Annotated[

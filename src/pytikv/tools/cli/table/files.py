@@ -87,7 +87,10 @@ class LossFlags:
     keep_last: Annotated[bool, typer.Option("--keep-last", help="Of the rows with one key, keep the last.")] = False
     defer_field: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME", help="A reference that gets None, until a load after its parents fills it."),
+        typer.Option(
+            metavar="NAME",
+            help="A reference field to leave None for now. Load the file again after its parent rows to fill it.",
+        ),
     ] = None
 
     def arguments(self) -> dict[str, Any]:
@@ -230,7 +233,10 @@ def _finish(report: LoadReport, *, resumable: bool, as_json: bool) -> None:
 def export(
     name: NameArgument,
     file: Annotated[
-        str, typer.Argument(help="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for parts (DIR/), or -.")
+        str,
+        typer.Argument(
+            help="File (.parquet; .csv, .jsonl, also .gz or .zip), directory for several files (DIR/), or -."
+        ),
     ],
     format_: Annotated[Literal["csv", "jsonl", "parquet"] | None, FORMAT] = None,
     writing: CsvFlags = CsvFlags(),
@@ -244,7 +250,7 @@ def export(
         ),
     ] = None,
     at: Annotated[int | None, typer.Option(metavar="TIMESTAMP", help="Timestamp of the data. Default: now.")] = None,
-    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of parts to read at once.")] = 4,
+    jobs: Annotated[int, typer.Option(min=1, max=64, help="Number of key ranges to read at once.")] = 4,
     rate: _RateOption = None,
     workers: WorkerFlags = WorkerFlags(),
     flags: ReadFlags = ReadFlags(),

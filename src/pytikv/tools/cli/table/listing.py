@@ -34,7 +34,7 @@ _OPTIONS: Final = (
 @command("pytikv table ls --tables shop.tables", "pytikv table ls --sizes --url tikv://pd1:2379")
 def ls(
     prefix: Annotated[
-        str, typer.Option(metavar="BYTES", help="Without --tables: search only the keys that begin like this.")
+        str, typer.Option(metavar="BYTES", help="Without --tables: search only the keys with this prefix.")
     ] = "",
     sizes: Annotated[
         bool, typer.Option("--sizes", help="Count the rows and bytes of each table and index. This reads them all.")
@@ -83,7 +83,10 @@ def _list_stored(flags: TableFlags, prefix: bytes, *, sizes: bool) -> None:
         rows = [[one.name, escape(one.prefix), ", ".join(one.key), _states(one.indexes)] for one in found]
         output.listing(objects, ["table", "prefix", "key", "indexes"], rows, as_json=flags.as_json)
     if not is_complete:
-        output.note(f"the search ended after {MAX_OTHER_KEYS:,} keys of no table: use --prefix to find further tables")
+        output.note(
+            f"the search ended after {MAX_OTHER_KEYS:,} keys that belong to no table: use --prefix to find further "
+            "tables"
+        )
     if elsewhere:
         output.note(f"this keyspace has no tables, but these have: {', '.join(elsewhere)}; name one in the URL")
     elif is_complete and not found:

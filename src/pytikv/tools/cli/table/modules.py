@@ -144,7 +144,10 @@ def reflected_tables(db: TransactionClient) -> dict[str, Table[Any]]:
 
     stored, is_complete = in_client(db, stored_tables)
     if not is_complete:
-        output.note("the store has too many other keys to find all tables: use --tables, or Table.reflect(db, NAME)")
+        output.note(
+            "the search for tables ended early, because the database has too many keys outside tables: use --tables, "
+            "or Table.reflect(db, NAME)"
+        )
     found: list[Table[Any]] = []
     for one in stored:
         try:

@@ -61,7 +61,9 @@ def _refuse_other_code(homes: Mapping[str, ModuleType], text: str) -> None:
     try:
         ast.parse(text)
     except (SyntaxError, ValueError) as error:
-        raise Failure(f"no file was written, because Python cannot spell a name of these tables: {error}") from None
+        raise Failure(
+            f"no file was written, because a name in these tables cannot be written in Python source: {error}"
+        ) from None
 
 
 def _present_text(out: Path) -> str:
@@ -69,7 +71,9 @@ def _present_text(out: Path) -> str:
     from pytikv.tools.table_types.module import MARK, is_attribute_name
 
     if out.suffix != ".py" or not is_attribute_name(out.stem):
-        raise Failure(f"{out} is no name for a module", advice="pass one such as --out shop/typed.py", code=USAGE)
+        raise Failure(
+            f"{out} is not a valid file name for a module", advice="pass one such as --out shop/typed.py", code=USAGE
+        )
     if not out.parent.is_dir():
         raise Failure(f"the folder {out.parent} does not exist", code=USAGE)
     if not out.exists():

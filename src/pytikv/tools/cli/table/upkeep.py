@@ -62,7 +62,7 @@ def check(
     ] = "",
     job: Annotated[
         str | None,
-        typer.Option("--name", metavar="NAME", help="Store the progress, so that the same command continues."),
+        typer.Option("--name", metavar="NAME", help="Store the progress, so that the same command can resume."),
     ] = None,
     flags: TableFlags = TableFlags(),
 ) -> None:
@@ -198,7 +198,10 @@ def sweep(
     every: Annotated[
         float | None, typer.Option(metavar="SECONDS", min=0.01, max=43_200, help="Sweep at this interval until Ctrl-C.")
     ] = None,
-    full: Annotated[bool, typer.Option("--full", help="Begin at the start of the index on the time.")] = False,
+    full: Annotated[
+        bool,
+        typer.Option("--full", help="Read the expiry index from its start, instead of from the last sweep's position."),
+    ] = False,
     batch: BatchOption = 256,
     flags: TableFlags = TableFlags(),
 ) -> None:
