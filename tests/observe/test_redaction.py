@@ -207,7 +207,7 @@ def test_maintain_reports_failures_without_their_rows(run, url, tmp_path):
         db.run(lambda txn: txn.put(NOTE_PREFIX + KEY, b"damaged"))
     printed = str(run("maintain", "--once", "--json"))
     assert "a step has failed" in printed
-    assert "the reserved key ? is no note" in printed
+    assert "the reserved key ? is not a valid" in printed
     assert MARK not in printed
     assert f"a row with '{MARK}'" in run("doctor", "--json").out
 

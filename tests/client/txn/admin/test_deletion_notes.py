@@ -51,7 +51,7 @@ def filled(db):
 def test_the_stored_form():
     note = DeletionNote(31, 16, b"a", b"\xff")
     assert (decode_note(SAMPLE_KEY), encode_note(note), NOTE_VALUE) == (note, SAMPLE_KEY, SAMPLE_VALUE)
-    with pytest.raises(pytikv.StorageError, match="no note of a range delete"):
+    with pytest.raises(pytikv.StorageError, match="not a valid range delete note"):
         decode_note(NOTE_PREFIX + b"1")
 
 

@@ -58,9 +58,9 @@ async def test_notes_and_records_concern_only_ranges_that_share_a_key(node, star
 async def test_a_foreign_value_in_a_reserved_key_is_reported(node, value):
     async with node.begin() as txn:
         await txn.put(NOTE_PREFIX, value)
-    with pytest.raises(pytikv.StorageError, match="no note of a follower"):
+    with pytest.raises(pytikv.StorageError, match="not a valid follower note"):
         await stop_followers(node, b"", b"")
-    with pytest.raises(pytikv.StorageError, match="no record of a restore"):
+    with pytest.raises(pytikv.StorageError, match="not a valid restore record"):
         await last_restore(snapshot_at(node, None), [(b"", b"")])
 
 

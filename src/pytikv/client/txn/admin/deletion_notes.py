@@ -63,7 +63,7 @@ def decode_note(key: bytes) -> DeletionNote:
         due_ts, ts, start, end = key.removeprefix(DELETION_NOTE_PREFIX).split(b":")
         return DeletionNote(int(due_ts, 16), int(ts, 16), base64.b64decode(start), base64.b64decode(end))
     except ValueError:
-        raise StorageError(f"the reserved key {format_key(key)} is no note of a range delete: delete it") from None
+        raise StorageError(f"the reserved key {format_key(key)} is not a valid range delete note: delete it") from None
 
 
 def _key_at(ts: int) -> bytes:
@@ -103,7 +103,9 @@ async def leave_note(backend: TxnBackend, start: bytes, end: bytes) -> None:
         if needed <= lead:
             return
         lead = 4 * needed
-    raise DeadlineExceeded("the note of the range delete cannot be stored in time, because commits get ever slower")
+    raise DeadlineExceeded(
+        "the range delete could not notify backups and watches, because commits are too slow: retry it"
+    )
 
 
 async def notes_due_after(backend: TxnBackend, after_ts: int, ts: int | None) -> list[DeletionNote]:

@@ -56,7 +56,7 @@ def decode_note(key: bytes, value: bytes) -> Note:
         reached = int(fields.get("reached", 0))
         return Note(start, end, int(fields["since"]), fields["run"], fields["series"], fields["name"], reached)
     except (ValueError, TypeError, KeyError):
-        raise StorageError(f"the reserved key {format_key(key)} is no note of a follower: delete it") from None
+        raise StorageError(f"the reserved key {format_key(key)} is not a valid follower note: delete it") from None
 
 
 async def stop_followers(backend: TxnBackend, start: bytes, end: bytes) -> None:

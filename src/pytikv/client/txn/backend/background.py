@@ -181,7 +181,9 @@ class Background:
             pass_interrupt()
             with self._lock:
                 left = self._running + len(self._queue)
-            logger.warning("%d background jobs were dropped at the close: readers resolve the locks that remain", left)
+            logger.warning(
+                "%d background jobs were dropped when the client closed: readers will resolve their locks", left
+            )
             return False
         return True
 

@@ -131,7 +131,7 @@ def _deadlock(found: kvrpcpb.Deadlock, codec: KeyCodec, start_ts: int) -> TikvEr
     )
     text = (
         f"deadlock: transaction {start_ts} waits for key {format_key(key)}, which transaction {found.lock_ts} has "
-        f"locked, and that one waits for {start_ts}"
+        f"locked, and transaction {found.lock_ts} waits for {start_ts}"
     )
     return Deadlock(text, key=key, lock_ts=found.lock_ts, wait_chain=chain)
 

@@ -108,7 +108,7 @@ def _written_until(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes
         record = json.loads(value)
         return int(record["ts"]) if _overlap(record["written"], ranges) else None
     except (ValueError, TypeError, KeyError):
-        raise StorageError(f"the reserved key {format_key(key)} is no record of a restore: delete it") from None
+        raise StorageError(f"the reserved key {format_key(key)} is not a valid restore record: delete it") from None
 
 
 def _overlap(encoded: Iterable[tuple[str, str]], ranges: Sequence[tuple[bytes, bytes]]) -> bool:

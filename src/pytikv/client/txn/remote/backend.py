@@ -426,7 +426,7 @@ class SafeTimestamp:
         responses = await self._rt.gather(*(self._ask(address, until) for address in self._addresses))
         reported = [response for response in responses if isinstance(response, int)]
         if not reported:
-            raise ConnectionFailed(f"no store told its safe timestamp: {'; '.join(map(str, responses))}")
+            raise ConnectionFailed(f"no store reported its safe timestamp: {'; '.join(map(str, responses))}")
         safe_ts = lowest(reported)
         if not safe_ts:
             raise DeadlineExceeded(

@@ -43,8 +43,8 @@ MAX_KEYS: Final = 100_000
 """The most inner keys that an outer transaction remembers. A repeated write of a further key only warns."""
 _REMEDY: Final = "pass the transaction to the helper, or call the helper after the block"
 _REPEATED: Final = (
-    "a transaction is retried, and repeats a transaction that was begun inside its block and is already applied. If "
-    f"that write must happen only once, {_REMEDY}"
+    "a transaction is retried, and repeats a transaction that was begun inside its block and has already "
+    f"committed. If that write must happen only once, {_REMEDY}"
 )
 
 LockError = type[KeyLocked | LockTimeout | WriteConflict]
@@ -247,7 +247,7 @@ def _first_locked(buffer: WriteBuffer, keys: Iterable[bytes], is_shared: bool) -
 def _locked_by_relative(key: bytes, lock_ts: int, kind: LockError) -> TikvError:
     """Return the error for a wait that could never end. `kind` is the class that its timeout would have raised."""
     text = (
-        f"key {format_key(key)} is locked by transaction {lock_ts} of the same code: one of the two transactions was "
+        f"key {format_key(key)} is locked by transaction {lock_ts}. That transaction and this one are nested: one was "
         f"begun inside the block of the other, so a wait would never end. Neither has committed: {_REMEDY}"
     )
     error: TikvError
@@ -276,8 +276,8 @@ def explain_conflict(error: WriteConflict, key: bytes, applied: int) -> None:
 
 def _repeated_conflict(key: bytes) -> WriteConflict:
     error = WriteConflict(
-        f"a retried transaction {_conflict_text(key)}. Such a write of an earlier attempt is applied, and its "
-        f"repetition was refused: {_REMEDY}",
+        f"a retried transaction {_conflict_text(key)}. That write was already applied in an earlier attempt, "
+        f"so it was not repeated: {_REMEDY}",
         key=key,
     )
     error.retryable = False
@@ -332,8 +332,7 @@ def _report_write(backend: TxnBackend, call: str) -> None:
     if _is_inside_block(backend):
         error = InvalidArgument(
             f"{slip} inside a transaction, so a rollback would not undo it. Nothing was written: pass the transaction "
-            "to a call that takes one, or write after the block. A db.run of its own inside the block stays too, but "
-            "is repeated with each attempt. With strict=False, this is a warning"
+            "to a call that takes one, or write after the block. With strict=False, this is a warning"
         )
         text = f"{slip} inside a transaction, so a rollback will not undo it: {_REMEDY}"
         report(Hazard.WRITE_BESIDE_TRANSACTION, error, strict=backend.config.strict, text=text)

@@ -101,7 +101,7 @@ logger: Final = logging.getLogger("pytikv")
 def undetermined(start_ts: int, error: TikvError, primary: bytes | None = None) -> CommitUndetermined:
     """Return the error for a commit that failed with `error` and may have been applied."""
     lost = CommitUndetermined(
-        f"the answer to the commit of transaction {start_ts} was lost, so it may have been applied: "
+        f"the response to the commit of transaction {start_ts} was lost, so it may have been applied: "
         f"read the data before you repeat it. Cause: {error}"
     )
     lost._primary = primary
@@ -111,7 +111,7 @@ def undetermined(start_ts: int, error: TikvError, primary: bytes | None = None) 
 def _too_old(age_s: float) -> TransactionAborted:
     """Return the error for a transaction that is so old that its rollback records may be gone."""
     return TransactionAborted(
-        f"the transaction began {age_s / 3600:.0f} hours ago; a commit is possible for 24 hours: retry it"
+        f"the transaction began {age_s / 3600:.0f} hours ago, and must commit within 24 hours: retry it"
     )
 
 

@@ -362,7 +362,7 @@ class LockRequests:
         elif request.return_values or request.check_existence:
             values = response.values if request.return_values else [b""] * len(keys)
             if not len(keys) == len(values) == len(response.not_founds):
-                raise ServerError("the store's answer to a lock request does not match its keys")
+                raise ServerError("the store's response to a lock request does not match its keys")
             for key, value, is_absent in zip(keys, values, response.not_founds, strict=True):
                 acquisition.found[key] = LockResult(not is_absent, value)
         for key in keys:

@@ -89,7 +89,7 @@ class Pipeline:
         """Raise TransactionAborted if a flush or the heartbeat failed."""
         failure = self._failure or (self._beat.failure if self._beat is not None else None)
         if failure is not None:
-            raise TransactionAborted(f"a part of the transaction was not written: {failure}") from failure
+            raise TransactionAborted(f"the pipelined transaction has lost some of its writes: {failure}") from failure
 
     def is_due(self) -> bool:
         """Return whether the buffer should be flushed."""

@@ -278,7 +278,7 @@ def _refused_takeover(backend: TxnBackend, error: kvrpcpb.KeyError, params: Comm
     # The store does not say in a field which lock is gone.
     if isinstance(found, TransactionAborted):
         key = backend.codec.decode_key(params.primary)
-        text = f"transaction {start_ts} has lost the locks of its turn at key {format_key(key)}: retry the transaction"
+        text = f"transaction {start_ts} has lost its retry lock on key {format_key(key)}: retry the transaction"
         return WriteConflict(text, key=key, start_ts=start_ts)
     return found
 

@@ -40,7 +40,7 @@ async def check_reads_at_rollback(
     except ReadConflict as conflict:
         raise conflict from reason
     except TikvError as failure:
-        text = f"the reads of transaction {log.read_ts} could not be checked, and may not fit together"
+        text = f"the reads of transaction {log.read_ts} could not be checked, and may be inconsistent"
         if reason is None:
             logger.warning("%s: %s", text, failure)
         else:
