@@ -20,11 +20,11 @@ class Hazard(enum.Enum):
     """The checks under `strict`. Each value has what the check finds, and a correct program that triggers it."""
 
     READ_BESIDE_TRANSACTION = (
-        "A table or a counter gets the client for a read inside a transaction's block.",
+        "A table or a counter is passed the client for a read inside a transaction's block.",
         "A helper reads settings that need not be consistent with the transaction.",
     )
     WRITE_BESIDE_TRANSACTION = (
-        "A table or a counter gets the client for a write inside a transaction's block.",
+        "A table or a counter is passed the client for a write inside a transaction's block.",
         "A helper writes an audit row that must survive a rollback.",
     )
     REUSED_ITERATOR = (
@@ -64,8 +64,8 @@ class Hazard(enum.Enum):
         "A service must keep answering until the backfill has stored the changed values.",
     )
     UNTYPED_ORDER = (
-        "A query is ordered by a field of the type `Any` in a key or an index, where numbers sort by class.",
-        "All values of the field have the same class.",
+        "A query is ordered by a field of the type `Any` in a key or an index, where numbers sort by type.",
+        "All values of the field have the same type.",
     )
     SHARED_TEXT_KEYS = (
         "`check` finds that the indexes of two tables have the same text keys.",
