@@ -215,7 +215,7 @@ class ServerError(TikvError):
 
 
 class BatchError(TikvError):
-    """A part of a batch failed. `failed` maps each of its keys to an error; all other keys are done.
+    """Some keys of a batch failed. `failed` maps each of these keys to its error; all other keys succeeded.
 
     Its outcome is NOT_APPLIED only if no key of the batch was written.
     """
@@ -305,7 +305,7 @@ class ReadConflict(WriteConflict):
 
 
 class KeyExists(TransactionError):
-    """An insert found its `key`."""
+    """An insert failed, because `key` already exists."""
 
 
 class KeyLocked(TransactionError):
@@ -333,7 +333,7 @@ class LockTimeout(TransactionError):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class WaitForEntry:
-    """A part of a deadlock: the transaction `txn` waits for `key`, which `wait_for_txn` has locked.
+    """One wait in a deadlock: the transaction `txn` waits for `key`, which `wait_for_txn` has locked.
 
     Transactions are identified by their start_ts. `key` is `b""` if the store did not name the key.
     """
@@ -345,9 +345,9 @@ class WaitForEntry:
 
 
 class Deadlock(TransactionError):
-    """Transactions wait for each other in a circle, and this transaction must give way. Run it again.
+    """Transactions wait for each other in a cycle, and this one was chosen as the victim. Run it again.
 
-    `wait_chain` lists the waits of the circle; the last wait closed the circle. `lock_ts` is the start_ts of the
+    `wait_chain` lists the waits of the cycle; the last wait closed the cycle. `lock_ts` is the start_ts of the
     transaction that holds `key`.
     """
 
@@ -373,7 +373,7 @@ class TransactionAborted(TransactionError):
 
 
 class AssertionFailed(TransactionError):
-    """An assertion that a key exists or not was wrong.
+    """A write asserted that its key exists, or that it does not exist, and the assertion was wrong.
 
     `start_ts` belongs to this transaction, `existing_start_ts` and `existing_commit_ts` to the version found, or are 0.
     """

@@ -1,4 +1,4 @@
-"""Plain values that cross module borders: timestamps, results, and the cluster's regions and stores.
+"""Value types: timestamps, results, and the cluster's regions and stores.
 
 All are immutable. Ranges are half-open `[start_key, end_key)`; `b""` is unbounded on either side.
 """
@@ -11,7 +11,7 @@ import enum
 from typing import Final, NamedTuple
 
 LOGICAL_BITS: Final = 18
-"""Of a timestamp: the counter within a millisecond."""
+"""The number of low bits of a timestamp that count within a millisecond."""
 
 MAX_TIMESTAMP: Final = (1 << 64) - 1
 
@@ -188,4 +188,4 @@ class Store:
     state: int = 0
     version: str = ""
     git_hash: str = ""
-    """Of the TiKV build; empty for servers of pytikv."""
+    """The Git commit of the TiKV build; empty for pytikv's own servers."""

@@ -137,8 +137,9 @@ class deadline(_Surrounding):
     Calls that take longer raise DeadlineExceeded, or a more specific error. A nested deadline can only shorten the
     outer deadline. Make a new object for each block.
 
-    The first use of a table in a process imports some code. That time is added to all deadlines around the call, but
-    not to the calls that other tasks have already begun. An event loop goes on meanwhile unless it is very busy.
+    The first use of a table in a process imports some code. The time of that import extends all deadlines around the
+    call, but not those of calls that other tasks have already begun. With asyncio, the event loop keeps running during
+    the import, unless the loop is very busy.
 
     Args:
         seconds: Time from the beginning of the block, at least 0. `math.inf` sets no limit, for use with `reserve`.
@@ -163,7 +164,7 @@ class deadline(_Surrounding):
 
 
 class context(_Surrounding):
-    """Say on whose behalf the calls in a block are made: `with pytikv.context(tenant_id="acme"):`.
+    """Attach a trace, tenant or priority to the calls in a block: `with pytikv.context(tenant_id="acme"):`.
 
     Arguments that are None keep the value of the outer block. Make a new object for each block.
 
@@ -175,7 +176,8 @@ class context(_Surrounding):
         resource_group: Resource group that pays for the requests. Replaces the client's option.
         priority: "low", "normal" or "high". Replaces the client's option.
         user_token: Sent as `authorization: Bearer ...`, in a request of its own. Never logged.
-        service_class: Service class whose time in the client's `sla` replaces `timeout`. An outer deadline still holds.
+        service_class: Service class whose time in the client's `sla` replaces `timeout`. An outer deadline still
+            applies.
         baggage: Names and values that travel with the calls, added to those of the outer block.
 
     Raises:
@@ -219,7 +221,7 @@ class context(_Surrounding):
 
     @classmethod
     def from_headers(cls, headers: Mapping[Any, Any] | Iterable[tuple[Any, Any]]) -> context:
-        """Take over what an incoming request says: its trace, its baggage and its remaining time.
+        """Return a context with the trace, the baggage and the remaining time of an incoming request.
 
         Reads `traceparent`, `tracestate`, `baggage` (W3C) and `grpc-timeout`, which counts from the beginning of the
         block. Malformed headers are ignored.

@@ -193,7 +193,7 @@ class AsyncBase(Generic[BackendT]):
 
     async def close(self) -> None:
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client
-        from `with_options` closes only itself. May be called again.
+        from `with_options` closes only itself. A second call does nothing.
 
         Raises IncompleteWrite afterwards if a batch writer outside a `with` block was not flushed.
         """
@@ -251,7 +251,7 @@ class AsyncBase(Generic[BackendT]):
 
     @property
     def sla(self) -> Sla:
-        """The seconds that calls of each service class may take. Changes apply to the next calls of all views."""
+        """The seconds that calls of each service class may take. Changes also apply to clients from `with_options`."""
         return self._backend.config.sla
 
     @property
@@ -261,7 +261,7 @@ class AsyncBase(Generic[BackendT]):
 
     @property
     def cluster_id(self) -> int:
-        """The number that identifies the cluster or embedded store for its whole life."""
+        """The number that identifies the cluster or embedded store. It never changes."""
         return self._backend.cluster_id
 
     async def region_ranges(self, start: bytes | None = None, end: bytes | None = None) -> list[KeyRange]:

@@ -192,7 +192,7 @@ class BlockingBase(Generic[CoreT]):
 
     def close(self) -> None:
         """Close the client and its connections. Running calls may finish, and new calls raise ClientClosed. A client
-        from `with_options` closes only itself. May be called again.
+        from `with_options` closes only itself. A second call does nothing.
 
         Raises IncompleteWrite afterwards if a batch writer outside a `with` block was not flushed.
         """
@@ -224,7 +224,7 @@ class BlockingBase(Generic[CoreT]):
 
     @property
     def sla(self) -> Sla:
-        """The seconds that calls of each service class may take. Changes apply to the next calls of all views."""
+        """The seconds that calls of each service class may take. Changes also apply to clients from `with_options`."""
         # By hand: this needs no connection after a fork.
         return self._last_core.sla
 
@@ -236,7 +236,7 @@ class BlockingBase(Generic[CoreT]):
 
     @property
     def cluster_id(self) -> int:
-        """The number that identifies the cluster or embedded store for its whole life."""
+        """The number that identifies the cluster or embedded store. It never changes."""
         return self._core.cluster_id
 
     def region_ranges(self, start: bytes | None = None, end: bytes | None = None) -> list[KeyRange]:

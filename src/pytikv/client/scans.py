@@ -66,9 +66,9 @@ class AsyncScans:
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
         Each page is fetched within the `timeout`. The first page has 256 pairs. In a long scan, pages grow to about
-        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), the first page has so many pairs,
-        and none is read ahead. Later pages have as many in a raw scan, and otherwise up to 16 times as many. `limit` is
-        the number of pairs (None: all). With `keys_only`, values are `b""`.
+        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), the first page has that many
+        pairs, and no page is read ahead. Later pages of a raw scan have the same size, and those of a transactional
+        scan grow to 16 times that size. `limit` is the number of pairs (None: all). With `keys_only`, values are `b""`.
 
         A raw scan is not a snapshot: a write is seen if its page is fetched later. A transaction's scan includes what
         the transaction wrote before the scan started, not what it writes later. A pipelined transaction cannot scan
@@ -97,7 +97,7 @@ CoreT = TypeVar("CoreT", bound=AsyncScans)
 
 
 class Scans(Generic[CoreT]):
-    """The blocking methods. A subclass has its asyncio twin in `_core`."""
+    """The blocking methods. A subclass has its asyncio counterpart in `_core`."""
 
     __slots__ = ()
     _core: CoreT
@@ -116,9 +116,9 @@ class Scans(Generic[CoreT]):
         """Iterate over the pairs of `[start, end)` in the order of their keys. `reverse` starts at the end.
 
         Each page is fetched within the `timeout`. The first page has 256 pairs. In a long scan, pages grow to about
-        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), the first page has so many pairs,
-        and none is read ahead. Later pages have as many in a raw scan, and otherwise up to 16 times as many. `limit` is
-        the number of pairs (None: all). With `keys_only`, values are `b""`.
+        2 MiB and the next page is read ahead. If you pass `batch_size` (1 to 10240), the first page has that many
+        pairs, and no page is read ahead. Later pages of a raw scan have the same size, and those of a transactional
+        scan grow to 16 times that size. `limit` is the number of pairs (None: all). With `keys_only`, values are `b""`.
 
         A raw scan is not a snapshot: a write is seen if its page is fetched later. A transaction's scan includes what
         the transaction wrote before the scan started, not what it writes later. A pipelined transaction cannot scan

@@ -76,7 +76,8 @@ class AsyncLocalServer:
     async def restart(self, *, wait: bool = True) -> None:
         """Start the process again, after a clean stop if it runs. With `wait`, return when the server has caught up.
 
-        A store that cannot catch up, because most of the other replicas are down or disconnected, only has to be Up.
+        A store that cannot catch up, because most of the other replicas are down or disconnected, only has to reach the
+        state Up in PD.
         """
         await asyncio.to_thread(self.server.restart, wait=wait)
 
@@ -86,7 +87,7 @@ class AsyncLocalServer:
         Its connections are reset, also new ones. With `silently` they stay open, but no data passes.
 
         This needs a proxy in front of the server. Unless the cluster has `proxies`, the first call restarts the server
-        behind one, and then gives it its leaderships back.
+        behind one, and then makes it the leader of its regions again.
         """
         await asyncio.to_thread(self.server.cut_off, silently=silently)
 
@@ -302,5 +303,5 @@ class AsyncLocalCluster:
         return await asyncio.to_thread(self.cluster.split, keys)
 
     async def watch(self) -> list[str]:
-        """Return a line for each server that has ended by itself since the last call."""
+        """Return a message for each server that has exited unexpectedly since the last call."""
         return await asyncio.to_thread(self.cluster.watch)

@@ -405,7 +405,7 @@ class LocalCluster:
             return client.split(keys)
 
     def watch(self) -> list[str]:
-        """Return a line for each server that has ended by itself since the last call."""
+        """Return a message for each server that has exited unexpectedly since the last call."""
         launcher = self.launcher
         return [f"{one.name} exited; its log ends: {launcher.log_tail(one)}" for one in launcher.notice_exits()]
 

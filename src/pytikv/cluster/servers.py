@@ -79,7 +79,8 @@ class LocalServer:
     def restart(self, *, wait: bool = True) -> None:
         """Start the process again, after a clean stop if it runs. With `wait`, return when the server has caught up.
 
-        A store that cannot catch up, because most of the other replicas are down or disconnected, only has to be Up.
+        A store that cannot catch up, because most of the other replicas are down or disconnected, only has to reach the
+        state Up in PD.
         """
         launcher, member = self._launcher, self._member
         if wait and not member.is_pd:
@@ -96,7 +97,7 @@ class LocalServer:
         Its connections are reset, also new ones. With `silently` they stay open, but no data passes.
 
         This needs a proxy in front of the server. Unless the cluster has `proxies`, the first call restarts the server
-        behind one, and then gives it its leaderships back.
+        behind one, and then makes it the leader of its regions again.
         """
         self._need_proxy()
         self._launcher.proxies.cut(self.name, silently=silently)

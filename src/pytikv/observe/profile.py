@@ -155,7 +155,7 @@ _present: ContextVar[tuple[_Collector, ...]] = ContextVar("pytikv_profile", defa
 
 
 class profile:
-    """Find out how a block of code spends its time. Returns a `Report`, filled when the block ends.
+    """Measure where a `with` block spends its time. The statement gives a `Report`, filled when the block ends.
 
     `everywhere`: include all calls of the process, not only those of the block's context. Use each object for one
     block. Costs a few microseconds per call while the block runs.

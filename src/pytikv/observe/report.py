@@ -56,7 +56,7 @@ class Report:
     """How a block of code spent its time."""
 
     seconds: float = 0.0
-    """Duration of the block, and the sum of all parts."""
+    """Duration of the block. The values of `parts` add up to it."""
     thread_cpu_seconds: float = 0.0
     """CPU time of the thread that the block ran in."""
     process_cpu_seconds: float = 0.0
@@ -68,17 +68,17 @@ class Report:
     checks: MethodStats = dataclasses.field(default_factory=MethodStats)
     """The checks with which serializable commits repeat their reads. Their time is a part of `txn_commit`."""
     read_conflicts: int = 0
-    """The calls that raised ReadConflict. A pessimistic transaction may find one without a check."""
+    """The calls that raised ReadConflict. A pessimistic transaction can raise it before its commit's check."""
 
     @property
     def parts(self) -> dict[Part, float]:
-        """Seconds by part, in the order of `Part`, without empty parts."""
+        """Seconds by category of time, such as "turn wait", in the order of `Part`. Empty ones are left out."""
         sums = self._sums(lambda slot: slot.part)
         return {part: sums[part] for part in Part if part in sums}
 
     @property
     def turns(self) -> dict[str, float]:
-        """The seconds of the part "turn wait" by key or range, longest first. The tables show the first ten."""
+        """Seconds that retries waited for their turn, by key or range, longest first. `table` shows the first ten."""
         sums = self._sums(lambda slot: (slot.part, slot.name))
         waits = [(name, seconds) for (part, name), seconds in sums.items() if part is Part.TURN]
         return dict(sorted(waits, key=lambda item: -item[1]))

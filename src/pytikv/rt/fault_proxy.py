@@ -37,7 +37,7 @@ class FaultProxy:
     """A proxy to `host:port`, used as a context manager. Connect to its `address`.
 
     `connections` counts the accepted connections, `bytes_passed` and `bytes_dropped` the forwarded and discarded bytes.
-    `spares` returns the ports from which those connections come that no fault may affect. It may take some time.
+    `spares` is a function that returns the source ports of the connections to exempt from faults. It may block.
     """
 
     def __init__(

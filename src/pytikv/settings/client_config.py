@@ -113,8 +113,8 @@ class ClientConfig(kinds.Checked):
     rpc_timeout: float = field(default=5.0, metadata=kinds.kind(kinds.seconds(), view="all"))
     """Seconds that one request to a store may take before it counts as lost. There are two exceptions. A
     compare_and_swap, or a request over a range of keys such as a scan, may take all the time that its call has left.
-    And if a store has already been too late once in a call, the next request to that store may take nine tenths of the
-    time that the call has left."""
+    And if a request to a store has already timed out once in a call, the next request to that store may take nine
+    tenths of the time that the call has left."""
 
     connect_timeout: float = field(default=3.0, metadata=kinds.kind(kinds.seconds()))
     """Seconds that opening a connection may take, including the TLS handshake."""
@@ -178,8 +178,8 @@ class ClientConfig(kinds.Checked):
 
     atomic: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="raw"))
     """Whether the store runs the raw writes to a key one after another (TiKV's `for_cas`). False is faster, but unsafe
-    for keys that any client swaps: `compare_and_swap`, `put_if_absent`, `increment` or `expire` can then undo a
-    concurrent `put` or `delete` of the same key, and neither call raises an error."""
+    for keys that any client updates by compare-and-swap: `compare_and_swap`, `put_if_absent`, `increment` or `expire`
+    can then undo a concurrent `put` or `delete` of the same key, and neither call raises an error."""
 
     max_key_size: int = field(default=MAX_KEY_SIZE, metadata=kinds.kind(kinds.integer(16, 8 << 20), view="raw"))
     """Size in bytes of the longest raw key that the client writes. With API v2, four of these bytes are the prefix of
@@ -294,9 +294,9 @@ class ClientConfig(kinds.Checked):
     """Seconds for which the garbage collections of `gc_interval` keep old versions readable."""
 
     forwarding: bool = field(default=False, metadata=kinds.kind(kinds.boolean))
-    """Whether the client uses a detour to a server that it cannot reach. If a store is unreachable, another store
-    passes the requests on. If PD's leader is unreachable, another member of PD passes them on. The client returns to
-    the direct connection as soon as the server is reachable again."""
+    """Whether the client sends requests through another server if it cannot reach a server directly. If a store is
+    unreachable, another store passes the requests on. If PD's leader is unreachable, another member of PD passes them
+    on. The client returns to the direct connection as soon as the server is reachable again."""
 
     addresses: Addresses = field(default=(), metadata=kinds.kind(addresses_kind))
     """Maps the addresses that the cluster advertises to the addresses at which this machine can reach the servers, as
@@ -316,11 +316,11 @@ class ClientConfig(kinds.Checked):
     `table.put(db, record)`, is serializable at either level."""
 
     strict: bool = field(default=True, metadata=kinds.kind(kinds.boolean, view="all"))
-    """Whether the few checks that can misjudge a correct program raise errors. If False, they give warnings and the
-    call continues, also where the check was right: a write may then stay after its transaction is rolled back, a retry
-    may skip items of an iterator, or a query may miss rows. So prefer `with_options(strict=False)` for the one call
-    that needs it. All other checks that find a wrong result always raise, and no other option depends on this
-    one."""
+    """Whether the few checks that can have false positives raise errors. If False, they give warnings and the
+    call continues, even if the check has found a real mistake: a write may then stay after its transaction is rolled
+    back, a retry may skip items of an iterator, or a query may miss rows. So prefer `with_options(strict=False)` for
+    the one call that needs it. All other checks that find a wrong result always raise, and no other option depends on
+    this one."""
 
     disk_full: DefaultDiskFull = field(
         default="not_allowed", metadata=kinds.kind(kinds.choice("not_allowed", "almost_full"), view="all")

@@ -106,7 +106,8 @@ _KINDS: Final = options.Kind("a table by kind of back-off", _read_kinds, is_tabl
 class RetryBudgetPolicy(options.Checked):
     """How many retries all calls of a client may make together.
 
-    Beyond this budget, calls end with the error at hand. The first retry after a broken connection does not count."""
+    Beyond this budget, calls raise their last error instead of retrying. The first retry after a broken connection does
+    not count."""
 
     ratio: float = field(default=0.1, metadata=options.kind(_RATIO))
     """Number of retries that each response adds to the budget. With 0.1, ten responses earn one retry."""
@@ -146,7 +147,7 @@ retry_kind: Final = options.record(RetryPolicy)
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class BreakerPolicy(options.Checked):
-    """When requests to an address stop, and when they start again. Each store and PD member has its own breaker."""
+    """When a circuit breaker blocks requests, and for how long. Each store and PD member has its own breaker."""
 
     window_s: float = field(default=10.0, metadata=options.kind(options.seconds(0.1, 3600.0)))
     """Length of the window, in seconds. The breaker counts only the requests in the window: with 10, it counts the

@@ -54,7 +54,7 @@ class Operation:
     Attributes:
         value: What a put, put_if_absent or compare-and-swap writes. None in a compare-and-swap: delete.
         expected: What a compare-and-swap compares with. None: the key does not exist.
-        read: The result of a get, or the previous value that the other two returned.
+        read: The result of a get, or the previous value that a compare-and-swap or put_if_absent returned.
         swapped: Whether a compare-and-swap or put_if_absent wrote its value.
         returned: Time of the response. None without a definite response.
     """

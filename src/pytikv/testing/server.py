@@ -105,7 +105,7 @@ class ServerProcess:
             limit.join()
 
     def stop(self) -> int:
-        """Stop the process in order, as SIGTERM does, and return its exit code."""
+        """Stop the process cleanly, as SIGTERM does, and return its exit code."""
         process = self._running()
         assert self._guard is not None
         self._guard.terminate(process)

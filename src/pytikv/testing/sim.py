@@ -288,7 +288,7 @@ class World:
         return runtime
 
     def knows(self, name: str) -> bool:
-        """Tell whether a process of this name exists or existed."""
+        """Return True if a process of this name exists or existed."""
         return name in self._processes
 
     def crash(self, name: str, *, silent: bool = False) -> None:
@@ -354,8 +354,8 @@ class World:
     def run(self, coroutine: Coroutine[Any, Any, T], timeout_s: float = 600.0, *, process: str = "main") -> T:
         """Run the world until `coroutine` has ended. Return its value or raise its error.
 
-        The coroutine runs in `process`. To run code in another process, use that one's `spawn`. Raises TimeoutError
-        after `timeout_s` virtual seconds, and SimulationStuck.
+        The coroutine runs in `process`. To run code in another process, use `spawn` of that process. Raises
+        TimeoutError after `timeout_s` virtual seconds, and SimulationStuck.
         """
         task = self.process(process).task(coroutine, name="main")
         try:

@@ -175,7 +175,7 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
     async def compare_and_swap(
         self, key: bytes, expected: bytes | None, value: bytes | None, ttl: TimeToLive | Keep = None
     ) -> CompareAndSwap:
-        """Write `value` if the present value of `key` is `expected`. Return whether this was done, and the value found.
+        """Write `value` if the current value of `key` is `expected`. Return whether it was written, and the old value.
 
         `expected=None` requires that the key does not exist. `value=None` deletes the key; stores that cannot do this
         (TiKV up to 9.0.0-beta.2) raise UnsupportedByServer and keep the pair. A swap replaces the key's expiry. So
@@ -214,9 +214,9 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         return 0 if value is None else await ttl_to_keep(self._connection, self._backend, key) or 0
 
     async def put_if_absent(self, key: bytes, value: bytes, ttl: TimeToLive = None) -> bytes | None:
-        """Write a pair if `key` does not exist. Return None if the pair was written, otherwise the present value.
+        """Write a pair if `key` does not exist. Return None if the pair was written, otherwise the existing value.
 
-        Plain writes and lost responses are treated as in `compare_and_swap`.
+        Concurrent writes with `atomic=False` and lost responses are treated as in `compare_and_swap`.
         """
         check_key(key)
         check_value(value)
@@ -228,8 +228,8 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         """Add `by` to the integer at `key`, and return the sum. A missing key counts as 0.
 
         The value is decimal text, such as `b"-12"`, within the signed 64-bit range; otherwise InvalidArgument is
-        raised. The key keeps its expiry, but a call can move it by a second. If the key has no expiry, it expires after
-        `ttl` seconds.
+        raised. The key keeps its expiry, but each call can shift the expiry time by up to a second. If the key has no
+        expiry, it expires after `ttl` seconds.
 
         The call repeats a compare-and-swap until no other client interferes, or raises DeadlineExceeded. It can undo a
         concurrent write of a client with `atomic=False`. After a lost response the outcome is UNDETERMINED: the sum was
@@ -305,8 +305,8 @@ class AsyncRawClient(AsyncBase[RawBackend], AsyncScans):
         """Write pairs, given as a mapping or as an iterable of (key, value[, ttl]). This is not a transaction.
 
         `ttl` applies to all pairs; use either this or a TTL per pair. If a key occurs twice, the last pair counts.
-        Raises BatchError if a part fails: `failed` maps its keys to their errors, and all other keys are written. A key
-        that is longer than `max_key_size` raises InvalidArgument, and nothing is written.
+        Raises BatchError if some keys fail: `failed` maps these keys to their errors, and all other keys are written. A
+        key that is longer than `max_key_size` raises InvalidArgument, and nothing is written.
         """
         writes = check_pairs(pairs, ttl)
         if writes:

@@ -21,7 +21,7 @@ class Watch(Generic[C]):
 
     The loop ends only with `close`, with Ctrl-C, or with an error: SnapshotTooOld if garbage collection removed changes
     that were not delivered yet, WatchBroken, UnsupportedByServer, ClientClosed, or DeadlineExceeded inside
-    `pytikv.deadline`. The watch mends everything else itself, and `lag` shows what it waits for.
+    `pytikv.deadline`. The watch recovers from all other failures by itself, and `lag` shows what it waits for.
     """
 
     __slots__ = ("_core", "_rt")
@@ -69,7 +69,7 @@ class Watch(Generic[C]):
 
     @property
     def resume_ts(self) -> Timestamp:
-        """The position after all changes that were returned so far. It also moves while a read waits in vain."""
+        """The position after all changes that were returned so far. It also advances while no changes arrive."""
         return self._core.resume_ts
 
     @property
@@ -84,8 +84,8 @@ class Watch(Generic[C]):
     def transactions(self) -> Iterator[ChangeSet[C]]:
         """Return the changes grouped by transaction, in commit order.
 
-        With the option `progress`, an empty set comes whenever nothing has changed for so many seconds. Raises
-        InvalidArgument for a watch with `ordered=False`.
+        With the option `progress`, the watch yields an empty set whenever nothing has changed for that many seconds.
+        Raises InvalidArgument for a watch with `ordered=False`.
         """
         # By hand: the loop is a plain iterator.
         self._core._check_ordered()
@@ -94,8 +94,8 @@ class Watch(Generic[C]):
     def done(self, handled: Handled | None = None) -> None:
         """Confirm a change, a transaction or a progress mark, and all before it. None: all that were returned.
 
-        Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there: at once, or after a
-        second if it has just moved. Without `keep`, nothing happens.
+        Call this after you have stored its `resume_ts`. The GC barrier of `keep` then advances to that timestamp: at
+        once, or after a second if the barrier has just moved. Without `keep`, nothing happens.
         """
         self._rt.run(self._core.done(handled))
 

@@ -73,6 +73,6 @@ class Lag:
     seconds: float
     reason: LagReason
     """`none`: the usual wait for the stores. `scan`: a store is sending history. `lock`: a transaction has not ended.
-    `unavailable`: a region cannot be reached. `reader`: the program has not read what is ready."""
+    `unavailable`: a region cannot be reached. `reader`: your code has not yet read the buffered changes."""
     detail: str = ""
     """Names the region, the transaction or the error."""

@@ -37,8 +37,8 @@ class AsyncWatch(Generic[C]):
 
     The loop ends only with `close`, or with an error: SnapshotTooOld after a range delete or a restore, or if garbage
     collection removed changes that were not delivered yet; WatchBroken, UnsupportedByServer, ClientClosed, or
-    DeadlineExceeded inside `pytikv.deadline`. The watch mends everything else itself, and `lag` shows what it waits
-    for.
+    DeadlineExceeded inside `pytikv.deadline`. The watch recovers from all other failures by itself, and `lag` shows
+    what it waits for.
     """
 
     def __init__(self, connection: Connection, plan: WatchPlan, start: Callable[[], Coroutine[Any, Any, Feed]]) -> None:
@@ -96,7 +96,7 @@ class AsyncWatch(Generic[C]):
 
     @property
     def resume_ts(self) -> Timestamp:
-        """The position after all changes that were returned so far. It also moves while a read waits in vain."""
+        """The position after all changes that were returned so far. It also advances while no changes arrive."""
         return Timestamp(self._position or self._feed.start_ts)
 
     @property
@@ -117,8 +117,8 @@ class AsyncWatch(Generic[C]):
     def transactions(self) -> AsyncIterator[ChangeSet[C]]:
         """Return the changes grouped by transaction, in commit order.
 
-        With the option `progress`, an empty set comes whenever nothing has changed for so many seconds. Raises
-        InvalidArgument for a watch with `ordered=False`.
+        With the option `progress`, the watch yields an empty set whenever nothing has changed for that many seconds.
+        Raises InvalidArgument for a watch with `ordered=False`.
         """
         self._check_ordered()
         return _Transactions(self)
@@ -126,8 +126,8 @@ class AsyncWatch(Generic[C]):
     async def done(self, handled: Handled | None = None) -> None:
         """Confirm a change, a transaction or a progress mark, and all before it. None: all that were returned.
 
-        Call this after you have stored its `resume_ts`. The GC barrier of `keep` moves there: at once, or after a
-        second if it has just moved. Without `keep`, nothing happens.
+        Call this after you have stored its `resume_ts`. The GC barrier of `keep` then advances to that timestamp: at
+        once, or after a second if the barrier has just moved. Without `keep`, nothing happens.
         """
         keeper, position = self._feed.keeper, self._position if handled is None else getattr(handled, "resume_ts", None)
         if not isinstance(position, int):

@@ -346,7 +346,7 @@ def compare(
 ) -> None:
     """Compare two reports, operation by operation.
 
-    Changes are marked as significant if the middle halves of both runs' intervals do not overlap.
+    Changes are marked as significant if the interquartile ranges of the two runs' interval figures do not overlap.
     """
     from pytikv.tools.bench.compare import compared, differences, regressions
     from pytikv.tools.bench.report import from_json

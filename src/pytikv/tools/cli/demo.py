@@ -85,9 +85,9 @@ def demo(
     """Load airports and flights into tables, run queries, check all results, then sell seats to concurrent buyers.
 
     The tables are in pytikv.tools.demo.tables. They remain in the store and replace those of an earlier run. The
-    demo also shows that rules hold when guests race, and that two releases can share a table. With --compare, seats are
-    sold with optimistic, pessimistic and grouped transactions, from one flight per buyer to one flight for all.
-    Without the package rocksdict, the temporary store is in memory.
+    demo also shows that constraints hold under concurrent writes, and that two releases can share a table. With
+    --compare, seats are sold with optimistic, pessimistic and grouped transactions, from one flight per buyer to one
+    flight for all. Without the package rocksdict, the temporary store is in memory.
     """
     import tempfile
 

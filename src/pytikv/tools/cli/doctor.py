@@ -41,7 +41,8 @@ def doctor(
     """Examine a cluster, this process, and overdue maintenance.
 
     It checks endpoints, TLS, versions, the clock, latency, stores, balance, locks and values, and then garbage
-    collection, tables, jobs, restores, followers and backups. Without --tables, it goes by what the store describes.
+    collection, tables, jobs, restores, followers and backups. Without --tables, it checks the tables against their
+    stored schemas.
 
     Each finding comes with evidence and advice. The command reads a limited part of the data and writes nothing.
 

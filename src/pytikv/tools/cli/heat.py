@@ -41,8 +41,8 @@ def heat(
 ) -> None:
     """Draw the bytes written and read by key and time, with the names of keyspaces, tables and indexes.
 
-    Below the picture are the hottest ranges and what helps. The figures come from PD, and TiKV reports them only once a
-    minute. A URL with a keyspace shows only that keyspace. The command writes nothing to the cluster.
+    Below the picture are the hottest ranges, with advice for each. The figures come from PD, and TiKV reports them only
+    once a minute. A URL with a keyspace shows only that keyspace. The command writes nothing to the cluster.
     """
     import asyncio
 

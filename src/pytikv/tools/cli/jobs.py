@@ -133,7 +133,8 @@ def _opened(url: str, folder: str | None, table: str | None = None) -> Iterator[
 def ls(url: UrlOption = DEFAULT_URL, folder: FolderOption = None, as_json: JsonOption = False) -> None:
     """List the unfinished jobs with their progress, speed and time left, and those that ran with once=True.
 
-    If the last step of a job was minutes ago, no program runs it. The call or command that began it continues it.
+    If the last step of a job was minutes ago, no process is running it. To resume it, repeat the call or command that
+    began it.
     """
     with _opened(url, folder) as place:
         found = [job for job in place.statuses() if job.once or not _has_ended(job)]
@@ -151,7 +152,7 @@ def limit(
     table: TableOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Change the rate of a running job. It applies within seconds, and until the job is called again."""
+    """Change the rate of a running job. The limit applies within seconds, and lasts until the job is resumed."""
     wanted = parse_rate(rate)
     if wanted is None and rate != "none":
         raise Failure(f"RATE must be a number such as 5000 or 20MB, or none, not {rate!r}", code=USAGE)
@@ -173,7 +174,7 @@ def cancel(
     table: TableOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Stop a job and delete its positions, so that it would start again. What it has written stays.
+    """Stop a job and delete its checkpoints, so that the next call starts over. Its writes are not undone.
 
     A job with once=True starts again only after `jobs forget`. A backup, restore, copy or export only stops: it stays
     unfinished, and the same command continues it.
@@ -198,7 +199,7 @@ def forget(
     """Free the name of a finished or cancelled job with once=True.
 
     The next call with that name is a new job, which changes all matching rows again. This also deletes the record of
-    an export that was cancelled while no program ran it.
+    an export that was cancelled while no process was running it.
     """
     with admin_client(url) as db:
         place = _StoreJobs(db, table)

@@ -43,8 +43,9 @@ def maintain(
 ) -> None:
     """Keep a store healthy: collect garbage, sweep the tables of --tables, and report overdue maintenance.
 
-    The findings are those of `pytikv doctor`. Any number of copies may run, and one works at a time. Garbage collection
-    is left to TiDB where TiDB runs. The command retries after errors, and ends with code 0 on Ctrl-C or SIGTERM.
+    The findings are those of `pytikv doctor`. Any number of instances may run, and one of them works at a time. Garbage
+    collection is left to TiDB where TiDB runs. The command retries after errors, and ends with code 0 on Ctrl-C or
+    SIGTERM.
 
     With --once, the exit code says whether the work has succeeded. In a cluster, it takes at least 100 seconds.
     """

@@ -52,7 +52,7 @@ def shell(
 ) -> None:
     """Start Python with the clients `db` and `kv`, and with each table under its name.
 
-    Without --tables, the tables are those that the store describes: they are read-only, and their rows are dicts. The
+    Without --tables, the tables are built from their stored schemas: they are read-only, and their rows are dicts. The
     prompt is that of IPython if it is installed.
 
     If standard input is not a terminal, it runs as a script. If the script ends with an expression, its value is

@@ -66,9 +66,9 @@ def watch(
 ) -> None:
     """Print the changes that transactions commit, until Ctrl-C or SIGTERM.
 
-    Each line has the commit timestamp, put or delete, the key and the new value. --json adds the old value. At the end,
-    standard error gets the timestamp for --from that misses no change. The changes of a transaction that was printed in
-    part come again from there, and with --unordered those of the last seconds.
+    Each line has the commit timestamp, put or delete, the key and the new value. --json adds the old value. On exit,
+    the command prints to standard error the timestamp to pass as --from, so that no change is missed. A watch from
+    there repeats the changes of a partly printed transaction, and with --unordered those of the last seconds.
     """
     if table is not None and ((prefix and tables) or flags.raw or flags.encoding != "escaped"):
         raise Failure("--table cannot be combined with a prefix, --raw or --encoding", code=USAGE)

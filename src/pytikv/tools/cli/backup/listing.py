@@ -39,8 +39,8 @@ def backups(
 ) -> None:
     """List the backups below a folder with their state, time, size and origin, oldest first.
 
-    The parts are not read; `pytikv verify` does that. --prune never deletes the newest complete backup of an origin, a
-    running backup, or a file of another program.
+    The data files are not read; `pytikv verify` does that. --prune never deletes the newest complete backup of a
+    source, a running backup, or a file of another program.
     """
     from pytikv.backup import list_backups, prune_backups
 

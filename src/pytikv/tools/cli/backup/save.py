@@ -86,8 +86,8 @@ def verify(
 ) -> None:
     """Read a whole backup and check it. The exit code is 1 if anything is damaged, missing or different.
 
-    With the URL of a store in place of the folder, it compares the copy --against with that store, even while the
-    copy follows.
+    To check a copy, give the URL of its source instead of a folder, and the URL of the copy as --against. This also
+    works while `copy --follow` runs.
     """
     from pytikv.backup import VerifyFailed, verify
 

@@ -76,7 +76,7 @@ def make(
     url: UrlOption = DEFAULT_URL,
     as_json: JsonOption = False,
 ) -> None:
-    """Compare the classes with the migrations, and write the next one for review.
+    """Compare the classes with the migrations, and write the next migration for review.
 
     It never guesses a rename or a drop: it asks in a terminal, and otherwise names the option to add.
 
@@ -236,7 +236,7 @@ def apply(
     pace: PaceFlags = PaceFlags(),
     workers: WorkerFlags = WorkerFlags(),
 ) -> None:
-    """Before a deployment: create tables, add fields and build indexes. The old release goes on working.
+    """Before a deployment: create tables, add fields and build indexes. The old release keeps working.
 
     On a new database it runs all steps. Several replicas may run it at once. After an interruption, run it again. The
     exit code is 1 if a step fails, or if an earlier release must be finished first.
@@ -246,10 +246,11 @@ def apply(
 
 @command("pytikv schema finish --folder shop/migrations", "pytikv schema finish --processes 4 --yes")
 def finish(flags: RunFlags = RunFlags(), pace: PaceFlags = PaceFlags(), workers: WorkerFlags = WorkerFlags()) -> None:
-    """After a deployment: backfill, check all rows for new constraints, and drop. The old release must not return.
+    """After a deployment: backfill, check all rows for new constraints, and drop. The old release must not run again.
 
-    It asks before it drops a field or a table. It also completes the adoption of a table. After an
-    interruption, run it again. The exit code is 1 if a step fails, or if the project's tables would no longer fit.
+    It asks before it drops a field or a table. It also checks the rows of an existing table that has just got its first
+    migration. After an interruption, run it again. The exit code is 1 if a step fails, or if the project's classes
+    would not match the resulting schemas.
     """
     _run("finish", flags, workers, vars(pace))
 
@@ -356,5 +357,5 @@ def status(
 def schema() -> None:
     """Change tables with migrations: make one, apply it before a deployment, and finish it afterwards.
 
-    The options --folder and --tables can stand in pyproject.toml, as `folder` and `tables` under [tool.pytikv].
+    The options --folder and --tables can be set in pyproject.toml, as `folder` and `tables` under [tool.pytikv].
     """

@@ -224,7 +224,7 @@ def drop(
         str | None, typer.Option(metavar="BYTES", help="Without --tables: the prefix of the table's keys.")
     ] = None,
 ) -> None:
-    """Delete a table with its rows, indexes and description, so that another table can have its name.
+    """Delete a table with its rows, indexes and schema, so that another table can have its name.
 
     Stop the programs that use it first, or they create it again. Watches get a delete for each row. After an
     interruption, run it again. The exit code is 1 if the store has no such table, or if other rows refer to it.

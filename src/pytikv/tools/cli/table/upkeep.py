@@ -244,8 +244,8 @@ def split(
 ) -> None:
     """Split regions so that the rows, each index and each shard of a table have their own, and spread the new ones.
 
-    No data changes. Shards then take load in parallel, and `pytikv heat` can tell the parts apart. After an hour, PD
-    may merge regions again that are small and not hot.
+    No data changes. Shards then take load in parallel, and `pytikv heat` can tell rows, indexes and shards apart. After
+    an hour, PD may merge regions again that are small and not hot.
     """
     from pytikv.tools.heat.atlas import split_keys_of
 
