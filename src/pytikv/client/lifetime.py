@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 CLOSED: Final = "the client was closed"
 UNSENT: Final = (
-    "the client was closed, but a batch has items that were never sent, so they are not stored: use the batch in a "
+    "the client has ended, but a batch has items that were never sent, so they are not stored: use the batch in a "
     "`with` statement, or call its flush()"
 )
 _ASYNC_FORKED: Final = "an asyncio client belongs to its event loop and cannot be used after a fork: connect again"
