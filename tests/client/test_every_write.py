@@ -337,7 +337,7 @@ WRITES_NOTHING = {
     "mvcc_by_start_ts safe_timestamp snapshot watch",
     "Transaction": "assert_exists assert_not_exists batch_delete batch_get batch_get_for_update batch_put commit_ts "
     "delete delete_prefix delete_range exists_for_update get get_for_update insert is_open is_pessimistic is_pipelined "
-    "lock_keys outcome put rollback savepoint scan scan_prefix start_ts",
+    "id lock_keys outcome put rollback savepoint scan scan_prefix start_ts",
     "Table": "by by_for_update c delete delete_many description exists get get_for_update get_many get_many_for_update "
     "index_report index_states insert insert_many name put put_many reflect select update watch",
     "Select": "aggregate all allow_scan allow_sort arrow count count_by distinct exists explain first group_by iter "

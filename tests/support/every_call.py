@@ -334,7 +334,7 @@ CALLS: dict[str, Use] = dict(
 LEFT_OUT = {
     # These are no calls, or begin and end a client.
     *("cluster_id", "config", "is_owner", "sla", "url", "connect", "close", "serve_metrics"),
-    *("commit_ts", "start_ts", "ts", "is_open", "is_pessimistic", "is_pipelined", "outcome"),
+    *("commit_ts", "start_ts", "id", "ts", "is_open", "is_pessimistic", "is_pipelined", "outcome"),
     # These need a certain kind of store, disturb the other calls, or do not end.
     *("coprocessor", "check_consistency", "gc", "unsafe_destroy_range", "watch"),
 }

@@ -11,9 +11,8 @@ import os
 import signal
 import sys
 
-from pytikv.tools.cli.short_runs import tune_collector
-
 from pytikv._support.files import use_portable_streams
+from pytikv.tools.cli.short_runs import tune_collector
 
 __all__ = ["main"]
 
