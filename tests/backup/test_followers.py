@@ -188,7 +188,7 @@ def test_a_range_delete_stops_the_follower(data, either, how):
         either.catch_up(source)
     assert either.pairs() == before
     if either.function is backup:
-        assert "cannot be continued, because a range delete" in command("backups", either.target).stderr
+        assert "cannot be continued, because either a range delete" in command("backups", either.target).stderr
     else:
         [marker] = unfinished(either.target)
         assert ("a range delete" in marker.ended, "--start-over" in marker.advice) == (True, True)
