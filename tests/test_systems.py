@@ -170,7 +170,9 @@ def test_a_command_ends_silently_if_its_reader_is_gone():
 
 @pytest.mark.long
 @pytest.mark.process
-def test_a_server_stops_in_order_and_keeps_its_data(tmp_path):
+def test_a_server_stops_in_order_and_keeps_its_data(tmp_path, monkeypatch):
+    # Under Wine on a busy machine, the imports alone can take a minute.
+    monkeypatch.setattr("pytikv.testing.server._START_SECONDS", 300)
     with ServerProcess(str(tmp_path / "a store")) as server:
         with server.client() as kv:
             kv.put(b"k", b"v")
