@@ -11,6 +11,7 @@ from pytikv._support.signals import handling
 from pytikv._version import __version__
 from pytikv.cluster.control import Control
 from pytikv.cluster.errors import ClusterError
+from pytikv.cluster.home import require_posix
 from pytikv.cluster.local import LocalCluster
 from pytikv.cluster.servers import LocalStore
 
@@ -31,6 +32,7 @@ def run_cluster(cluster: LocalCluster, ready: Callable[[str], None], note: Calla
 
     Calls `ready` with the URL, and `note` with messages for the user. Raises the errors of the start.
     """
+    require_posix()
     with _signals(), contextlib.suppress(KeyboardInterrupt), cluster:
         for line in cluster.notes:
             note(line)
