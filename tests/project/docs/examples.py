@@ -57,7 +57,9 @@ def blocks(page: Path, language: str) -> list[Block]:
 def check_output(page: Path, block: Block, printed: str) -> None:
     if block.output is not None:
         flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
-        matches = doctest.OutputChecker().check_output(block.output, printed, flags)
+        # Windows prints paths with backslashes.
+        shown, printed = block.output.replace(os.sep, "/"), printed.replace(os.sep, "/")
+        matches = doctest.OutputChecker().check_output(shown, printed, flags)
         assert matches, f"{page}:{block.line}: the page shows\n{block.output}but the example printed\n{printed}"
 
 
