@@ -1,5 +1,6 @@
 """`apply` loosens and drops at once what the same deployment creates."""
 
+import contextlib
 import dataclasses
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -197,6 +198,16 @@ def test_a_run_and_a_nested_field_stay_refused(shop, db, function, field):
     write(shop, (address, function), (f'AddField("user", "{field}", str | None)', ""))
     with pytest.raises(SchemaError, match="0002_step has yet to"):
         shop.apply(db)
+
+
+@pytest.mark.parametrize("is_member", [False, True])
+def test_a_member_of_a_oneof_waits_for_a_backfill_that_could_clear_it(folder, db, is_member):
+    fields = 'Field("id", int, number=1), Field("email", str | None, number=2, oneof="contact")'
+    folder.write(1, f'CreateTable("user", [{fields}], key="id", codec="protobuf")').apply(db)
+    phone = f'AddField("user", "phone", str | None, number=3, oneof={"contact" if is_member else None!r})'
+    write(folder, ("", 'Backfill("user", look)'), (phone, ""))
+    with pytest.raises(SchemaError, match="0002_step has yet to") if is_member else contextlib.nullcontext():
+        folder.apply(db)
 
 
 # --- generated histories ----------------------------------------------------------------------------------------------

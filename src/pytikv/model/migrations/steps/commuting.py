@@ -13,9 +13,12 @@ def is_hidden_from(function: MigrationStep, later: MigrationStep) -> bool:
     """Return True if the data migration `function` can run after the step `later` without noticing it.
 
     A backfill is not shown the top-level fields that later migrations add. A new nested field is not safe, because the
-    backfill would overwrite it together with the enclosing record.
+    backfill would overwrite it together with the enclosing record. Nor is a member of a protobuf oneof, which the
+    backfill would clear by setting another member.
     """
-    return isinstance(function, Backfill) and isinstance(later, AddField) and len(later.path) == 1
+    if not isinstance(function, Backfill) or not isinstance(later, AddField):
+        return False
+    return len(later.path) == 1 and later.field.oneof is None
 
 
 def commute(first: MigrationStep, second: MigrationStep) -> bool:
