@@ -122,6 +122,22 @@ def test_a_drop_waits_behind_a_function(shop, db):
     assert waiting(shop, db) == ["backfill job with look", "drop the field job.size"]
 
 
+ADMIN = """
+from dataclasses import make_dataclass
+from pytikv.model import Table
+def admin(db):
+    cls = make_dataclass("User", [("id", int)])
+    Table("user", cls, key="id").put(db, cls(9))
+"""
+
+
+def test_a_function_before_an_early_step_finds_the_earlier_migrations_announced(shop, db):
+    write(shop, ("", 'DropField("user", "email", fill="none")')).write(3, 'Run(admin, "user")', "", ADMIN)
+    shop.write(4, JOB, "", CODE).write(5, "", 'AlterField("job", "size", int | None)').apply(db)
+    assert (column(db, "email")[-1], waiting(shop, db)) == ("none", ["drop the field user.email"])
+    expect_final_schemas(shop, db)
+
+
 def test_a_type_that_replaces_a_skipped_one_may_be_narrower_than_the_stored_one(shop, db):
     types = ['Literal["a"]', 'Literal["a", "b"]']
     files = [("", f'AlterField("user", "role", {one})') for one in types]

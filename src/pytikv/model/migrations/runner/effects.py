@@ -232,7 +232,7 @@ def announced(folder: Folder, state: State) -> State:
 
     This also opens the tables of a new database for use, once all their steps are done.
     """
-    applied = max((record.position.applied for record in state.records.values()), default=0)
+    applied = max((_files_in_force(folder, record) for record in state.records.values()), default=0)
     waiting_keys = {key for record in state.records.values() for key in record.waiting}
     pending = defaultdict[TableLocation, list[Task]](list)
     for task in folder.tasks:
@@ -248,7 +248,8 @@ def announced(folder: Folder, state: State) -> State:
             state = state.with_record(place, waiting=waiting)
             continue
         # After a merge, a table's position returns to the migration that it lacks, while a later one may be deployed.
-        due = [task for task in pending[place] if task.file < record.position.applied or task.key in record.waiting]
+        in_force = _files_in_force(folder, record)
+        due = [task for task in pending[place] if task.file < in_force or task.key in record.waiting]
         steps = {task.key: task.step for task in due if task.step is not None}
         for key in record.waiting:
             if key not in steps and key not in record.done:
@@ -263,6 +264,12 @@ def announced(folder: Folder, state: State) -> State:
     return state
 
 
+def _files_in_force(folder: Folder, record: TableRecord) -> int:
+    """Return how many migrations have completed `before`. Early steps can delay marking them as applied."""
+    files, applied, _ = record.position
+    return max(applied, len(files) - 1) if files == folder.names[: len(files)] else applied
+
+
 def _is_announced(folder: Folder, state: State, task: Task) -> bool:
     """Return True if the schema must announce `task`.
 
@@ -275,7 +282,7 @@ def _is_announced(folder: Folder, state: State, task: Task) -> bool:
     if record is None or task.key not in record.skipped or task.is_data:
         return False
     canceller = folder.canceller_of(task)
-    if canceller is None or canceller.file < record.position.applied:
+    if canceller is None or canceller.file < _files_in_force(folder, record):
         return False
     return task.key in record.waiting or canceller.file >= len(folder.names)
 
