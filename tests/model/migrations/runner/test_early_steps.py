@@ -57,7 +57,6 @@ def insert(db, name, **values):
         [(ROLE, ""), ("", WIDEN)],
         [(ROLE, WIDEN)],
         [(ROLE, ""), ("", DROP), ('AddField("user", "role", int | None)', "")],
-        [(ROLE, ""), ('RenameField("user", "role", "rank")', ""), ("", 'DropField("user", "rank")'), (ROLE, "")],
         [(f'{ROLE}, AddIndex("user", "role")', ""), ("", f'DropIndex("user", "role"), {DROP}')],
         [(ROLE, 'AddCheck("user", "a", c.role == "a")'), ("", f'DropCheck("user", "a"), {WIDEN}')],
         [(JOB, ""), ("", 'AlterField("job", "size", int | None)')],
@@ -87,6 +86,7 @@ def test_what_is_new_is_loosened_and_dropped_at_once(shop, db, files):
         ([(ROLE, 'AddCheck("user", "a", c.role == "a")'), ("", WIDEN)], 1),
         ([(ROLE, 'Backfill("user", look)'), ("", WIDEN)], 1),
         ([(ROLE, 'AlterField("user", "role", Literal["a", "c"] | None), Backfill("user", look)')], 1),
+        ([(ROLE, ""), ('RenameField("user", "role", "rank")', ""), ("", 'DropField("user", "rank")'), (ROLE, "")], 1),
         ([(JOB, ""), ("", 'AddCheck("job", "sized", c.size > 1)')], 1),
         ([(JOB, ""), ("", 'AddCheck("job", "owned", c.owner > 1)')], 1),
         ([(JOB, 'Run(look, "job")'), ("", 'DropIndex("job", "slug"), DropReference("job", "owner")')], 3),
@@ -150,6 +150,14 @@ def test_a_field_of_a_deployed_release_is_not_new(shop, db):
     write(shop, (ROLE, ""), ("", WIDEN)).apply(db)
     with pytest.raises(RowError):
         insert(db, "user", id=9, email="", role="b")
+
+
+def test_both_names_of_a_new_field_work_until_finish(shop, db):
+    write(shop, (ROLE, ""), ('RenameField("user", "role", "rank")', WIDEN.replace("role", "rank"))).apply(db)
+    insert(db, "user", id=8, email="", role="a")
+    insert(db, "user", id=9, email="", rank="b")
+    assert (column(db, "rank")[-2:], waiting(shop, db)) == (["a", "b"], ["drop the old name user.role"])
+    expect_final_schemas(shop, db)
 
 
 def test_an_adopted_table_is_not_new(folder, db):

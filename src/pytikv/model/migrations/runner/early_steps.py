@@ -23,7 +23,7 @@ from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Run
 from pytikv.model.migrations.steps.fields import AddField, AlterField, DropField, FieldStep
 from pytikv.model.migrations.steps.references import AddReference, DropReference
-from pytikv.model.migrations.steps.renames import DropName, RenameField
+from pytikv.model.migrations.steps.renames import RenameField
 from pytikv.model.migrations.steps.rules import AddCheck, AddIndex, DropCheck, DropIndex
 from pytikv.model.migrations.steps.tables import AlterTable, CreateTable, DropTable
 from pytikv.model.schema.definition import rules
@@ -224,7 +224,7 @@ class _Deployment:
 
 
 def _may_change_field(table: _Table, step: FieldStep) -> bool:
-    path = (*step.path[:-1], step.new_name) if isinstance(step, DropName) else step.path
+    path = step.path
     if not table.is_new(path) or ("around", path[-1]) in table.held:
         return False
     if any(("changed", name) in table.held for name in path):
@@ -232,9 +232,7 @@ def _may_change_field(table: _Table, step: FieldStep) -> bool:
     if isinstance(step, AlterField):
         skipped = [one for one in table.skipped_types if one.path[0] == path[0]]
         return not step.narrowed_field and all(one.path != path or includes(step.type, one.replaced) for one in skipped)
-    if isinstance(step, DropField):
-        return not table.has_data_migration and ("field", path[0]) not in table.held
-    return isinstance(step, DropName) and not table.has_data_migration
+    return isinstance(step, DropField) and not table.has_data_migration and ("field", path[0]) not in table.held
 
 
 def _may_replace_check(table: _Table, old: Expression, new: Expression) -> bool:
