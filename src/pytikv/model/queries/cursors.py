@@ -34,11 +34,11 @@ class Cursors:
         self._key = hashlib.sha256(schema.row_layout.encode() + b"/" + secret).digest()
 
     def seal(self, plan: QueryPlan, position: bytes) -> str:
-        """Return the cursor for a position in a query."""
+        """Return a signed cursor for `position` in `plan`."""
         return seal_cursor(self._key, plan.identity(), position)
 
     def open(self, plans: Iterable[QueryPlan], cursor: str) -> tuple[QueryPlan, bytes]:
-        """Return the first of some plans that a cursor belongs to, and its position. Raises WrongType, CursorError."""
+        """Return the first of `plans` for which `cursor` was made, and the cursor's position. Raises CursorError."""
         first: CursorError | None = None
         for plan in plans:
             try:
@@ -50,13 +50,13 @@ class Cursors:
 
 
 def seal_cursor(key: bytes, query: str, position: bytes) -> str:
-    """Return the cursor for a position in a query."""
+    """Return a cursor for `position`, signed with `key`. `query` is the string that identifies the query."""
     payload = _digest(query) + position
     return base64.urlsafe_b64encode(_mac(key, payload) + payload).decode().rstrip("=")
 
 
 def open_cursor(key: bytes, query: str, cursor: str) -> bytes:
-    """Return the position in a cursor. Raises WrongType, CursorError."""
+    """Verify that `cursor` was made with `key` for `query`, and return its position. Raises CursorError."""
     if not isinstance(cursor, str):
         raise WrongType(f"a cursor must be the str that a page returned, not {type(cursor).__name__}")
     if len(cursor) > MAX_CURSOR_CHARS:

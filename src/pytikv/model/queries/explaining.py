@@ -15,16 +15,16 @@ R = TypeVar("R")
 
 
 class Explanation(str):
-    """How a query runs, as a text for people. Programs should use the attributes."""
+    """A description of how a query runs, for people. Applications should read the attributes instead."""
 
     table: str
     """The table's name."""
     index_name: str | None
-    """The index that is used, or None for the key. If several were tried, the one that gave the most rows."""
+    """The index that is used, or None for the key. After a plan race, the index that gave the most rows."""
     tried: tuple[str | None, ...] = ()
     """All indexes that the query has read, and None for the key. Empty if it did not run."""
     rows_read: int | None = None
-    """The rows or index entries that all paths, subqueries and `with_children` looked at. None if it did not run."""
+    """The rows and index entries examined, also by subqueries and `with_children`. None if the query did not run."""
     rows_returned: int | None = None
     """The rows that met all conditions. None if the query did not run."""
 
@@ -39,7 +39,7 @@ def explain_plan(rows: Rows[R], plan: QueryPlan, query: Query) -> Explanation:
 
 
 async def explain_run(txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query, finish: Finish) -> Explanation:
-    """Run a query, drop its rows, and describe what it did."""
+    """Run a query, discard its rows, and describe what it has read."""
     pages = RowPages(txn, rows, plan, query)
     by_table = pages.reads.rows_read = {rows.schema.name: 0}
     while page := await pages.next_page():

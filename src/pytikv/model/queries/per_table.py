@@ -1,4 +1,4 @@
-"""The queries of one table: what they share, and the work of the methods that read."""
+"""The per-table state of queries, and the implementation of the terminal methods of `Select` that read."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _NextPage = Callable[[], Coroutine[object, None, Sequence[object]]]
 
 
 async def as_they_are(_: Reads, rows: Sequence[Any]) -> Sequence[Any]:
-    """The `Finish` that changes nothing."""
+    """Return `rows` unchanged. This is the default `Finish` function."""
     return rows
 
 
@@ -65,14 +65,14 @@ class Queries(Generic[R]):
 
     @cached_property
     def _cursors(self) -> Cursors:
-        # The import is here because it loads OpenSSL, and most programs ask for no pages.
+        # The import is here because it loads OpenSSL, and most applications use no cursors.
         from pytikv.model.queries.cursors import Cursors
 
         return Cursors(self.rows.schema, self._secret)
 
     @property
     def grouping(self) -> Grouping[R]:
-        """Runs the queries whose results are computed from many rows."""
+        """The object that runs `aggregate`, `group_by`, `distinct` and `count_by`."""
         from pytikv.model.queries.running.grouping import Grouping
 
         return Grouping(self.rows, self.types, self.optimizer)
@@ -132,7 +132,7 @@ class Queries(Generic[R]):
     # --- the work of `dispatch.reading` -------------------------------------------------------------------------------
 
     async def all(self, txn: Reader, query: Query, finish: Finish = as_they_are) -> list[object]:
-        """Return all results."""
+        """Return all rows of `query`, each converted by `finish`."""
         if query.is_distinct:
             return list(await finish(Reads(txn), await self.grouping.distinct(txn, query)))
         pages = RowPages(txn, self.rows, self.optimizer.plan(query), query, reads_all=True)
@@ -140,11 +140,11 @@ class Queries(Generic[R]):
         return rows and list(await finish(pages.reads, rows))
 
     async def rows_within(self, reads: Reads, query: Query) -> Sequence[Any]:
-        """Return all rows of a subquery."""
+        """Return all rows of the subquery `query`, reading through the outer query's `reads`."""
         if query.is_distinct and query.is_sliced:
             return await self.grouping.distinct(reads.txn, query)
         query = query._replace(max_distinct=None)
-        # Outside a trial, nothing else can take the place of this read.
+        # Only within a plan race can another candidate probe the subquery instead of this read.
         plan = self.optimizer.plan(query, may_be_asked=reads.meter is not None)
         pages = RowPages(reads.txn, self.rows, plan, query, reads_all=True, reads=reads)
         return await noted(pages, pages.rest())
@@ -155,7 +155,7 @@ class Queries(Generic[R]):
         return found[0] if found else None
 
     async def one(self, txn: Reader, query: Query, finish: Finish, spelled: object) -> object:
-        """Return the only result. Raises RowMissing and RowError, which show `spelled`."""
+        """Return the only result. Raises RowMissing for none and RowError for several; `spelled` names the query."""
         records = self.rows.records
         found = await self.all(txn, query.in_any_order().at_most(2), finish)
         if not found:
@@ -174,7 +174,7 @@ class Queries(Generic[R]):
         return await noted(pages, pages.count())
 
     async def exists(self, txn: Reader, query: Query) -> bool:
-        """Tell whether there is a row."""
+        """Return True if `query` has at least one row."""
         # Without an offset, any row shows that there is a distinct one.
         if query.is_distinct and not query.offset:
             query = query._replace(max_distinct=None).for_counting()
@@ -183,9 +183,9 @@ class Queries(Generic[R]):
     async def page(
         self, txn: Reader, query: Query, limit: int, cursor: str | None, finish: Finish = as_they_are
     ) -> Page[object]:
-        """Return the page that follows a cursor."""
+        """Return up to `limit` rows after `cursor`, and the cursor for the next page."""
         plan, after = await with_subqueries(txn, self.optimizer.plan(query)), None
-        # A form or a URL has an empty text where there is no cursor yet.
+        # A web form or URL has an empty string where there is no cursor yet.
         if cursor is not None and cursor != "":
             plan, after = await self._opened(txn, query, plan, cursor)
         pages = RowPages(txn, self.rows, plan, query, after=after)
@@ -194,13 +194,13 @@ class Queries(Generic[R]):
         return Page(results, None if position is None else self._cursors.seal(pages.plan, position))
 
     async def _opened(self, txn: Reader, query: Query, plan: QueryPlan, cursor: str) -> tuple[QueryPlan, bytes]:
-        """Return the plan that a cursor was made for, and its position."""
+        """Return the plan that `cursor` was made for, which may differ from `plan`, and the cursor's position."""
         try:
             return self._cursors.open(self.planner.plans_for_cursor(query, plan), cursor)
         except CursorError:
             if plan.pending is None:
                 raise
-        # Before a release declared an index for a `Has`, its subquery could only be asked.
+        # The cursor may come from a release without an index for a `Has`, which could only probe the subquery.
         with contextlib.suppress(CursorError, RowError):
             asking = query._replace(asks_subqueries=True)
             return self._cursors.open(self.planner.plans_for_cursor(asking, self.optimizer.plan(asking)), cursor)

@@ -30,23 +30,23 @@ Key = tuple[Any, ...]
 
 
 class Source(NamedTuple):
-    """The parts of the `Select` that gives the related rows."""
+    """The `Select` that was passed to `with_related` or `with_children`, taken apart."""
 
     queries: Queries[Any]
     query: Query
     finish: Finish
     spelled: str
-    """The call that has added it, for `repr`."""
+    """The method call as Python source, for the `repr` of the outer query."""
 
 
 class Parent(NamedTuple):
-    """Gives each row the row of `source` whose key is in its `fields`, or None."""
+    """A parent relation. For each row it finds the row of `source` whose key is in the row's `fields`."""
 
     fields: tuple[str, ...]
     source: Source
 
     async def read(self, keys: Sequence[Key], reads: Reads) -> list[object]:
-        """Return the parent for each key."""
+        """Return the parent row for each of `keys`, or None where it is missing."""
         rows, shown = self.source.queries.rows, self.source.query.fields
         encoded = {key: rows.layout.encoded(given_key(key)) for key in keys if None not in key}
         records = await rows.load(reads.txn, list(encoded.values()), reads.read)
@@ -62,7 +62,7 @@ class Parent(NamedTuple):
         return [results.get(key) for key in keys]
 
     async def _newer(self, txn: AsyncTransaction, encoded: Mapping[Key, bytes]) -> dict[Key, Any]:
-        """Read parents at present. A row that a pessimistic transaction has written may be newer than its snapshot."""
+        """Read parents at a new timestamp, since a pessimistic write may refer to one newer than its snapshot."""
         rows, backend = self.source.queries.rows, backend_of(txn)
         wanted = {key: one for key, one in encoded.items() if not has_written(txn, rows.layout.row_key(one))}
         records = await rows.load(snapshot_at(backend, await now_ts(backend)), list(wanted.values()))
@@ -70,18 +70,18 @@ class Parent(NamedTuple):
 
 
 class Children(NamedTuple):
-    """Gives each row a list of the rows of `source` that have its key, which is in `fields`, in `child_fields`."""
+    """A child relation. For each row it finds the rows of `source` whose `child_fields` equal the row's `fields`."""
 
     fields: tuple[str, ...]
     source: Source
     child_fields: tuple[str, ...]
 
     def check(self) -> None:
-        """Raise the errors of the query now, so that they do not wait for the first parent row."""
+        """Plan the query for the children now, so that it fails even if there is no parent row."""
         self.source.queries.planner.plan(self._among(self.source.query, [() for _ in self.child_fields]))
 
     async def read(self, keys: Sequence[Key], reads: Reads) -> list[object]:
-        """Return the children for each key."""
+        """Return a list of child rows for each of the parents' `keys`."""
         query = CorrelatedQuery(reads, self.source.query)
         lists: list[list[object]] = []
         for at in range(0, len(keys), _PARENTS_AT_ONCE):
@@ -102,7 +102,7 @@ class Children(NamedTuple):
         return await RowPages(reads.txn, queries.rows, plan, query, reads_all=True, reads=reads).rest()
 
     def _among(self, query: Query, values: Sequence[Sequence[object]]) -> Query:
-        """Return a query for those rows that have one of the values in each of `child_fields`."""
+        """Return `query` restricted to the rows that have, in each of `child_fields`, one of that field's `values`."""
         subjects = [self.source.queries.types.of(field).subject for field in self.child_fields]
         own = map(one_of, subjects, values)
         return query._replace(conditions=(*own, *query.conditions), anchor=self.child_fields)
@@ -114,7 +114,7 @@ Relative = Parent | Children
 async def with_relatives(
     queries: Queries[Any], relatives: Sequence[Relative], reads: Reads, rows: Sequence[Any]
 ) -> list[tuple[object, ...]]:
-    """Return a tuple for each row of a table: the row, and what each of the relatives gives it."""
+    """Return a tuple for each of `rows`: the row, followed by its parent or children for each of `relatives`."""
     if not rows:
         return []
     # With `only`, the rows are dicts.
@@ -127,11 +127,11 @@ async def with_relatives(
 
 
 Via = str | Column | tuple[str | Column, ...] | None
-"""The fields of a reference."""
+"""The argument `via`, which names the fields of a reference."""
 
 
 def parent_of(relations: Relations | None, source: Source, via: Via) -> Parent:
-    """Return the parent of the rows of the table that has `relations`."""
+    """Return the relation for `with_related`. `relations` are the references of the child table."""
     if source.query._replace(fields=None) != Query():
         raise InvalidArgument(
             "with_related cannot take conditions, an order or a limit. To choose rows by their parents, write "
@@ -142,7 +142,7 @@ def parent_of(relations: Relations | None, source: Source, via: Via) -> Parent:
 
 
 def children_of(parents: Queries[Any], relations: Relations | None, source: Source, via: Via) -> Children:
-    """Return the children of the rows of `parents`. `relations` are those of the children's table."""
+    """Return the relation for `with_children`. `relations` are the references of the child table."""
     schema = parents.rows.schema
     reference = reference_between(relations, schema, names_in(via))
     children = Children(schema.key_fields, source, reference.fields)
@@ -151,7 +151,7 @@ def children_of(parents: Queries[Any], relations: Relations | None, source: Sour
 
 
 def check_relative(relative: Relative, query: Query, *, gives_values: bool) -> None:
-    """Raise InvalidArgument unless the rows of a query have the fields by which a relative is found."""
+    """Raise InvalidArgument unless the rows of `query` include the fields by which `relative` is looked up."""
     if gives_values:
         raise InvalidArgument("related rows need records or dicts: call only() instead of values()")
     if query.fields is not None and not set(query.fields).issuperset(relative.fields):
@@ -159,7 +159,7 @@ def check_relative(relative: Relative, query: Query, *, gives_values: bool) -> N
 
 
 def spelled_call(method: str, other: object, via: Via) -> str:
-    """Return a call of `with_related` or `with_children` as it is written."""
+    """Return a call of `with_related` or `with_children` as Python source, for a repr."""
     names = names_in(via)
     if names is None:
         return f"{method}({other!r})"
@@ -167,7 +167,7 @@ def spelled_call(method: str, other: object, via: Via) -> str:
 
 
 def names_in(via: Via) -> tuple[str, ...] | None:
-    """Return the names of the fields of a reference."""
+    """Return the field names in `via`, or None if it was not given."""
     if via is None:
         return None
     return tuple(map(name_of, via if isinstance(via, tuple) else (via,)))

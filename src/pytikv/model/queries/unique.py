@@ -1,4 +1,4 @@
-"""Read the one row that has some values in a unique index or in the key, for `Table.by` and `by_for_update`."""
+"""Read a single row by the values of a unique index or of the key, for `Table.by` and `Table.by_for_update`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ R = TypeVar("R")
 
 
 async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]) -> R | None:
-    """Return the row with these values, or None. Raises RowError and SchemaError."""
+    """Return the row that has the values `fields` in a unique index, or None. Raises RowError and SchemaError."""
     if fields.keys() == set(rows.schema.key_fields):
         return await rows.get(txn, _key(rows, fields))
 
@@ -35,7 +35,7 @@ async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mappi
     index = await _unique_index(txn, rows, fields)
     entry_keys = unique_keys(rows, types, index, fields)
     if len(entry_keys) > 1 and not reads_newest(txn):
-        # Usually only one of them exists.
+        # A number has a key for each class. Usually only one of them exists, so one request finds it.
         entry_keys = list(await txn.batch_get(entry_keys))
     for entry_key in entry_keys:
         value = await txn.get(entry_key)
@@ -54,7 +54,7 @@ async def row_by(txn: Reader, rows: Rows[R], types: FieldTypes[R], fields: Mappi
 async def row_by_for_update(
     txn: AsyncTransaction, rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]
 ) -> R | None:
-    """Like `row_by`, and lock the values and their row."""
+    """Like `row_by`, but lock the unique entry and the row."""
     if fields.keys() == set(rows.schema.key_fields):
         return (await rows.get_for_update(txn, [_key(rows, fields)]))[0]
 
@@ -77,7 +77,10 @@ async def row_by_for_update(
 async def renew_beside_entries(
     txn: Reader, last: Rows[R], types: FieldTypes[R], fields: Mapping[str, object], *, is_to_write: bool
 ) -> None:
-    """Renew the lease beside a read of the unique entries with some values. `last` are the outdated rows."""
+    """Renew the catalog lease, and at the same time prefetch the unique entries for `fields`.
+
+    The entries' keys are guessed from `last`, the table's `Rows` under the last known schema.
+    """
     try:
         index = min(unique_indexes(last, fields), key=_is_partial)
         keys = unique_keys(last, types, index, fields)
@@ -90,7 +93,10 @@ async def renew_beside_entries(
 
 
 def _as_parts(rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object]) -> Mapping[str, object]:
-    """Return the parts of the unique index that are computed from some fields, unless one has the fields themselves."""
+    """Translate `fields` into the computed values of a unique index over them, such as `email.lower()`.
+
+    Return `fields` unchanged if a unique index has exactly these fields, or if none is computed from them.
+    """
     unique = [one for one in rows.schema.indexes.values() if one.is_unique]
     if any(fields.keys() == set(one.fields) for one in unique):
         return fields
@@ -122,7 +128,7 @@ def _key(rows: Rows[R], fields: Mapping[str, object]) -> object:
 
 
 def unique_keys(rows: Rows[R], types: FieldTypes[R], index: IndexSchema, fields: Mapping[str, object]) -> list[bytes]:
-    """Return the stored keys that the entry may have. A number of a loose type has one for each class."""
+    """Return the possible keys of the entry of `index` for `fields`. A loose number has one for each class."""
     choices = []
     for name in index.fields:
         if fields[name] is None:
@@ -155,7 +161,7 @@ async def _unique_index(txn: Reader, rows: Rows[R], fields: Mapping[str, object]
 
 
 def unique_indexes(rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:
-    """Return the unique indexes with exactly these fields. Raises RowError if there is none."""
+    """Return the unique indexes over exactly `fields`. Raises RowError if there is none."""
     found = rows.layout.unique_by_fields.get(frozenset(fields))
     if found is None:
         unique = [one for one in rows.schema.indexes.values() if one.is_unique]
@@ -166,7 +172,7 @@ def unique_indexes(rows: Rows[R], fields: Collection[str]) -> list[IndexSchema]:
 
 
 async def built_index(txn: Reader, rows: Rows[R], indexes: Sequence[IndexSchema]) -> IndexSchema:
-    """Return one of some indexes that is built, and a full one if there is a choice. Raises SchemaError."""
+    """Return one of `indexes` that is built, preferring a full index to a partial one. Raises SchemaError."""
     found = sorted(indexes, key=_is_partial)
     for index in found[:-1]:
         with contextlib.suppress(SchemaError):
@@ -179,7 +185,7 @@ async def built_index(txn: Reader, rows: Rows[R], indexes: Sequence[IndexSchema]
 async def _has_entry(
     txn: Reader, rows: Rows[R], index: IndexSchema, entry_key: bytes, key: tuple[object, ...], row: R
 ) -> bool:
-    """Tell whether a record still has the entry that led to it."""
+    """Return True if `row` still has the entry `entry_key`. Otherwise report the stale entry to the catalog."""
     layout = rows.layout
     if layout.is_wanted(index, row) and entry_key in layout.entry_keys(index.name, row, layout.encoded_key(key), key):
         return True

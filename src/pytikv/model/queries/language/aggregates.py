@@ -1,6 +1,6 @@
 """The aggregates of a query as immutable values: `Count()`, `Sum(c.price * c.quantity)`. No I/O.
 
-They say what is wanted. `accumulation` computes it, and `grouping` reads the rows for that.
+`running.accumulation` computes them, and `running.grouping` reads the rows.
 """
 
 from __future__ import annotations
@@ -74,7 +74,10 @@ class Max(Aggregate):
 def checked_aggregates(
     types: FieldTypes[Any], given: Mapping[str, object], groups: Sequence[Part] = ()
 ) -> dict[str, Aggregate]:
-    """Return the keywords of `aggregate`, with columns in place of names. Raises InvalidArgument and RowError."""
+    """Check the keywords of `aggregate`, and return them with columns in place of field names.
+
+    `groups` are the fields of `group_by`, whose names no aggregate may have. Raises InvalidArgument and RowError.
+    """
     if not given:
         raise InvalidArgument("aggregate needs at least one keyword, as in aggregate(db, n=Count())")
     for part in groups:
@@ -100,7 +103,7 @@ def _checked(types: FieldTypes[Any], name: str, given: object) -> Aggregate:
 
 
 def field_of(aggregate: Aggregate) -> str | None:
-    """Return the field or property of a checked aggregate. None if it has a formula, a nested value or nothing."""
+    """Return the field or property that `aggregate` reads, or None for a formula, a nested value or `Count()`."""
     if not isinstance(aggregate.of, Column):
         return None
     (subject,) = subjects_of(aggregate.of)
@@ -108,7 +111,7 @@ def field_of(aggregate: Aggregate) -> str | None:
 
 
 def checked_groups(types: FieldTypes[Any], fields: Sequence[object]) -> tuple[Part, ...]:
-    """Return the arguments of `group_by` as the order of the groups. Raises InvalidArgument and RowError."""
+    """Check the arguments of `group_by`, and return each field with its sort direction."""
     if not fields:
         raise InvalidArgument("group_by needs at least one field")
     check_choice(types, "group_by", fields, takes_properties=True)
@@ -127,7 +130,7 @@ def checked_groups(types: FieldTypes[Any], fields: Sequence[object]) -> tuple[Pa
 
 
 def checked_group_order(types: FieldTypes[Any], given: Sequence[object]) -> tuple[Part, ...]:
-    """Return the arguments of `Grouped.order_by`. Raises WrongType and RowError."""
+    """Check the arguments of `Grouped.order_by`, and return each name with its sort direction."""
     check_choice(types, "order_by", given, takes_properties=True)
     parts = []
     for one in given:
@@ -145,7 +148,11 @@ def order_of_groups(
     totals: Collection[str],
     own: tuple[Part, ...] | None,
 ) -> tuple[Part, ...]:
-    """Return the groups' `own` order, or else that of their query. Raises InvalidArgument and RowError."""
+    """Return the sort order of the groups. Raises InvalidArgument and RowError.
+
+    `own` is the order that was given after `group_by`. Without it, the order of `query` applies. `totals` are the names
+    of the aggregates.
+    """
     by_field = {part.field: part for part in groups}
     if own is not None:
         names = [*by_field, *totals]
@@ -154,7 +161,7 @@ def order_of_groups(
                 raise InvalidArgument(f"cannot order the groups by {part.field!r}: they have {', '.join(names)}")
         return own
     if query.is_sliced:
-        # This order chooses the rows.
+        # With a limit or an offset, the query's order selects the input rows, and does not sort the groups.
         return ()
     leading = list(itertools.takewhile(lambda part: part.field in by_field, query.order))
     if len(leading) < min(len(query.order), len(groups)):
@@ -164,6 +171,6 @@ def order_of_groups(
 
 
 def refuse_collection(kind: ValueType, use: str) -> None:
-    """Raise RowError for a field of lists, sets or dicts, which have no order."""
+    """Raise RowError if `kind` is a list, set or dict, which has no order. `use` names the caller for the message."""
     if has_elements(kind) and not kind.may_be(tuple):
         raise kind.subject.error(f"is a collection, which {use} cannot use. To count its elements, call count_by")

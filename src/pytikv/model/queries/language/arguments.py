@@ -1,6 +1,7 @@
 """Check the arguments that become parts of a `Query`. The functions raise WrongType and RowError. No I/O.
 
-A value is *suspect* if its field cannot have it. A query refuses such a value when it gets the condition.
+A constant is *suspect* if its field can never have that value, as with a string that is no member of a `Literal`. A
+query refuses such a constant.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _FOR_OTHERS: Final = "A client or transaction goes to the ending, as in select(.
 
 
 def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition, ...]:
-    """Check that an expression is about this table, and return the conditions that it joins with `&`."""
+    """Check that `given` reads only fields of this table, and split it at each top-level `&`."""
     given = given.resolved()
     check_subjects(records, given.subjects(), "a condition on")
     return given.parts if isinstance(given, AllOf) else (given,)
@@ -45,7 +46,10 @@ def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition
 def with_conditions(
     types: FieldTypes[R], outer: object, query: Query, conditions: Sequence[object], fields: Mapping[str, object]
 ) -> Query:
-    """Return a query with the arguments of `where` added. `outer` is its `Select`."""
+    """Return `query` with the positional and keyword arguments of `where` added.
+
+    `outer` is the `Select` to whose table a `Has` among `conditions` refers.
+    """
     found, where = list(query.conditions), query.where
     for given in conditions:
         if isinstance(given, Condition):
@@ -70,33 +74,33 @@ def with_conditions(
 
 
 def check_constants(types: FieldTypes[R], condition: Condition) -> None:
-    """Raise RowError for a suspect value in a resolved condition."""
+    """Raise RowError if `condition` compares a field with a constant that the field can never have."""
     if suspect := suspect_constant(types, condition):
         raise types.records.error(suspect.text, suspect.field)
 
 
 class Functions:
-    """The functions of a `Select`, as one filter."""
+    """The Python functions that were passed to `select` or `where`, combined into one filter."""
 
     def __init__(self, each: tuple[Callable[[Any], object], ...]) -> None:
         self.each = each
 
     def __call__(self, record: object) -> bool:
-        """Tell whether a record meets them all."""
+        """Return True if every function accepts `record`."""
         return all(verdict(function, record) for function in self.each)
 
 
 def functions_of(where: object) -> tuple[Callable[[Any], object], ...]:
-    """Return the functions that the filter of a `Select` was made of."""
+    """Return the individual functions of `where`, which is a `Query.where`."""
     return where.each if isinstance(where, Functions) else ()
 
 
 def equality(types: FieldTypes[R], field: str, value: object) -> Condition:
-    """Return the condition of a keyword of `select`."""
+    """Return the condition `field == value` for a keyword argument of `select`. Raises RowError."""
     if (subject := types.accepted.get((field, type(value)))) is not None:
         return OneOf(subject, (value,))
     condition = _checked_equality(types, field, value)
-    # For such a class and field, the result of each check is independent of the value.
+    # No check of this field depends on the value of such a class, so later calls may skip the checks.
     kind = types.of(field)
     if type(value) in SIMPLE & kind.exact and kind.choices is None and not kind.needs_check:
         types.accepted[field, type(value)] = kind.subject
@@ -127,7 +131,7 @@ def _checked_equality(types: FieldTypes[R], field: str, value: object) -> Condit
 
 
 def _is_untyped_collection(types: FieldTypes[R], field: str) -> bool:
-    """Return True if a field has no type that refuses a single value, but its index or its message shows elements."""
+    """Return True if `field` has no declared type, but is a repeated protobuf field or indexed by its elements."""
     if types.of(field).classes is not None:
         return False
     return field in types.by_element or has_repeated(types.records.cls, field)
@@ -147,7 +151,7 @@ def _instead_of_keyword(kind: ValueType, value: object) -> str:
 
 
 def check_unique_values(types: FieldTypes[R], fields: Mapping[str, object]) -> None:
-    """Raise RowError for a suspect value in a call of `by` or `by_for_update`."""
+    """Raise RowError if a keyword of `by` or `by_for_update` has a value that its field can never have."""
     records = types.records
     for field, given in fields.items():
         if records.part(field) is None:
@@ -157,7 +161,7 @@ def check_unique_values(types: FieldTypes[R], fields: Mapping[str, object]) -> N
 
 
 def checked_order(types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part, ...]:
-    """Return the parts of an order. Each field is a name or a column, perhaps in `Desc`."""
+    """Check the arguments of `order_by`, and return each field with its sort direction."""
     parts: dict[str, Part] = {}
     for one in fields:
         field = name_of(one.value if isinstance(one, Desc) else one)
@@ -172,7 +176,7 @@ def checked_order(types: FieldTypes[R], fields: Sequence[object]) -> tuple[Part,
 
 
 def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | None:
-    """Return the names of some fields or columns. None stands for whole records."""
+    """Check a list of field names or columns, and return the names. None, which means whole records, stays None."""
     if fields is None:
         return None
     # Tuples and lists come first, because the check for an abstract class is slow.
@@ -184,7 +188,10 @@ def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | Non
 
 
 def check_choice(types: FieldTypes[R], method: str, fields: Iterable[object], *, takes_properties: bool) -> None:
-    """Raise RowError if a method of `Select` gets something that a condition could use, but that is no field."""
+    """Raise RowError if one of `fields` is a foreign column, or a computed value that `method` cannot use.
+
+    `takes_properties` says whether `method`, such as `order_by` or `only`, accepts properties beside stored fields.
+    """
     records = types.records
     for one in fields:
         field = one.value if isinstance(one, Desc) else one
@@ -201,7 +208,7 @@ def check_choice(types: FieldTypes[R], method: str, fields: Iterable[object], *,
 
 
 def _check_term(types: FieldTypes[R], method: str, given: Any, *, takes_properties: bool) -> None:
-    """Raise RowError for a nested or computed value, unless it can serve like a property."""
+    """Raise RowError for a nested or computed value, unless `method` takes properties and the table knows the value."""
     records, name = types.records, name_of(given)
     is_computed = bool(Term.parse(name).functions)
     if not takes_properties:
@@ -234,31 +241,31 @@ def _shares_field(cls: type, subject: Subject) -> bool:
 
 
 def checked_function(where: object) -> Callable[[object], object] | None:
-    """Return a function of a record as a filter."""
+    """Check that `where` is callable, and wrap it as a filter on records. None stays None."""
     if where is not None and not callable(where):
         raise WrongType(f"where must be a function of a record, not {type(where).__name__}")
     return None if where is None else functools.partial(verdict, where)
 
 
-# --- doubtful values --------------------------------------------------------------------------------------------------
+# --- constants that a field can never have ---------------------------------------------------------------------------
 
 
 class SuspectConstant(NamedTuple):
-    """What may be wrong with a condition on a field."""
+    """A field that is compared with a value that it can never have, and the error message for that."""
 
     field: str
     text: str
 
 
 class _Use(NamedTuple):
-    """A leaf, and its place in a condition."""
+    """A leaf of a condition, and whether it applies to the elements of a collection."""
 
     leaf: Leaf
     is_on_element: bool
 
 
 def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectConstant | None:
-    """Return the first suspect constant of a resolved condition on the table of `types`, or None."""
+    """Return the first constant in a resolved `condition` that its field can never have, or None."""
     if not _may_be_suspect(types, condition):
         return None
     for use in _uses(condition, is_on_element=False):
@@ -268,7 +275,7 @@ def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectCon
 
 
 def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
-    """Spare most queries the search: their fields have plain types."""
+    """Return True if the type of a field in `condition` restricts its values beyond their class."""
     for subject in condition.subjects():  # noqa: SIM110 (a generator would cost more than the check)
         if types.of(subject.field).needs_check:
             return True
@@ -276,7 +283,7 @@ def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
 
 
 def _uses(condition: Condition, *, is_on_element: bool) -> Iterator[_Use]:
-    # The column of a nested value has refused the impossible values itself.
+    # `Nested` conditions are skipped, because their columns have already refused impossible values.
     if isinstance(condition, HasElement):
         yield from _uses(condition.inner, is_on_element=True)
     elif isinstance(condition, Leaf):

@@ -78,11 +78,14 @@ _INSTEAD: Final = {
 
 
 class _NoSuchField(RowError, AttributeError):
-    """`hasattr`, `copy` and `pickle` expect an AttributeError."""
+    """The error for an unknown column. It is an AttributeError too, which `hasattr`, `copy` and `pickle` expect."""
 
 
 class _MustBeCalled(Generic[R]):
-    """A method of `Column` without arguments. Type checkers also accept a nested field of its name: `c.box.length`."""
+    """A decorator for a `Column` method without arguments, so that using it without a call raises an error.
+
+    Type checkers also accept a nested field of the same name, as in `c.box.length`.
+    """
 
     def __init__(self, method: Callable[[Any], R]) -> None:
         self._method = method
@@ -95,7 +98,7 @@ class _MustBeCalled(Generic[R]):
 class Column(Operand, Generic[V_co, A_contra]):
     """A field or property of a table. Its operators and methods return a `Condition`.
 
-    They raise RowError at once if a value does not have the field's type. What a value contains is judged by the query
+    They raise RowError at once if a value does not have the field's type. Other constraints are checked by the query
     that gets the condition. A comparison also takes another column of the row, as in `c.start < c.end`. Arithmetic
     returns a `Formula` for `update`.
 
@@ -118,7 +121,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(self, of_field: ValueType, of_element: ValueType | None, path: Path | None = None) -> None:
-        """Use `Table.c` instead: this is for the library itself."""
+        """Get columns from `Table.c`. This constructor is internal."""
         self._type = of_field
         self._element = of_element
         self._is_listed = False
@@ -205,7 +208,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         return (self >= low) & (self <= high)
 
     def _members(self, kind: ValueType, values: Sequence[object]) -> Sequence[object]:
-        """Like `converted`, for values that the field or an element is to equal."""
+        """Convert the operands of `==`, `in_` or `contains` to the type `kind`. Raises RowError."""
         # The other impossible values are refused by `suspect_constant`, when a query gets the condition.
         is_judged_at_once = kind.choices is not None or bool(self._path.members)
         if not is_judged_at_once and (SIMPLE & kind.exact).issuperset(map(type, values)):
@@ -223,10 +226,10 @@ class Column(Operand, Generic[V_co, A_contra]):
         return converted(self._type, value)
 
     def in_(self, values: Iterable[A_contra | None] | Subquery) -> Condition:
-        """Return the condition that the field equals one of some values. No row meets it if there are none.
+        """Return the condition that the field equals one of `values`. No row matches an empty list.
 
-        The values may be those of another query, `table.select(...).values("field")`. It is read at the same snapshot.
-        A None in its result selects no row. Under `~`, it excludes the rows that have None.
+        `values` may be another query, `table.select(...).values("field")`, which is read at the same snapshot. A None
+        in its result selects no row. Under `~`, it excludes the rows that have None.
         """
         if isinstance(values, Subquery):
             return self._on_row(in_query((self._type_with_none(),), values, is_nested=bool(self._path.members)))
@@ -235,7 +238,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         return self._on_row(one_of(self._type.subject, self._members(self._type, take_all(values))))
 
     def _type_with_none(self) -> ValueType:
-        """Return the type of the values, which includes None if a row may lack a nested or computed one."""
+        """Return the column's type. For a nested or computed value, which a row may lack, the type includes None."""
         if not self._path.members:
             return self._type
         optional = self._path._replace(hint=Optional[self._path.hint])  # noqa: UP045 (`|` refuses some hints)
@@ -246,7 +249,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         return self._on_row(StartsWith(self._type.subject, checked_text(self._type, text)))
 
     def endswith(self: _TextColumn, text: str | bytes) -> Condition:
-        """Return the condition that a str or bytes field ends with `text`. No index can search it."""
+        """Return the condition that a str or bytes field ends with `text`. It is always a filter."""
         return self._on_row(EndsWith(self._type.subject, checked_text(self._type, text)))
 
     def istartswith(self: _TextColumn, text: str) -> Condition:
@@ -264,7 +267,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         return checked.casefold()
 
     def contains(self, part: object) -> Condition:
-        """Return the condition `part in field`: an element of a list or set, a key of a dict, or a part of a text."""
+        """Return the condition `part in field`: an element of a list or set, a key of a dict, or a substring."""
         of_field, subject = self._type, self._type.subject
         if self._element is not None:
             (element,) = self._members(self._element, (part,))
@@ -299,7 +302,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         return self._element
 
     def _refuse_as_key(self, part: object) -> None:
-        """Raise RowError if Python would refuse to look for a value without a hash in every row."""
+        """Raise RowError if the field is always a dict or set, in which Python cannot look up the unhashable `part`."""
         classes = self._type.classes
         if classes is None or not all(issubclass(cls, (Mapping, Set, type(None))) for cls in classes):
             return
@@ -312,7 +315,7 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     @_MustBeCalled
     def lower(self) -> TypedColumn[str | None]:
-        """Return the text in lower case, by Unicode 14.0 in every Python. Any other value gives None."""
+        """Return a column for the string in lower case, by Unicode 14.0 in every Python. Other values give None."""
         return self._called("lower")
 
     @_MustBeCalled
@@ -322,7 +325,7 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     @_MustBeCalled
     def length(self) -> TypedColumn[int | None]:
-        """Return the `len` of a str, bytes, a list, a set or a dict. Any other value gives None."""
+        """Return a column for the `len` of a str, bytes, list, set or dict. Other values give None."""
         return self._called("length")
 
     def _called(self, function: str) -> TypedColumn:
@@ -334,7 +337,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         return cast("TypedColumn", _nested_column(path, f"{subject.field}.{function}()"))
 
     def _on_row(self, of_value: Condition) -> Condition:
-        """Turn a condition on the value of this column into one on a row."""
+        """Return `of_value`, wrapped in `Nested` if this column is a nested or computed value."""
         if not self._path.members:
             return of_value
         return Nested(self._path, of_value)
@@ -383,7 +386,10 @@ class Column(Operand, Generic[V_co, A_contra]):
 
 
 class _ColumnOfRecords(Column):
-    """A column whose nested fields win over its own attributes. Other columns do not pay for that lookup."""
+    """A column of nested records, whose field names take precedence over the attributes of `Column`.
+
+    It is a subclass so that other columns avoid the cost of `__getattribute__`.
+    """
 
     __slots__ = ()
 
@@ -396,21 +402,21 @@ class _ColumnOfRecords(Column):
 
 
 class TypedColumn(Column[V_co, A_co]):  # type: ignore[type-var]  # the variance differs on purpose
-    """What type checkers call a column of a known type. It has no instances.
+    """A column of a known type, for type checkers only. It has no instances.
 
-    mypy finds a common type for `[c.age, c.email]` only if all parameters are covariant. That of `Column` cannot be,
-    because a column that is also compared with ints must pass as a `Column[Decimal]`.
+    mypy finds a common type for `[c.age, c.email]` only if all type parameters are covariant. The second parameter of
+    `Column` cannot be, because a column that is also compared with ints must pass as a `Column[Decimal]`.
     """
 
 
 Compared: TypeAlias = R | Column[R | None, Any]
 """The other side of a comparison: a value, or a column of such values."""
 _TextColumn: TypeAlias = Column[str | bytes | None, Any] | Column[Any, str] | Column[Any, bytes]
-"""A column that has texts, perhaps among other values."""
+"""A column whose values may be str or bytes."""
 
 if TYPE_CHECKING:
     _Summand: TypeAlias = Operand | float | Decimal | date | timedelta
-    """What can be added to a value of another type."""
+    """The operands of `+` and `-` that a column accepts beside its own type."""
 
     class _MethodOrColumn(Column, Generic[R]):
         def __call__(self) -> R: ...
@@ -430,7 +436,7 @@ def _has_name(cls: type) -> bool:
 
 
 def name_of(field: R | Column) -> R | str:
-    """Return the name of a column, and anything else as it is."""
+    """Return the field name or term of `field` if it is a `Column`. Return any other object unchanged."""
     if not isinstance(field, Column):
         return field
     path = field._path  # noqa: SLF001 (it is hidden only from users)
@@ -450,13 +456,13 @@ def _column_of(kind: ValueType, of_element: ValueType | None, path: Path) -> Col
 
 
 def has_elements(kind: ValueType) -> bool:
-    """Tell whether a type is a collection."""
-    # Texts and flags are collections too, but `contains` does not mean their elements.
+    """Return True if `kind` is a collection type whose elements `contains` can search."""
+    # Strings and flag enums are collections too, but `contains` does not mean their elements.
     return kind.classes is not None and kind.may_be(Collection) and not kind.may_be(str, bytes, Enum)
 
 
 def converted(kind: ValueType, value: object) -> object:
-    """Return an operand as a value of a type. Raises RowError."""
+    """Convert the constant `value` of a condition to the field type `kind`. Raises RowError."""
     if isinstance(value, (Operand, Condition)):
         raise kind.subject.error(
             f"must be compared with a value, not with {shown(value)}: pass a function of the record, as in "
@@ -467,7 +473,7 @@ def converted(kind: ValueType, value: object) -> object:
 
 
 def checked_text(kind: ValueType, text: object) -> str | bytes:
-    """Return a text that is to be a part of a field. Raises RowError."""
+    """Return `text` if it is a str or bytes that a field of type `kind` can contain. Otherwise raise RowError."""
     refuse_method(text)
     if isinstance(text, str) and kind.may_be(str):
         return text
@@ -508,9 +514,9 @@ class FieldTypes(Generic[R]):
         self.by_element = frozenset(one.each for one in indexes if one.each is not None)
         """The fields that are indexed by their elements."""
         self.plain: set[str] = set()
-        """Those fields that `of` has seen whose keys hold the whole value, in a single class."""
+        """The fields seen by `of` so far that are neither loose nor indexed by their elements."""
         self.accepted: dict[tuple[str, type], Subject] = {}
-        """The fields and classes for which `equality` has found that no value needs a conversion or a check."""
+        """The pairs of field and value class for which `equality` can skip all conversions and checks."""
         whole = [one for one in indexes if one.where is None]
         self._in_keys = {*key_fields, *(field for index in whole for field in index.fields)}
         self._types: dict[str, ValueType] = {}
@@ -548,7 +554,7 @@ class FieldTypes(Generic[R]):
         return self.of(name).element(is_computed=name not in records.fields)
 
     def searched(self, name: str) -> ValueType:
-        """Return the type of the values that an index has for a field."""
+        """Return the type that an index holds for the field `name`: that of its elements, or of the whole field."""
         if name in self.by_element:
             return self.of_element(name)
         return self.of(name)
@@ -572,7 +578,7 @@ class Columns:
     """The fields and properties of a table, as `c.age` or `c["age"]`. An unknown name raises RowError."""
 
     def __init__(self, column: Callable[[str], Column], names: Iterable[str]) -> None:
-        """Use `Table.c` instead: this is for the library itself."""
+        """Get this object from `Table.c`. This constructor is internal."""
         # The mangled names cannot hide a field.
         self.__column = column
         self.__names = list(names)
@@ -586,7 +592,7 @@ class Columns:
         if name.startswith(("__", "_Columns__")):
             raise AttributeError(name)
         try:
-            # As an attribute, the column is found without this method from now on.
+            # Cache the column as an attribute, so that later lookups bypass this method.
             found = vars(self)[name] = self.__column(name)
         except RowError as error:
             raise _NoSuchField(str(error), table=error.table) from None

@@ -1,8 +1,8 @@
-"""Conditions as immutable values, and how `&`, `|` and `~` combine them. `leaves` has those on one field. No I/O.
+"""Conditions as immutable values, and how `&`, `|` and `~` combine them. No I/O.
 
-A condition means what the same Python expression means on a record, except that None is neither less nor greater than
-a value. So `~(c.age < 18)` finds the rows without an age, and `c.age >= 18` does not. The same goes for a text and a
-number in one field, which an index keeps apart.
+A condition means what the same Python expression means on a record, except that None is neither less nor greater than a
+value. So `~(c.age < 18)` finds the rows without an age, and `c.age >= 18` does not. Likewise, a string is neither less
+nor greater than a number in the same field. `leaves` has the conditions on a single field.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ class Condition:
 
     @abstractmethod
     def matches(self, read: Read) -> bool:
-        """Tell whether a row meets the condition. Raises RowError if values cannot be compared."""
+        """Return True if the row whose fields `read` returns meets the condition. Raises RowError."""
 
     @abstractmethod
     def subjects(self) -> Iterable[Subject]:
         """Return the fields that the condition reads."""
 
     def constant(self) -> bool | None:
-        """Return the result if the form of the condition makes it the same for all rows, and otherwise None."""
+        """Return True or False if the condition has that result for every row, as `in_([])` has. Otherwise None."""
         return None
 
     def identity(self) -> object:
@@ -47,24 +47,24 @@ class Condition:
         return repr(self)
 
     def _pieces(self) -> Sequence[str | Condition]:
-        """Return the repr as texts, and as the conditions whose reprs stand between them; see `spelled`."""
+        """Return the parts of the repr: strings, and inner conditions that `spelled` expands without recursion."""
         return (repr(self),)
 
     def resolved(self) -> Condition:
-        """Return the form that the planner works on, in which each chain of `&` or `|` is one condition."""
+        """Return the condition with each chain of `&` or `|` flattened into one node, as the planner needs it."""
         return self
 
     def searchable(self) -> Condition | None:
-        """Return the form that an index may search, or None if the condition must stay a filter."""
+        """Return the condition that an index may search in place of this one, or None if it must stay a filter."""
         return self
 
     def list_subject(self) -> Subject | None:
-        """Return the field if `|` makes one list of this condition and others of its class on that field."""
+        """Return the field if `|` can merge this condition with another on that field into one list of values."""
         return None
 
     @classmethod
     def of_chain(cls, terms: Sequence[Condition], depth: int) -> Condition:
-        """Return the one condition of this class that a chain of terms stands for.
+        """Combine `terms`, the operands of a chain of `&` or `|`, into one condition of this class.
 
         Only `AllOf`, `AnyOf` and the classes with a `list_subject` are built from chains, and they override this.
         """
@@ -107,7 +107,7 @@ def _depth(condition: Condition) -> int:
 
 
 def checked_depth(depth: int) -> int:
-    """Return how deeply a condition is nested. Raises InvalidArgument beyond `MAX_DEPTH`."""
+    """Return `depth`, the nesting depth of a condition. Raises InvalidArgument if it exceeds `MAX_DEPTH`."""
     if depth > MAX_DEPTH:
         raise InvalidArgument(
             f"conditions can be nested at most {MAX_DEPTH} deep: join the terms with one operator, or pass a function "
@@ -117,7 +117,7 @@ def checked_depth(depth: int) -> int:
 
 
 def spelled(pieces: Sequence[str | Condition]) -> str:
-    """Join the pieces of a repr. Conditions and subqueries together may be too deep for recursion."""
+    """Join strings and conditions into a repr. It uses no recursion, because subqueries may be deeply nested."""
     texts: list[str] = []
     waiting = list(reversed(pieces))
     while waiting:
@@ -130,12 +130,12 @@ def spelled(pieces: Sequence[str | Condition]) -> str:
 
 
 def separated(separator: str, pieces: Iterable[str | Condition]) -> list[str | Condition]:
-    """Return pieces with a text between each two."""
+    """Return `pieces` with `separator` between each two of them."""
     return [one for piece in pieces for one in (separator, piece)][1:]
 
 
 class RowValues:
-    """A `Read` that makes the elements of each field a set, once for all conditions on them."""
+    """A `Read` for one row that caches the elements of each collection field as a set, for many conditions."""
 
     __slots__ = ("_elements", "_read")
 
@@ -148,7 +148,7 @@ class RowValues:
         return self._read(field)
 
     def elements(self, field: str) -> frozenset[object] | None:
-        """Return the `comparable` elements of a field. None if it has no elements, or these have no hash."""
+        """Return the `comparable` elements of `field` as a set, or None if they cannot form a set."""
         if field not in self._elements:
             try:
                 self._elements[field] = frozenset(map(comparable, cast("Iterable[object]", self._read(field))))
@@ -162,7 +162,7 @@ class RowValues:
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Negation(Condition):
-    """`inner` is not met."""
+    """The condition `~inner`."""
 
     inner: Condition
     depth: int = 1
@@ -192,7 +192,7 @@ class _Combination(Condition):
     depth: int = 1
     _operator: ClassVar[str]
     _decisive: ClassVar[bool]
-    """The result of one part that makes the others irrelevant."""
+    """The result that decides the whole combination as soon as one part has it."""
 
     def subjects(self) -> Iterator[Subject]:
         for part in self.parts:
@@ -218,10 +218,10 @@ class _Combination(Condition):
 
 
 class AllOf(_Combination):
-    """All `parts` are met.
+    """The conjunction of `parts`.
 
-    A part that is not met decides, even if an earlier part cannot be evaluated. An index may search any of the parts,
-    so their order must not matter.
+    If any part is false, the result is false, even if an earlier part cannot be evaluated. An index may search any of
+    the parts, so their order must not matter.
     """
 
     __slots__ = ()
@@ -242,7 +242,7 @@ class AllOf(_Combination):
 
 
 class AnyOf(_Combination):
-    """One of `parts` is met."""
+    """The disjunction of `parts`."""
 
     __slots__ = ()
     _operator = " | "
@@ -254,7 +254,7 @@ class AnyOf(_Combination):
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class NoneOf(Condition):
-    """No part is met. An arm of a union filters by this, to leave out the rows that earlier arms give."""
+    """The condition that none of `parts` is true. With it, an arm of a union excludes the rows of earlier arms."""
 
     parts: tuple[Condition, ...]
 
@@ -266,7 +266,7 @@ class NoneOf(Condition):
             yield from part.subjects()
 
     def searchable(self) -> None:
-        """See `Condition`."""
+        """Return None, because this condition is always a filter."""
 
     def __repr__(self) -> str:
         return repr(Negation(AnyOf(self.parts)))
@@ -306,7 +306,7 @@ class _Joined(Condition):
         return self._subject
 
     def _terms(self) -> list[Condition]:
-        """Return the terms from left to right. A chain is as deep as it is long, so this cannot use recursion."""
+        """Return the chain's operands from left to right. A chain is as deep as it is long, so this cannot recurse."""
         terms: list[Condition] = []
         waiting: list[Condition] = [self]
         seen: set[Condition] = set()
@@ -342,7 +342,7 @@ class _Joined(Condition):
 
 
 def _kind(condition: Condition) -> type[Condition]:
-    """Return the class of a condition when it is resolved."""
+    """Return the class that `condition` has after `resolved`."""
     if isinstance(condition, _Joined):
         return condition.kind
     return type(condition)

@@ -17,7 +17,7 @@ from pytikv.model.records.values import Subject, ValueType, comparable, names_of
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class FieldComparison(Condition):
-    """`left` and `right` are compared by one of `nodes.COMPARISONS`."""
+    """A comparison of two values of the same row. `operator` is one of `nodes.COMPARISONS`."""
 
     left: Path
     operator: str
@@ -27,11 +27,11 @@ class FieldComparison(Condition):
         return self.accepts(*self.values(read))
 
     def values(self, read: Read) -> tuple[object, object]:
-        """Return the two values of a row."""
+        """Return the left and the right value of a row, in their `comparable` form."""
         return comparable(self.left.value(read)), comparable(self.right.value(read))
 
     def accepts(self, left: object, right: object) -> bool:
-        """Compare two values. As with a constant, raise RowError for those of one class that have no order."""
+        """Return True if the comparison holds. Raises RowError for two values of one class that have no order."""
         if holds(left, self.operator, right):
             return True
         if type(left) is type(right) and not is_unset_class(type(left)) and self.is_mismatch(left, right):
@@ -40,7 +40,7 @@ class FieldComparison(Condition):
         return False
 
     def is_mismatch(self, left: object, right: object) -> bool:
-        """Tell whether Python cannot compare two values; see `running.index_scan`."""
+        """Return True if the operator needs an order, and Python cannot order `left` and `right`."""
         return self.operator != "==" and _lack_order(left, right)
 
     def subjects(self) -> Iterable[Subject]:
@@ -51,7 +51,7 @@ class FieldComparison(Condition):
 
 
 def _lack_order(left: Any, right: Any) -> bool:
-    """Tell whether two values have no order. None, and a text beside a number, have a result by the usual rules."""
+    """Return True if Python cannot order the two values. None, strings and numbers always have a defined result."""
     if left is None or right is None or are_texts_or_numbers(left, right):
         return False
     try:
@@ -75,7 +75,7 @@ def check_comparable(left: ValueType, operator: str, right: ValueType) -> None:
 
 
 def _family(cls: type) -> type:
-    """Return one class for all those whose values can be equal."""
+    """Return a representative of the classes whose values can equal those of `cls`, such as float for all numbers."""
     scalar = scalar_of(cls)
     if scalar is None:
         return set if cls is frozenset else cls
@@ -85,5 +85,5 @@ def _family(cls: type) -> type:
 
 
 def _has_order(cls: type) -> bool:
-    # The order of records is code of the program, on which a stored rule must not depend.
+    # Records are ordered by the application's code, on which a stored condition must not depend.
     return scalar_of(cls) is not None or issubclass(cls, (tuple, list))

@@ -36,13 +36,13 @@ _OPERATORS: Final[Mapping[str, Callable[[Any, Any], object]]] = {
 
 
 class Operand:
-    """A column or a formula. Its members are private, because a column's public names would hide nested fields."""
+    """The base class of columns and formulas. Its members are private, so that they hide no nested fields."""
 
     __slots__ = ()
 
     @abstractmethod
     def _value(self, read: Read) -> object:
-        """Return the value in one row."""
+        """Return the operand's value in the row whose fields `read` returns."""
 
     @abstractmethod
     def _subjects(self) -> Iterable[Subject]:
@@ -107,7 +107,7 @@ class Formula(Operand):
     __slots__ = ("_sides", "_symbol", "depth")
 
     def __init__(self, left: object, symbol: str, right: object) -> None:
-        """Use the operators of a column instead: this is for the library itself."""
+        """Build formulas with the operators of a column. This constructor is internal."""
         self._sides = (left, right)
         self._symbol = symbol
         self.depth: int = 1
@@ -145,7 +145,7 @@ class Formula(Operand):
 
 
 def refuse_method(value: object) -> None:
-    """Raise RowError for a method of a column that has not been called."""
+    """Raise RowError if `value` is a column's method without its parentheses, such as `c.email.lower`."""
     if isinstance(value, (MethodType, UncalledMethod)) and isinstance(value.__self__, Operand):
         raise RowError(_not_called(value.__self__, value.__name__))
 
@@ -155,7 +155,10 @@ def _not_called(column: Operand, name: str) -> str:
 
 
 class UncalledMethod:
-    """A method such as `c.email.lower`. An ordinary bound method would just be unequal to every value."""
+    """A column's method before it is called, such as `c.email.lower`. Comparing it raises WrongType.
+
+    An ordinary bound method would silently be unequal to every value.
+    """
 
     def __init__(self, method: Callable[[Any], Any], column: Operand) -> None:
         self.__func__, self.__self__, self.__name__ = method, column, method.__name__
@@ -206,9 +209,9 @@ def _spelled(side: object) -> str:
 
 
 class Assignments(Generic[R]):
-    """The changes of an update, whose values may be columns or formulas.
+    """The changes of an update, divided into constants (`given`) and `formulas`.
 
-    Raises RowError for one of another table.
+    The constructor raises RowError if a formula uses a column of another table.
     """
 
     __slots__ = ("_records", "formulas", "given")
@@ -233,7 +236,7 @@ class Assignments(Generic[R]):
 
     @property
     def compute(self) -> Callable[[R], Mapping[str, object]] | None:
-        """The function that gives the other values for a row, or None if there are none."""
+        """The function that evaluates the formulas for an old record, or None if the update has no formulas."""
         return self.computed_for if self.formulas else None
 
     def computed_for(self, record: R) -> dict[str, object]:
@@ -255,7 +258,10 @@ class Assignments(Generic[R]):
 
 
 def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -> None:
-    """Raise RowError if a field belongs to another table. `use` says what it was to serve for."""
+    """Raise RowError if one of `subjects` belongs to another table or class than `records`.
+
+    `use` completes the message, as in "cannot use a condition on field ...".
+    """
     for table, cls, field, _ in subjects:
         if table != records.table or cls is not records.cls:
             if table != NO_TABLE:
@@ -264,7 +270,8 @@ def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -
                 )
             if cls is object or not issubclass(records.cls, cls):
                 raise records.error(f"cannot use {use} field {field!r} of class {cls.__name__}: use its own `c`")
-            # The column converts its values by the type in its own class, so an index would be searched for others.
+            # The column converts constants by the type in its own class, so the index would be searched for wrong
+            # values.
             if cls is not records.cls and _type_in(cls, field) != _type_in(records.cls, field):
                 raise records.error(
                     f"cannot use {use} field {field!r} of class {cls.__name__}, because {records.cls.__name__} gives "
@@ -273,7 +280,7 @@ def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -
 
 
 def _type_in(cls: type, name: str) -> object:
-    """Return the classes that a field or property has, or its type if that has inner types. None is left out."""
+    """Return the type of the field `name` of `cls` without None, in a form that can be compared between classes."""
     field = _parts_of_class(cls).part(name)
     if field is None:
         return None

@@ -25,7 +25,7 @@ _BELOW: Final = cast("dict[bool, Callable[[object, object], bool]]", {False: ope
 """The comparison with a bound, by whether the range includes the bound."""
 _OR_EQUAL: Final = {False: "", True: "="}
 SIMPLE: Final = frozenset({int, str, bytes})
-"""The classes of most values in lists. A list with only these classes needs no check of each value."""
+"""The most common classes of constants. Their values need no conversion, and cannot be NaN."""
 _ADDRESS_MODULES: Final = ("ipaddress", "pydantic.networks")
 
 
@@ -40,7 +40,7 @@ class Leaf(Condition):
 
     @abstractmethod
     def accepts(self, value: object) -> bool:
-        """Tell whether a `comparable` value meets the condition."""
+        """Return True if `value`, which must be in its `comparable` form, meets the condition."""
 
     def matches(self, read: Read) -> bool:
         return self.accepts(comparable(read(self.subject.field)))
@@ -51,11 +51,11 @@ class Leaf(Condition):
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Partial(Leaf):
-    """A condition that Python can evaluate only for some classes of values. Others are type mismatches."""
+    """A leaf that Python can evaluate only for values of some classes. Any other value is a *type mismatch*."""
 
     @abstractmethod
     def is_mismatch(self, value: object) -> bool:
-        """Tell whether a value other than None was not accepted because of its class."""
+        """Return True if `value`, which is not None, was rejected because of its class."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -71,7 +71,7 @@ class OneOf(Leaf):
             return value in tuple(self.values)
 
     def accepts_each(self, column: Sequence[object]) -> Iterable[bool]:
-        """Tell for each of some field values whether it meets the condition. They need not be `comparable`."""
+        """Return for each value in `column` whether it meets the condition. The values need not be `comparable`."""
         if _COMPARED_AS_THEY_ARE.issuperset(map(type, column)):
             return map(self.values.__contains__, column)
         return map(self.accepts, map(comparable, column))
@@ -90,7 +90,7 @@ class OneOf(Leaf):
         return one_of(lists[0].subject, [value for term in lists for value in term.values])
 
     def identity(self) -> object:
-        """See `Condition`. Stored cursors and named jobs depend on this form."""
+        """Return the sorted reprs of the values. Stored cursors and named jobs depend on this form."""
         texts = sorted(map(_text, self.values))
         if len(texts) == 1:
             return texts[0]
@@ -104,7 +104,7 @@ class OneOf(Leaf):
 
 
 def one_of(subject: Subject, values: Iterable[object]) -> OneOf:
-    """Return the condition that a field equals one of some values."""
+    """Return the condition that the field `subject` equals one of `values`."""
     kept = tuple(values)
     if not SIMPLE.issuperset(map(type, kept)):
         # NaN equals nothing, but `in` would find the same object.
@@ -128,7 +128,7 @@ def _text(value: object) -> str:
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Between(Partial):
-    """The value is in a range. None is no bound. Without any bound, all values are in it, and so is None."""
+    """The value lies between `low` and `high`, where None is an open end. Without any bound, None matches too."""
 
     low: object
     high: object
@@ -150,7 +150,7 @@ class Between(Partial):
             return False
 
     def _refuse_incomparable(self, value: object, error: TypeError) -> None:
-        """Raise RowError, unless the field may hold several classes and this value has another than the bounds."""
+        """Raise RowError for a `value` that cannot be compared with the bounds, unless that is a mere type mismatch."""
         bound = self._bound()
         text = f"has the value {shown(value)}, not comparable with {shown(bound)}"
         if isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime):
@@ -159,7 +159,7 @@ class Between(Partial):
             raise self.subject.error(text) from error
 
     def is_mismatch(self, value: object) -> bool:
-        """See `Partial`. A text beside a number is none, because the rules of conditions give that a result."""
+        """Return True if Python cannot compare `value` with the bounds. A string against a number is just False."""
         bound = self._bound()
         if are_texts_or_numbers(value, bound):
             return False
@@ -193,18 +193,18 @@ class Between(Partial):
 
 
 PLAIN: Final = frozenset({OneOf, Between})
-"""The classes of most conditions. They have no inner conditions, and can be searched in only one way."""
+"""The most common classes of conditions. They contain no subquery, and an index can search them in only one way."""
 
 
 def are_texts_or_numbers(one: object, other: object) -> bool:
-    """Tell whether each of two values is a text or a number."""
+    """Return True if both values are strings or numbers, in any combination."""
     return isinstance(one, (str, *NUMBERS)) and isinstance(other, (str, *NUMBERS))
 
 
 def between(
     subject: Subject, low: object, high: object, *, includes_low: bool = True, includes_high: bool = False
 ) -> Leaf:
-    """Return the condition that a field is in a range."""
+    """Return the condition that the field `subject` is in a range. With a bound of NaN, no row matches."""
     if is_nan(low) or is_nan(high):
         return OneOf(subject, ())
     return Between(subject, low, high, includes_low, includes_high)
@@ -284,7 +284,7 @@ class FoldedContains(Partial):
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Contains(Leaf):
-    """`part in value`, for a text or a field of unknown type."""
+    """The condition `part in value`, for a string or a field without a declared type."""
 
     part: object
 

@@ -1,7 +1,7 @@
-"""Conditions on values that follow from a field: `c.address.city`, `c.settings["theme"]`, `c.email.lower()`. No I/O.
+"""Conditions on nested or computed values: `c.address.city`, `c.settings["theme"]`, `c.email.lower()`. No I/O.
 
 A nested value that a row lacks is None, also if the field itself is None. These conditions are filters, unless an index
-has the value as a part.
+contains the value.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pytikv.model.records.values import Subject
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Nested(Condition):
-    """The value at the end of `path` meets `inner`."""
+    """The nested or computed value that `path` leads to meets the condition `inner`."""
 
     path: Path
     inner: Condition

@@ -15,15 +15,15 @@ class QueryWarning(UserWarning):
 
 
 class Query(NamedTuple):
-    """Which rows a call is about, in which order, and in which form."""
+    """The conditions, order, limit and projection of a query."""
 
     conditions: tuple[Condition, ...] = ()
-    """A row must meet all of them."""
+    """The conditions that each row of the result must meet."""
     order: tuple[Part, ...] = ()
     named: str | None = None
     """The index that must be used."""
     reverse: bool = False
-    """Whether the key, or the named index, is read from its end. A query with an `order` does not have this."""
+    """Whether the key, or the named index, is read backward. It is never set together with `order`."""
     scan: bool = False
     """Whether the whole table may be read."""
     limit: int | None = None
@@ -35,28 +35,28 @@ class Query(NamedTuple):
     max_sorted: int | None = None
     """The most rows that may be sorted in memory. None: the key or an index must give the order."""
     follows_path: bool = False
-    """Whether the rows come in the order of the fixed plan's key or index, as `pytikv table query` prints them."""
+    """Whether the rows must come in the stored order of the fixed plan, as `pytikv table query` prints them."""
     takes_any_rows: bool = False
-    """Whether it does not matter which rows `limit` and `offset` leave, as in a count."""
+    """Whether any matching rows may fill `limit` and `offset`, regardless of their order, as in a count."""
     anchor: tuple[str, ...] = ()
-    """Fields that the key or index must search, because the query runs once for each of many values of them.
+    """For a query that runs once for each of many outer rows: the fields that its access path must search.
 
-    The first conditions are the lists of these values.
+    The first conditions of the query hold the values of these fields.
     """
     changes_rows: bool = False
-    """Whether it chooses rows to update or delete, or is a subquery of such a query."""
+    """Whether the query selects rows to update or delete, or is a subquery of such a query."""
     is_negated: bool = False
     """Whether it is a subquery under an odd number of negations."""
     max_distinct: int | None = None
-    """With `distinct`: the most different rows. None without it."""
+    """The most distinct rows that `distinct` may collect, or None if the query has no `distinct`."""
     has_results: bool = False
-    """Whether the results of subqueries have been put into its conditions."""
+    """Whether subqueries in the conditions have been replaced by their results."""
     asks_subqueries: bool = False
-    """Whether each subquery that can be asked about rows is asked, and not read whole."""
+    """Whether every subquery that can be probed must be probed, instead of being read whole."""
 
     @property
     def is_distinct(self) -> bool:
-        """Whether equal rows are returned once. Whole records differ in their keys anyway."""
+        """Whether duplicates must be removed. That is needed only for some fields, since whole records differ."""
         return self.max_distinct is not None and bool(self.fields)
 
     @property
@@ -74,7 +74,7 @@ class Query(NamedTuple):
         """Whether rows that are equal in `order` must come in the order of their keys, whichever index is used."""
         if not (self.order or self.reverse or self.offset) and self.limit is None:
             return False
-        # Whoever names an index has chosen its order.
+        # With `using` and without `order_by`, the rows come in the order of the named index.
         return not (self.takes_any_rows or self.follows_path) and (self.named is None or bool(self.order))
 
     @property
@@ -84,20 +84,20 @@ class Query(NamedTuple):
 
     @property
     def only_prefers_key_order(self) -> bool:
-        """Whether it is a write with a limit, which takes any rows if no path has the order of the key."""
+        """Whether this is a write with a limit, which may take any rows if no access path gives the key order."""
         if self.states_order or self.offset or self.takes_any_rows:
             return False
         return self.changes_rows and self.limit is not None
 
     def may_exclude_rows(self, schema: DeclaredTable) -> bool:
-        """Tell whether the query has a condition that is not true by its form. A named partial index is one."""
+        """Return True if the query has a function, a condition that can be false, or a named partial index."""
         index = None if self.named is None else schema.indexes.get(self.named)
         if self.where is not None or (index is not None and index.where is not None):
             return True
         return not all(condition.constant() for condition in self.conditions)
 
     def with_conditions(self, conditions: tuple[Condition, ...]) -> Query:
-        """Return the query with other conditions. Each query needs this, and `_replace` takes three times as long."""
+        """Return a copy with other `conditions`. This is three times as fast as `_replace`."""
         return tuple.__new__(Query, (conditions, *self[1:]))
 
     def at_most(self, rows: int) -> Query:
@@ -107,19 +107,19 @@ class Query(NamedTuple):
         return self._replace(limit=rows)
 
     def in_any_order(self) -> Query:
-        """Return a query for the same rows, which has an order only if that chooses them."""
+        """Return the query without its order, unless a limit or an offset makes the order select the rows."""
         if self.is_sliced:
             return self
         return self._replace(order=(), reverse=False, takes_any_rows=True)
 
     def for_counting(self) -> Query:
-        """Return a query for the same number of rows, which wants nothing of them."""
+        """Return a query that finds the same number of rows, but needs no order and no fields."""
         if self.is_distinct:
             return self._replace(order=())
         return self._replace(order=(), reverse=False, fields=(), takes_any_rows=True)
 
     def before_distinct(self) -> Query:
-        """Return the query for the rows that `distinct` takes. The order, offset and limit apply to its result."""
+        """Return the query that reads the input of `distinct`, without the order, offset and limit of its output."""
         if not self.is_distinct:
             return self
         return self._replace(order=(), offset=0, limit=None, max_distinct=None, takes_any_rows=True)
@@ -129,7 +129,7 @@ ALL_ROWS: Final = Query()
 
 
 def spelled_part(part: Part) -> str:
-    """Return a part of an order or an index as it is written."""
+    """Return one field of an order or an index as Python source, such as `Desc('day')`."""
     term = Term.parse(part.field)
     text = repr(part.field if term.is_field else term)
     return f"Desc({text})" if part.is_descending else text
@@ -138,7 +138,10 @@ def spelled_part(part: Part) -> str:
 def pieces_of_query(
     query: Query, functions: Sequence[Callable[..., object]], *, gives_values: bool
 ) -> list[str | Condition]:
-    """Return the calls from `select` on. They are the same in every process, because cursors depend on them."""
+    """Return the query as Python source from `select(` on, in pieces for `conditions.spelled`.
+
+    The result must be the same in every process, because cursors depend on it.
+    """
     names = [getattr(function, "__name__", type(function).__name__) for function in functions]
     arguments = separated(", ", [*query.conditions, *names])
     calls = []

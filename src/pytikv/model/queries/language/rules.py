@@ -58,14 +58,14 @@ def _untyped_column(name: str) -> Column:
 
 
 ANY_COLUMNS: Final = Columns(_untyped_column, ())
-"""The `c` of migration files, which has every field and knows no types. Brackets reach nested fields."""
+"""The `c` of migrations, which accepts any field name and knows no types. Use brackets for nested fields."""
 
 
 # --- conditions -------------------------------------------------------------------------------------------------------
 
 
 def expression_of(condition: object) -> Expression:
-    """Return a condition as data, and an expression as it is. Raises SchemaError if it cannot be stored."""
+    """Convert a `Condition` to an `Expression` that a schema can store. Raises SchemaError if that is impossible."""
     if isinstance(condition, Expression):
         return condition
     if not isinstance(condition, Condition):
@@ -95,7 +95,7 @@ def _expression(condition: Condition) -> Expression:
 
 def _of_value(term: Term, leaf: Condition) -> Expression:
     match leaf:
-        # The subclass has the results of a subquery.
+        # A subclass of `OneOf` holds the results of a subquery, which cannot be stored.
         case OneOf() if type(leaf) is OneOf:
             return In(term, frozenset(map(stored_constant, leaf.values)))
         case Between() if not leaf.constant():
@@ -132,7 +132,7 @@ def _reads_other_rows() -> SchemaError:
 
 
 def index_as_data(index: Index) -> Index:
-    """Return an index with names for its columns, and an expression for its condition. Raises SchemaError."""
+    """Return a copy of `index` with names in place of columns, and its condition as an `Expression`."""
     plain = copy.copy(index)
     plain.parts = tuple(map(_part_as_data, index.parts))
     plain.covering = tuple(map(name_of, index.covering))
@@ -151,7 +151,7 @@ def _part_as_data(part: Any) -> Any:
 
 
 def declared_indexes(records: Records[Any], specs: Iterable[Any]) -> list[Any]:
-    """Return the option `index` or `unique` of a table without columns and conditions. Raises SchemaError."""
+    """Check a table's option `index` or `unique`, and convert its columns and conditions to storable data."""
     if isinstance(specs, Operand):
         specs = [specs]
     with _named(records, "an index"):
@@ -171,7 +171,7 @@ def _declared_index(records: Records[Any], spec: Any) -> Any:
 
 
 def declared_checks(records: Records[Any], checks: object) -> dict[str, Expression]:
-    """Return the option `checks` of a table as data. Raises SchemaError."""
+    """Check a table's option `checks`, and convert each condition to an `Expression`. Raises SchemaError."""
     if checks is None:
         return {}
     if not isinstance(checks, Mapping):

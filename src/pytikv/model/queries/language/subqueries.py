@@ -1,10 +1,10 @@
 """Conditions whose values come from another query: `c.author.in_(follows.select(user=7).values("author"))`. No I/O.
 
-A subquery is either *read* whole, or *asked* about the values that some rows of the outer query have. Either way the
+A subquery is either *read whole*, or *probed* for the values that some rows of the outer query have. Either way the
 condition is then *bound* to the result, and works like `in_` with a list.
 
 A None among the values never adds a row to the outermost query. So it is left out, except under a negation, where it
-excludes the rows that have None. The negations around a subquery count for the subqueries within it too.
+excludes the rows that have None. The negations around a subquery also apply to the subqueries within it.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from pytikv.model.records.values import Subject, ValueType, comparable
 C = TypeVar("C", bound=Condition)
 
 AS_LIST: Final = "in_(subquery.all(db)), but first take None out of the list, or it selects the rows that have None"
-"""The advice for a place that cannot take a subquery."""
+"""The advice in error messages for a method that cannot take a subquery."""
 MAX_LEVELS: Final = 100
 """How deeply subqueries may be nested in each other."""
 _MAX_ASKED_LEVELS: Final = 8
-"""Asking a subquery asks those within it by recursion, which reading does not."""
+"""Deeper subqueries are always read whole, because probing recurses into each inner subquery."""
 
 WITH_PARTS: Final = (AllOf, AnyOf)
 
@@ -43,17 +43,17 @@ Row = tuple[object, ...]
 
 
 class Subquery:
-    """What a condition needs of a `Select`."""
+    """The interface through which a condition uses a `Select` as its subquery."""
 
     __slots__ = ()
 
     @abstractmethod
     def _as_subquery(self) -> Query:
-        """Return the query. Raises WrongType unless it gives the values of fields."""
+        """Return the `Query`. Raises WrongType unless it returns the values of fields."""
 
     @abstractmethod
     def _check_plan(self, query: Query) -> Sequence[Condition]:
-        """Plan a variant of the subquery, and return the conditions left as filters. Raises if it cannot run."""
+        """Plan `query` on the subquery's table, and return the plan's filters. Raises RowError if it cannot run."""
 
     @abstractmethod
     def _value_types(self) -> Sequence[ValueType]:
@@ -61,42 +61,42 @@ class Subquery:
 
     @abstractmethod
     def _pieces(self) -> Sequence[str | Condition]:
-        """Return the repr in the form of `Condition._pieces`."""
+        """Return the repr in pieces, as `Condition._pieces` does."""
 
     @abstractmethod
     async def _read_rows(self, reads: Any, query: Query) -> Sequence[Row]:
-        """Run a variant of the subquery, and return the values of its fields."""
+        """Run `query` on the subquery's table, and return a tuple of field values for each row."""
 
     @abstractmethod
     def _count_single_keys(self, query: Query) -> int:
-        """Return how many rows a variant of the subquery names by their keys, or by unique values."""
+        """Return how many point lookups, by key or unique value, the plan of `query` makes."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class InQuery(Leaf):
-    """The value is one of those that `source` will give."""
+    """The field's value is among the results of the subquery `source`."""
 
     kind: ValueType
     source: Subquery
     levels: int = 1
     """How deeply subqueries are nested, from this one inward."""
     more: tuple[ValueType, ...] = ()
-    """The further fields, if the condition follows a reference with several."""
+    """The types of the second and later fields, if the condition follows a reference with several fields."""
     can_read: bool = True
     can_ask: bool = False
     is_relation: bool = False
-    """Whether it stands for a `Has`."""
+    """Whether the condition was made from a `Has`."""
 
     @property
     def kinds(self) -> tuple[ValueType, ...]:
-        """The types of all fields."""
+        """The types of all outer fields that are compared with the subquery's result."""
         return (self.kind, *self.more)
 
     def subjects(self) -> Iterable[Subject]:
         return [kind.subject for kind in self.kinds]
 
     def converted(self, rows: Sequence[Row]) -> list[Row]:
-        """Return rows of the subquery as values of the outer fields. Raises RowError."""
+        """Convert the subquery's `rows` to the types of the outer fields. Raises RowError."""
         # The two sides of a reference have the same keys, even if only one is an enum, or lacks some members.
         converters = [comparable if self.is_relation else kind.convert for kind in self.kinds]
         return list(zip(*map(map, converters, zip(*rows, strict=True)), strict=True))
@@ -114,7 +114,7 @@ class InQuery(Leaf):
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class RowIn(Condition):
-    """Several fields together have the values of one of `rows`, which belong to the subquery `origin`."""
+    """The tuple of `fields` equals one of `rows`, which are results of the subquery `origin`."""
 
     fields: tuple[Subject, ...]
     rows: frozenset[Row]
@@ -122,8 +122,8 @@ class RowIn(Condition):
     _indexes: dict[object, dict[Row, set[Row]]] = dataclasses.field(default_factory=dict[Any, Any])
 
     def combinations(self, columns: tuple[int, ...], lists: Sequence[Sequence[object]]) -> list[Row]:
-        """Return the distinct values that the rows have in two or more columns, if each is in its column's list."""
-        # A query for the children of each row asks this again and again, with single values in the same columns.
+        """Project `rows` onto two or more `columns`, and return the distinct tuples whose values are all in `lists`."""
+        # A query for children calls this once for each parent, so the rows are indexed by the single-valued columns.
         fixed = tuple([at for at, values in enumerate(lists) if len(values) == 1])
         if (columns, fixed) not in self._indexes:
             index: dict[Row, set[Row]] = {}
@@ -147,9 +147,9 @@ class RowIn(Condition):
 def in_query(
     kinds: Sequence[ValueType], source: Subquery, *, is_nested: bool = False, may_only_ask: bool = False
 ) -> InQuery:
-    """Return the condition that some fields have the values of a row of a query.
+    """Return the condition that the fields with the types `kinds` equal a row of the subquery `source`.
 
-    Raises an error if that query cannot run by itself, unless `may_only_ask` is set and it can be asked.
+    Raises RowError if the subquery cannot run by itself, unless `may_only_probe` is set and it can be probed.
     """
     query = source._as_subquery()
     _refuse_correlation(query)
@@ -171,7 +171,7 @@ def in_query(
 
 
 def _refuse_correlation(query: Query) -> None:
-    """Raise RowError if a subquery compares a value with itself, as a self-join of SQL would be written."""
+    """Raise RowError if a subquery compares a field with itself, which is probably meant as a correlated subquery."""
     for comparison, _ in leaves_of(query.conditions, FieldComparison):
         if comparison.left.term == comparison.right.term:
             raise comparison.left.root.error(
@@ -181,13 +181,13 @@ def _refuse_correlation(query: Query) -> None:
 
 
 def _can_ask(condition: InQuery) -> bool:
-    """Tell whether the key or an index finds the rows of a subquery that have given values."""
+    """Return True if the subquery can be probed: its key or an index must search the fields that it returns."""
     source = condition.source
     if source._as_subquery().is_sliced:
         return False
     for own, other in zip(condition.kinds, source._value_types(), strict=True):
-        # Reading converts the subquery's values to the outer type. Asking converts the other way, which is sure to give
-        # the same rows only if the types are equal.
+        # Reading converts the subquery's values to the outer type. Probing converts the other way, which is sure to
+        # give the same rows only if the types are equal.
         if own.is_loose or other.is_loose or own.key_classes != other.key_classes:
             return False
     use = Use(condition, is_negated=True)
@@ -206,26 +206,26 @@ class Use(NamedTuple):
     is_negated: bool
 
     def may_have_none(self) -> bool:
-        """Tell whether None can be one of the values. A reference with None refers to nothing."""
+        """Return True if a None in the subquery's result matters: under a negation, for one optional field."""
         condition = self.condition
         if not self.is_negated or condition.more:
             return False
         return condition.kind.allows_none and condition.source._value_types()[0].allows_none
 
     def query(self) -> Query:
-        """Return the subquery."""
+        """Return the subquery's `Query`, marked with whether it is negated."""
         return self.condition.source._as_subquery()._replace(is_negated=self.is_negated)
 
     def inner(self) -> list[Use]:
-        """Return the subqueries within this one that can be read whole."""
+        """Return the subqueries directly within this one that can be read whole."""
         return readable_in(self.query())
 
     def prerequisites(self) -> list[Use]:
-        """Return the subqueries that must be read before this one is, because they cannot be asked."""
+        """Return the inner subqueries that cannot be probed, and so must be read before this one."""
         return [use for use in self.inner() if not use.condition.can_ask]
 
     def question(self, query: Query, rows: Collection[Row]) -> Query:
-        """Return a query for those rows of a variant of the subquery that have some values."""
+        """Return `query` restricted to the rows whose returned fields have one of the value tuples in `rows`."""
         subjects = tuple([kind.subject for kind in self.condition.source._value_types()])
         own: list[Condition] = [one_of(subject, [row[at] for row in rows]) for at, subject in enumerate(subjects)]
         if len(subjects) > 1 and len(rows) > 1:
@@ -233,7 +233,7 @@ class Use(NamedTuple):
         return query._replace(conditions=(*own, *query.conditions), anchor=query.fields or (), max_distinct=None)
 
     async def read(self, reads: object, query: Query) -> list[Row]:
-        """Run a variant of the subquery, and convert its rows to the outer fields' types. Raises RowError."""
+        """Run `query` on the subquery's table, and convert its rows to the outer fields' types. Raises RowError."""
         kinds = self.condition.kinds
         rows = await self.condition.source._read_rows(reads, query)
         if not (self.is_negated and kinds[0].allows_none and len(kinds) == 1):
@@ -241,11 +241,11 @@ class Use(NamedTuple):
         return self.condition.converted(rows)
 
     def check(self, query: Query) -> None:
-        """Raise an error unless a variant of the subquery can run."""
+        """Raise RowError unless `query` can be planned on the subquery's table."""
         self.condition.source._check_plan(query)
 
     def count_single_keys(self, question: Query) -> int:
-        """Return how many single keys a question reads, or 0 if it reads only ranges."""
+        """Return how many point lookups a probe makes, or 0 if it reads only ranges."""
         return self.condition.source._count_single_keys(question)
 
 
@@ -253,7 +253,7 @@ Results = Mapping[Use, Collection[Row]]
 
 
 def leaves_of(conditions: Iterable[Condition], cls: type[C], is_negated: bool = False) -> list[tuple[C, bool]]:
-    """Return the innermost conditions of the class `cls`, each with whether it is negated."""
+    """Return all conditions of class `cls` within `conditions`, each with whether it is negated."""
     found: list[tuple[C, bool]] = []
     waiting = list(zip(conditions, itertools.repeat(is_negated)))
     while waiting:
@@ -270,26 +270,26 @@ def leaves_of(conditions: Iterable[Condition], cls: type[C], is_negated: bool = 
 
 
 def subqueries_of(conditions: Iterable[Condition], is_negated: bool = False) -> list[Use]:
-    """Return the subqueries of some conditions, each once, without those within them."""
+    """Return each subquery in `conditions` once, without descending into the subqueries."""
     found = leaves_of(conditions, InQuery, is_negated)
     return list(map(Use._make, dict.fromkeys(found))) if found else []
 
 
 def subqueries_in(query: Query) -> list[Use]:
-    """Like `subqueries_of`, for a query that may be a subquery itself."""
+    """Return the direct subqueries of `query`, taking into account whether `query` itself is negated."""
     if PLAIN.issuperset(map(type, query.conditions)):
         return []
     return subqueries_of(query.conditions, query.is_negated)
 
 
 def readable_in(query: Query) -> list[Use]:
-    """Return those subqueries of a query that can be read whole. The others can only be asked about rows."""
+    """Return the direct subqueries of `query` that may be read whole. The others must be probed."""
     readable = [use for use in subqueries_in(query) if use.condition.can_read]
     return [use for use in readable if not (query.asks_subqueries and use.condition.can_ask)]
 
 
 def innermost_first(uses: Iterable[Use], inner_of: Callable[[Use], list[Use]]) -> list[Use]:
-    """Return some subqueries and their inner ones at any depth, each once, and each after the ones that it needs."""
+    """Return `uses` and all subqueries that `inner_of` finds within them, with inner ones before outer ones."""
     ordered: dict[Use, None] = {}
     waiting = list(uses)
     while waiting:
@@ -306,7 +306,7 @@ def innermost_first(uses: Iterable[Use], inner_of: Callable[[Use], list[Use]]) -
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Bound(OneOf):
-    """An `InQuery` with its values."""
+    """A subquery condition whose result is known, and which therefore works like `in_` with a list."""
 
     origin: InQuery
 
@@ -315,13 +315,13 @@ class Bound(OneOf):
 
 
 class Relation(Condition):
-    """A condition that becomes an `InQuery` once it is known which table it is about."""
+    """The base class of `Has`. It becomes an `InQuery` when it is passed to the query of a table."""
 
     __slots__ = ()
 
     @abstractmethod
     def _on_rows_of(self, outer: Any) -> Condition:
-        """Return the condition on the rows of a `Select`."""
+        """Return the subquery condition that this relation means for the table of the `Select` `outer`."""
 
 
 def with_results(query: Query, results: Results) -> Query:
@@ -334,7 +334,7 @@ def with_results(query: Query, results: Results) -> Query:
 
 
 def with_lists_joined(query: Query) -> Query:
-    """Return a query in which `|` between lists of one field gives one list, also if a list came from a subquery."""
+    """Return `query` with each `|` between lists of one field merged into one list, if one came from a subquery."""
     return query._replace(conditions=tuple(map(_joined_lists, query.conditions)))
 
 
@@ -368,7 +368,7 @@ def _with_rows(condition: InQuery, rows: Collection[Row]) -> Condition:
 
 
 def related_to(outer: object, condition: Condition) -> Condition:
-    """Return a resolved condition in which each `Relation` is about the rows of a `Select`."""
+    """Return `condition` with each `Has` turned into a subquery for the table of the `Select` `outer`."""
     if not leaves_of([condition], Relation):  # type: ignore[type-abstract]  # the class only serves for `isinstance`
         return condition
 
@@ -379,7 +379,7 @@ def related_to(outer: object, condition: Condition) -> Condition:
 
 
 def on_terms(condition: Condition, terms: Collection[str]) -> Condition:
-    """Return a condition for the planner, in which some nested and computed values are fields of their own."""
+    """Rewrite the nested conditions on the indexed `terms` as leaves, so that the planner treats terms as fields."""
 
     def lifted(node: Condition, _: bool) -> Condition:
         assert isinstance(node, Nested)

@@ -19,7 +19,7 @@ _Number = int | float | decimal.Decimal
 
 
 def is_nan(value: object) -> bool:
-    """Tell whether a value is NaN, which is neither equal to, less than nor greater than anything."""
+    """Return True if `value` is a float or Decimal NaN."""
     if isinstance(value, decimal.Decimal):
         return value.is_nan()
     return isinstance(value, float) and value != value
@@ -41,11 +41,11 @@ def _fits_int(number: float | decimal.Decimal) -> bool:
 
 
 def _as_class(number: object, cls: type[_Number], rounded: Callable[[_Number], int] = math.floor) -> _Number | None:
-    """Return a number of a class that is next to another number. None if that is too large, or no number."""
+    """Convert `number` to `cls`, rounding if necessary. Return None if it is too large, or is not a number."""
     if not isinstance(number, NUMBERS):
         return None
     if isinstance(number, float) and cls is decimal.Decimal:
-        # The constructor would signal FloatOperation, which a program may trap.
+        # The constructor would signal FloatOperation, which an application may trap.
         return decimal.Decimal.from_float(number)
     if cls is int and not isinstance(number, int) and not _fits_int(number):
         return None
@@ -58,7 +58,7 @@ def _as_class(number: object, cls: type[_Number], rounded: Callable[[_Number], i
 
 
 def equal_numbers(value: object, kind: ValueType) -> list[object]:
-    """Return the keys of the values of a loose type that equal a value: 1, 1.0, True and Decimal(1) for 1."""
+    """Return `value` in each number class that the loose type `kind` allows, such as 1, 1.0 and True for 1."""
     if not isinstance(value, NUMBERS):
         return [value]
     forms = [_as_class(value, cls) for cls in _number_classes(kind)]
@@ -66,7 +66,10 @@ def equal_numbers(value: object, kind: ValueType) -> list[object]:
 
 
 def wider_bounds(low: object, high: object, kind: ValueType) -> list[tuple[object, object, object]]:
-    """Return, for each class of a loose type that a range can hold, a value of the class and two inclusive bounds."""
+    """Translate a range into each class that the loose type `kind` allows.
+
+    Each result is a sample value of the class and two inclusive bounds, which may be wider than `low` and `high`.
+    """
     sample = low
     if sample is None:
         sample = high
@@ -75,7 +78,7 @@ def wider_bounds(low: object, high: object, kind: ValueType) -> list[tuple[objec
     found: list[tuple[object, object, object]] = []
     for cls in _number_classes(kind):
         if cls is bool:
-            # There are only two, so the filter can sort them out.
+            # A bool has only two values, so the range is left open and the filter decides.
             found.append((False, None, None))
         else:
             found.append((cls(0), _as_class(low, cls), _as_class(high, cls, math.ceil)))

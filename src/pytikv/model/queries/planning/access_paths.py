@@ -1,11 +1,11 @@
-"""An *access path* is the key or an index, as a query uses it. `Ordering` decides whether it gives an order. No I/O.
+"""Access paths, the shapes of queries, and `Ordering`, which decides whether a path gives a query's order. No I/O.
 
-A path is sorted by its parts, and then by the table's key. It can be read from either end. A field that has a single
-value does not affect the order. If leading parts have lists of values, their ranges can be merged by the parts that
-follow.
+A path is sorted by its *parts* (its fields, each with a direction), and then by the table's key. It can be read from
+either end. A field that has a single value does not affect the order. If leading parts have lists of values, their
+ranges can be merged by the parts that follow.
 
-If a query breaks ties, they come in the order of the table's key, so no other field may stand between its order and
-the key. A path that has them the other way round gets `Ties`.
+If a query breaks ties, equal rows come in the order of the table's key, so no other field may stand between its order
+and the key. A path that has them in the opposite order gets `Ties`.
 """
 
 from __future__ import annotations
@@ -20,22 +20,22 @@ from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
 
 _GAP_ENTRIES: Final = 48
-"""So many unwanted entries cost the client less than a request."""
+"""Reading this many unwanted entries costs the client less than another request."""
 MAX_ENTRIES: Final = 2048
 """The most entries that one scan is expected to find."""
 _MEMORY: Final = 0.9
-"""A high estimate falls only by this factor in each query, so that a scan which was given up is seldom tried again."""
+"""The estimate of entries per value falls by at most this factor per query, so a failed scan is seldom retried."""
 
 
 class Density:
-    """Decides which nearby values of a shape are read with one scan, which costs less than a request for each.
+    """Decides which nearby values of a list are read with one scan, which costs less than a request for each.
 
         city in (11, 21, 31)      11 11 | 12 12 ... 20 20 | 21 21 | 22 22 ... 30 30 | 31 31
         one scan                  ^^^^^      dropped        ^^^^^       dropped       ^^^^^
 
     Encoded ints and dates of one length lie as far apart as their values, and earlier queries have shown how many
-    entries a value has. If a gap holds more, the scan ends after its first page, and the other values get their own.
-    Only snapshots read in this way, because a transaction would depend on the gaps. Threads may share it.
+    entries a value has. If a gap holds more, the scan ends after its first page, and the remaining values get scans of
+    their own. Only snapshots read in this way, because a transaction would depend on the gaps. Threads may share it.
     """
 
     __slots__ = ("_entries",)
@@ -44,11 +44,11 @@ class Density:
         self._entries: float | None = None
 
     def learn(self, entries: float) -> None:
-        """Take note of the entries for each value that a query has found."""
+        """Update the estimate with the number of `entries` per value that a query has found."""
         self._entries = max(1.0, entries, _MEMORY * (self._entries or 0.0))
 
     def runs(self, spans: Sequence[Span]) -> list[list[Span]]:
-        """Divide the ascending ranges of single values into those that are best read together."""
+        """Group `spans`, the ascending ranges of single values, into runs that one scan should read."""
         entries = self._entries
         if entries is None or entries > _GAP_ENTRIES:
             return [[span] for span in spans]
@@ -66,12 +66,12 @@ class Density:
         return runs
 
     def page_size(self, run: Sequence[Span]) -> int:
-        """Return how many entries to request for a run. It leaves room for an estimate that is too low."""
+        """Return how many entries to request for the ranges in `run`, with a margin for too low an estimate."""
         return int(2 * values_in(run) * (self._entries or 1.0)) + _GAP_ENTRIES
 
 
 def values_in(run: Sequence[Span]) -> int:
-    """Return how many values can lie between the beginning and the end of a run."""
+    """Return how many distinct values fit between the first and the last range of `run`, including both."""
     return int.from_bytes(run[-1].start) - int.from_bytes(run[0].start) + 1
 
 
@@ -79,7 +79,7 @@ def values_in(run: Sequence[Span]) -> int:
 
 
 class Shape(NamedTuple):
-    """A query without its values. `named` is the index that it must use, `left_out` those that it must not."""
+    """A query without its values. `named` is the index that it must use, and `left_out` are indexes to avoid."""
 
     kinds: tuple[tuple[str, Kind], ...]
     order: tuple[Part, ...] = ()
@@ -95,10 +95,10 @@ class Shape(NamedTuple):
     """Whether the query filters by a function."""
     anchor: tuple[str, ...] = ()
     fields: tuple[str, ...] | None = None
-    """The fields that the query returns. Like the next two, only `candidate_paths` reads it."""
+    """The fields that the query returns. Only `candidate_paths` reads this, `has_limit` and `long_lists`."""
     has_limit: bool = False
     long_lists: frozenset[str] = frozenset()
-    """The fields with more values than a first page has keys."""
+    """The fields that are searched for more than `FIRST_KEYS` values."""
     implied: frozenset[str] = frozenset()
     """The partial indexes whose condition each row of the query meets."""
     one_of: frozenset[str] = frozenset()
@@ -106,19 +106,19 @@ class Shape(NamedTuple):
 
 
 class Ties(NamedTuple):
-    """How to put ties in the order of their keys, if a path does not give them so; see `ties`."""
+    """How to put equal rows in key order if an access path stores them in another order; see `running.ties`."""
 
     parts: int
     """Number of leading key parts that tied entries share."""
     reverse: bool
-    """Whether the order of the keys is that of the remaining bytes from their end."""
+    """Whether the bytes after these parts must be sorted in descending order to give the key order."""
     skipped: int = 0
     """Number of key parts after `parts` to ignore when sorting ties; see `ties_across_classes`."""
 
 
 @dataclasses.dataclass(frozen=True)
 class AccessPath:
-    """The key (`index` is None) or an index, and how a query uses it."""
+    """The table's key (`index` is None) or an index, with how a query searches it and reads it in order."""
 
     index: IndexSchema | None
     parts: tuple[Part, ...]
@@ -126,30 +126,30 @@ class AccessPath:
     """Number of leading parts whose conditions the path uses."""
     ends_in_range: bool
     has_one_value: bool = False
-    """Whether each of these parts is searched for a single value, so that the path has one range."""
+    """Whether each searched part has a single value, so that the path has one range."""
     is_backward: bool = False
     """Whether the path gives the query's order when it is read from its end."""
     merged: int = 0
     """Number of leading parts that the order ignores. The ranges of their values must be merged."""
     ties: Ties | None = None
     needs_sort: bool = False
-    """Whether the path does not give the order at all."""
+    """Whether the rows must be sorted in memory, because the path does not give the query's order."""
     density: Density = dataclasses.field(default_factory=Density, compare=False, repr=False)
 
     @cached_property
     def searched(self) -> list[str]:
-        """The fields whose searches the ranges serve."""
+        """The leading fields of the path that the query searches."""
         return [part.field for part in self.parts[: self.served]]
 
     @cached_property
     def finds_single_keys(self) -> bool:
-        """Whether the query has values for all parts of the key or of a unique index. A list of them may be empty."""
+        """Whether the query has values for all parts of the key or of a unique index, so each range is a point."""
         is_unique = self.index is None or self.index.is_unique
         return is_unique and self.served == len(self.parts) and not self.ends_in_range
 
 
 class Ordering:
-    """The order of one shape. `elements`: the fields that are indexed by their elements."""
+    """Decides how an access path can give the order of `shape`. `elements` are the fields indexed by element."""
 
     def __init__(self, layout: Layout, shape: Shape, elements: Collection[str]) -> None:
         self._layout = layout
@@ -160,7 +160,7 @@ class Ordering:
         self.parts = [part for part in shape.order if part.field not in self._fixed]
         """The order without the fields that have a single value."""
         self.stated = self._without_implied(self.parts)
-        """Likewise, and without last parts that only repeat how ties are broken."""
+        """`parts` without the trailing key fields, which only repeat how ties are broken anyway."""
 
     def _without_implied(self, parts: list[Part]) -> list[Part]:
         # Text keys break ties by their texts, which need not sort like their values.
@@ -173,7 +173,10 @@ class Ordering:
         return parts
 
     def _until_unique(self, parts: Iterable[Part], after: Sequence[Part] = ()) -> list[Part]:
-        """Return those parts of an order that can tell rows apart which are equal in the parts `after`."""
+        """Return `parts` without fixed or repeated fields, up to the point where the table's key is complete.
+
+        The fields in `after` count as already seen.
+        """
         known = self._fixed | {part.field for part in after}
         found = []
         for part in parts:
@@ -183,7 +186,7 @@ class Ordering:
         return found
 
     def arrange(self, path: AccessPath) -> AccessPath | None:
-        """Return a path with the direction and the merge that give the query's order, or None."""
+        """Return `path` with the direction, merge and ties that give the query's order, or None if it cannot."""
         if not (self.parts or self._shape.breaks_ties) or self._has_one_row(path):
             return path
         # A number has a range for each of its classes, so it does not keep the order of the parts that follow.
@@ -203,12 +206,12 @@ class Ordering:
         return path.finds_single_keys and all(self._kinds[part.field] in ("value", "number") for part in path.parts)
 
     def deciding_parts(self, path: AccessPath) -> list[Part]:
-        """Return the parts by which the rows of a path differ in its order."""
+        """Return the parts that determine the order of the rows of `path`: those without a single value."""
         parts = dict.fromkeys(self._sorted_by(path, path.merged))
         return [part for part in parts if part.field not in self._fixed]
 
     def _direction(self, path: AccessPath, merged: int) -> bool | None:
-        """Tell whether a path must be read backward to give the order. None: it does not give the order."""
+        """Return whether `path` must be read backward to give the order, or None if neither direction gives it."""
         directions: set[bool] = set()
         known = set(self._fixed)
         given = self._sorted_by(path, merged)
@@ -231,14 +234,14 @@ class Ordering:
             parts += [(None, part) for part in self._schema.key]
         for owner, part in parts:
             if part.field not in self._fixed and not self._layout.encoding.serves_range(owner, part):
-                return  # its texts do not sort like its values
+                return  # as a text key, this field does not sort like its values
             yield part
 
     def _is_single(self, path: AccessPath, at: int) -> bool:
         return at < path.served and self._kinds[path.parts[at].field] in SINGLE
 
     def _with_ties_by_key(self, path: AccessPath) -> AccessPath | None:
-        """Complete a path that gives the stated order. None: something else than the key decides its ties."""
+        """Return `path` adjusted so that equal rows come in key order, or None if another field would order them."""
         index, key = path.index, self._schema.key
         by_key = self._until_unique(key, self.stated)
         if not by_key:
@@ -261,14 +264,14 @@ class Ordering:
         return dataclasses.replace(path, ties=Ties(ordered, reverse))
 
     def _has_keys_after(self, path: AccessPath, ordered: int) -> bool:
-        """Tell whether the bytes after the first parts of an index can stand for the keys of the rows."""
+        """Return True if the bytes after the first `ordered` parts of the index sort like the keys of the rows."""
         assert path.index is not None
         reaches_key = ordered > len(path.parts)
         # Unique entries do not contain the row's key.
         if path.index.is_unique and (path.merged or reaches_key):
             return False
         if self._schema.is_text:
-            # A text sorts differently if another part follows it.
+            # In a text key, a string sorts differently if another part follows it.
             rest = enumerate(path.parts[ordered:], ordered)
             return not reaches_key and all(part.field in self._fixed or self._is_single(path, at) for at, part in rest)
         return True

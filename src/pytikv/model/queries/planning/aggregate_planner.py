@@ -1,8 +1,8 @@
 """Find plans from which aggregates can be computed with fewer reads than from the query's own plan. No I/O.
 
-The planner goes by the conditions and the order of a query. Aggregates need no order and few fields, so an index that
-has these fields saves reading the rows, and one with the order of `Min` or `Max` saves all entries but one. Such an
-index is taken only if it searches every condition that the query's own plan searches.
+Aggregates need no order and few fields. So an index that contains these fields saves reading the rows, and an index in
+the order of `Min` or `Max` needs only one entry. Such an index is used only if it searches every condition that the
+query's own plan searches.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ R = TypeVar("R")
 
 
 class AggregatePlanner(Generic[R]):
-    """The ways to read some fields of the rows of a query.
+    """Chooses the cheapest way to read some fields of all rows of a query.
 
     Args:
         rows: The table's rows.
         types: The types of its fields.
-        planner: Its planner.
+        planner: Its optimizer.
         plan: The query's own plan.
         query: The query.
         fields: The fields and properties that are needed.
-        each: The field of which the elements are needed, if any.
+        each: The collection field whose elements are counted, if any.
     """
 
     def __init__(
@@ -61,21 +61,21 @@ class AggregatePlanner(Generic[R]):
             # The conditions of the plan have the results of the subqueries.
             query = query._replace(conditions=tuple(plan.conditions), has_results=plan.has_subqueries)
         self.query = self._reading(query, fields)
-        """The query, which returns dicts of the fields, or records if one is a property."""
+        """The query with its projection: dicts of the needed fields, or records if a property is needed."""
 
     def _reading(self, query: Query, fields: tuple[str, ...]) -> Query:
         has_property = not self._rows.records.fields.keys() >= set(fields)
         return query._replace(fields=None if has_property else fields)
 
     def kind_of(self, field: str) -> ValueType:
-        """Return the type of the values that are needed of a field."""
+        """Return the type of `field`, or of its elements if these are what is counted."""
         return self._types.of_element(field) if field == self._each else self._types.of(field)
 
     def is_as_narrow(self, plan: QueryPlan) -> bool:
-        """Tell whether a plan searches all conditions that the query's own plan searches."""
+        """Return True if `plan` searches all conditions that the query's own plan searches."""
         own = self._plan
         if plan.choices is not None:
-            # The other paths are among its choices.
+            # The query's other access paths are candidates of its plan race.
             return True
         if own.choices is not None:
             return not plan.filters
@@ -87,7 +87,10 @@ class AggregatePlanner(Generic[R]):
     # --- all rows -----------------------------------------------------------------------------------------------------
 
     def best(self) -> QueryPlan:
-        """Return a plan that reads no rows if there is one. Its last fallback is the query's own plan."""
+        """Return an index-only plan if there is one, and otherwise the query's own plan.
+
+        If the index is not built, the plan's fallbacks lead to the query's own plan.
+        """
         best = self._plan
         if best.choices is not None:
             return self._planner.plan(self.query)
@@ -117,7 +120,7 @@ class AggregatePlanner(Generic[R]):
                 yield plan
 
     def _has_all_entries(self, index: IndexSchema) -> bool:
-        """Tell whether an index has one entry for each row of the query, or for each element that is needed."""
+        """Return True if `index` has exactly one entry for each row of the query, or for each counted element."""
         query = self.query
         if index.each != self._each:
             return False
@@ -134,7 +137,7 @@ class AggregatePlanner(Generic[R]):
         return projection_of(self._rows, plan, self.query).from_entries
 
     def is_direct(self, plan: QueryPlan) -> bool:
-        """Tell whether each entry in the ranges of a plan counts once, and has all fields."""
+        """Return True if the aggregates can be computed from the entries of `plan` alone, without any filter."""
         index = plan.index
         if index is None or plan.choices is not None or self.query.is_sliced:
             return False
@@ -148,7 +151,7 @@ class AggregatePlanner(Generic[R]):
         return field != self._each and field in plan.facts.held and field in self._rows.records.fields
 
     def is_in_key(self, index: IndexSchema, field: str) -> bool:
-        """Tell whether the keys of an index have the values of a field, or for an enum those of its members."""
+        """Return True if the exact values of `field` can be decoded from the keys of `index`."""
         kind = self.kind_of(field)
         classes = set(kind.classes or (object,)) - {type(None)}
         if field not in index.fields or (field == index.each) != (field == self._each):
@@ -163,7 +166,7 @@ class AggregatePlanner(Generic[R]):
     # --- one row ------------------------------------------------------------------------------------------------------
 
     def ends(self, aggregates: Sequence[Aggregate]) -> list[tuple[QueryPlan, Query]] | None:
-        """Return a plan and a query for the one row that decides each aggregate. None unless all have such a row."""
+        """Return a one-row plan and query for each `Min` and `Max`, or None unless all `aggregates` can be read so."""
         found = []
         for aggregate in aggregates:
             query = self._query_for_end(aggregate)

@@ -34,16 +34,16 @@ from pytikv.model.storage.table_schema import IndexSchema
 R = TypeVar("R")
 
 MAX_RANGES: Final = 1024
-"""If a path needs more ranges than this, a field becomes a filter if possible. Single keys do not count."""
+"""If a path needs more ranges than this, a field becomes a filter if possible. Points do not count."""
 MAX_COMBINATIONS: Final = 65_536
-"""The most keys or ranges that several lists of values may give together. One list may have any length."""
+"""The most points or ranges that the product of several lists of values may give. One list may have any length."""
 KEPT_BY_KEYS: Final = frozenset({type(None), *(scalar.cls for scalar in SCALARS if scalar.is_kept_by_keys)})
 _NO_POINTS: Final = frozenset[bytes]()
 _values_of: Final = operator.attrgetter("values")
 
 _Lists = Sequence[Sequence[object]]
 _Ranges = dict[Range, tuple[object, ...]]
-"""Ranges, each with the values that all its keys begin with."""
+"""Key ranges, each with the field values that all its keys begin with."""
 
 
 class TooManyRanges(RowError):
@@ -51,7 +51,7 @@ class TooManyRanges(RowError):
 
 
 class Request(NamedTuple):
-    """A query that is being planned. `is_wide`: it has no plan with few ranges, so it may have many."""
+    """A query that is being planned, with its searches. `is_wide` lifts the limit `MAX_RANGES` as a last resort."""
 
     query: Query
     searches: Mapping[str, Search]
@@ -61,7 +61,7 @@ class Request(NamedTuple):
 
 
 class PlanBuilder(Generic[R]):
-    """Makes the plans of one table."""
+    """Builds a `QueryPlan` from an access path and the values of a query, for one table."""
 
     def __init__(self, layout: Layout, types: FieldTypes[R]) -> None:
         self._layout = layout
@@ -73,12 +73,12 @@ class PlanBuilder(Generic[R]):
         for name, one in layout.schema.indexes.items():
             identity = repr((one.name, one.parts, one.is_unique, one.each))
             if one.condition is not None:
-                # The condition replaces filters, which a cursor depends on.
+                # The index condition replaces filters, so it must take their place in the identity of a cursor.
                 identity += ascii(one.condition)
             self.facts[name] = IndexFacts(self._held_by(one), identity)
 
     def _held_by(self, index: IndexSchema) -> frozenset[str]:
-        """Return the fields whose values the entries of an index have exactly as the row has them."""
+        """Return the fields that can be read from the entries of `index` with exactly the values that the row has."""
         keyed = [self._types.of(field) for field in (*index.fields, *self._layout.schema.key_fields)]
         kept = [one for one in keyed if KEPT_BY_KEYS.issuperset(one.classes or (object,)) and not one.is_rounded]
         # A release with another nested class writes entries without the members that its update keeps in the row.
@@ -87,7 +87,7 @@ class PlanBuilder(Generic[R]):
         return frozenset({*covered, *(one.subject.field for one in kept)}).difference([index.each])
 
     def along(self, request: Request, path: AccessPath) -> QueryPlan:
-        """Put the values of a query into a path. Raises TooManyRanges, and RowError for a value that no key has."""
+        """Return the plan that reads `path` for `request`. Raises RowError for too many ranges or a bad value."""
         query, searches, asks_subqueries, _, _ = request
         layout, index = self._layout, path.index
         name = None if index is None else index.name
@@ -130,7 +130,7 @@ class PlanBuilder(Generic[R]):
         return plan
 
     def _filters(self, query: Query, index: str | None, served: Sequence[Search]) -> list[Condition]:
-        """Return the conditions that neither the searches nor the condition of a partial index make true."""
+        """Return the conditions that must be filters: those that neither `served` nor a partial index guarantees."""
         filters = dict.fromkeys(query.conditions)
         for search in served:
             for condition in search.replaces:
@@ -141,7 +141,7 @@ class PlanBuilder(Generic[R]):
         return list(filters)
 
     def _one_range(self, path: AccessPath, served: Sequence[Search]) -> tuple[_Ranges, frozenset[bytes]]:
-        """Like `_ranges`, for searches of single values, which no limit concerns."""
+        """Like `_ranges`, for the common case in which each searched field has a single value."""
         values: tuple[object, ...] = ()
         for search in served:
             values += (search.values[0],)
@@ -158,8 +158,8 @@ class PlanBuilder(Generic[R]):
         return has_small_entries and not (path.ends_in_range or path.merged or self._layout.schema.shards)
 
     def _merge(self, path: AccessPath, plan: QueryPlan, ranges: _Ranges) -> None:
-        """Make one group of the ranges of a plan."""
-        # With a subquery, a cursor may stand in another range even if only one is left.
+        """Put all ranges of `plan` into one group, so that they are merged into the query's order."""
+        # With a subquery, a cursor may point into a range that no longer exists, so even one range counts as merged.
         if len(ranges) == 1 and not plan.has_subqueries:
             return
         plan.spans = [list(itertools.chain(*plan.spans))]
@@ -168,10 +168,10 @@ class PlanBuilder(Generic[R]):
         plan.ignored = {start: len(ignored) for (start, _), (ignored, _) in zip(ascending, merged, strict=True)}
 
     def _ranges(self, request: Request, path: AccessPath, served: list[Search]) -> tuple[_Ranges, frozenset[bytes]]:
-        """Return the ranges of some searches, and `QueryPlan.points`."""
+        """Return the key ranges for the searches `served`, and the starts of those ranges that are points."""
         lists = list(map(_values_of, served[:-1] if path.ends_in_range else served))
         if self._is_text:
-            # None has no text, so no key has it.
+            # A text key cannot encode None, so no entry has it.
             lists = [[value for value in values if value is not None] for values in lists]
         places, rows = self._listed_together(request.query, path, lists)
         sizes = [len(rows), *[len(values) for at, values in enumerate(lists) if at not in places]]
@@ -197,7 +197,7 @@ class PlanBuilder(Generic[R]):
         return ranges, points
 
     def _listed_together(self, query: Query, path: AccessPath, lists: _Lists) -> tuple[Sequence[int], Sequence[Row]]:
-        """Return the places of the lists that come from one `RowIn`, and the combinations that they have in it."""
+        """Return the indexes in `lists` that come from one multi-column subquery, and its value combinations."""
         for condition in query.conditions:
             if not isinstance(condition, RowIn):
                 continue
@@ -235,7 +235,7 @@ class PlanBuilder(Generic[R]):
 
 
 def _combinations(lists: _Lists, places: Sequence[int], rows: Sequence[Row]) -> list[Row]:
-    """Return the product of some lists, in which those at `places` vary together as in `rows`."""
+    """Return the Cartesian product of `lists`, in which the lists at `places` take only the combinations in `rows`."""
     found: list[Row] = []
     factors = list(lists)
     for row in rows:
@@ -275,7 +275,7 @@ def _intersection(parts: Sequence[Sequence[Range]]) -> list[Range]:
 
 @dataclasses.dataclass(slots=True)
 class PartRanges:
-    """The ranges of one part of the key or an index, among the keys that begin with the values `_before`.
+    """Computes the key ranges for a condition on one field, among the keys that begin with the values `_before`.
 
     `_loose` is the field's type if its values may have several classes. The ranges may then hold too many keys.
     """
@@ -363,7 +363,7 @@ def ties_across_classes(plan: QueryPlan) -> Ties | None:
 
 
 def skipped_forms(plan: QueryPlan, ties: Ties) -> set[bytes]:
-    """Return every encoding of the skipped key parts that matches the query."""
+    """Return each encoding that the `ties.skipped` key parts can have in a matching entry."""
     assert plan.index is not None
     parts = plan.index.parts[ties.parts : ties.parts + ties.skipped]
     forms = [[rank_of_value(part, value) for value in plan.searches[part.field].values] for part in parts]

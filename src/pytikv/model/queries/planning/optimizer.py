@@ -1,8 +1,7 @@
-"""Plan a `Select`: find all ways to its rows that may be the cheapest. No I/O.
+"""Plan a `Select`, and find the candidates for its plan race. No I/O.
 
-The ways are the `candidate_paths`, a union for each condition with `|`, and for each subquery the choice between
-reading it whole and asking it about the rows that another path finds. Whether a query can run depends on its form
-alone, and never on the data.
+The candidates are the `candidate_paths`, a union for each condition with `|`, and for each subquery the choice between
+reading it whole and probing it. Whether a query can run depends on its shape alone, and never on the data.
 
 The *fixed* plan is the one that `Planner` prefers. It need not be the one that runs, but cursors are made for it, so
 they do not depend on the data either.
@@ -50,11 +49,11 @@ from pytikv.model.storage.table_schema import Part
 R = TypeVar("R")
 
 MAX_ARMS: Final = 64
-"""A longer chain of `|` over several fields is only a filter."""
+"""The most arms of a union. A longer chain of `|` over several fields is evaluated as a filter."""
 _MAX_DEPTH: Final = 16
-"""A condition in which `&` and `|` are nested more deeply is also only a filter."""
+"""A condition in which `&` and `|` are nested more deeply than this gets no union, and is a filter."""
 _MAX_LEADING: Final = 4
-"""With more subqueries, they are either all read or all asked."""
+"""Up to this many subqueries, each gets a candidate that reads only it. Beyond, all are read or all are probed."""
 _NOTHING: Final = frozenset[str]()
 
 
@@ -66,7 +65,7 @@ class _Task(NamedTuple):
 
 
 class Optimizer(Generic[R]):
-    """Plans the queries of one table with all their choices. Threads may share it."""
+    """Plans the queries of one table, including the candidates of their plan races. Threads may share it."""
 
     def __init__(self, planner: Planner[R], key_fields: Sequence[str]) -> None:
         self._planner = planner
@@ -74,8 +73,12 @@ class Optimizer(Generic[R]):
         self._prepared = PreparedPlans(planner.types, planner.partial_fields)
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_asked: bool = False) -> QueryPlan:
-        """Return the fixed plan, which has `choices` if another way may be cheaper. Raises RowError."""
-        # Plans are combined by ascending ranks, so a reversed query can have only one.
+        """Return the fixed plan, with `choices` set if another candidate may be cheaper. Raises RowError.
+
+        `left_out` are indexes to avoid. `may_be_probed` says that `query` is a subquery which its outer query may probe
+        instead, so that a full scan of a partial index deserves no warning.
+        """
+        # Candidates are combined by ascending ranks, so a reversed query has only one plan. So has a correlated query.
         if query.anchor or query.reverse:
             return self._planner.plan(query)
         if query.follows_path:
@@ -101,7 +104,7 @@ class Optimizer(Generic[R]):
 
         if plan.has_choices:
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, not plan.is_stand_in)
-            # Whether any other query may run, or must sort and count its rows, depends on all its ways.
+            # Other queries need the whole tree, which decides whether they may run and how their rows are sorted.
             if plan.sort is None and not (plan.is_stand_in or plan.has_subqueries):
                 plan.single_choice = functools.partial(self._tree_along, query)
         if plan.pending is not None:
@@ -109,7 +112,7 @@ class Optimizer(Generic[R]):
         if plan.index is not None:
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
             is_whole_index = not plan.path.served and plan.index.condition is not None
-            # A subquery may be asked about single rows instead, and the others are not the query as it was written.
+            # Warn only about the query as the user wrote it, and not about a variant that planning has derived.
             if is_whole_index and not (query.scan or may_be_asked or query.has_results or left_out):
                 self._planner.warn_of_scan(query, plan.index.name, functools.partial(self._can_search, query))
         return plan
@@ -118,7 +121,7 @@ class Optimizer(Generic[R]):
         return any(map(_searches, self._options(_Task(query, _NOTHING))))
 
     def _with_named_index(self, query: Query) -> QueryPlan:
-        """Plan a query with `using`, which leaves only the choice between reading and asking its subqueries."""
+        """Plan a query with `using`, whose only choice is between reading and probing its subqueries."""
         plan = self._planner.plan(query)
         if plan.pending is not None and not _asking_changes_order(query, plan) and self._has_choices(query, plan):
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
@@ -138,10 +141,10 @@ class Optimizer(Generic[R]):
         if is_plain and not (plan.has_alternatives or query.has_results):
             return False
         if query.needs_order and plan.depends_on_number_class():
-            # A cursor is a position of this plan, so no other one could give or continue it.
+            # A cursor of this plan depends on the stored class of a number, so no other plan could continue it.
             return False
         if plan.pending is not None:
-            # A subquery that cannot be asked leaves one way, which is to read it first.
+            # A subquery that cannot be probed must be read first, which leaves nothing to race.
             can_ask = any(use.condition.can_ask for use in plan.pending.subqueries)
             return can_ask and len(list(self._options(_Task(query, _NOTHING)))) > 1
         if _is_few_keys(plan):
@@ -157,12 +160,12 @@ class Optimizer(Generic[R]):
     # --- trees --------------------------------------------------------------------------------------------------------
 
     def _tree(self, query: Query, sorts: bool, is_allowed: bool, left_out: frozenset[str]) -> Tree | None:
-        """Return all ways to the rows, or None if the query cannot run.
+        """Return the tree of all candidates for `query`, or None if the query cannot run.
 
         Args:
             query: The query.
-            sorts: Whether the fixed plan sorts its rows.
-            is_allowed: Whether the fixed plan may run. If not, another way must be allowed.
+            sorts: Whether the fixed plan sorts its rows in memory.
+            is_allowed: Whether the fixed plan may run. If not, another candidate must make the query legal.
             left_out: The indexes that are not built.
         """
         options = list(self._options(_Task(query, left_out)))
@@ -184,7 +187,7 @@ class Optimizer(Generic[R]):
         return Tree(root, self._deciding(query.order, constants), constants, query.breaks_ties)
 
     def _may_replace_plan(self, query: Query, options: Sequence[Node], left_out: frozenset[str]) -> bool:
-        """Tell whether a query may run although it has no fixed plan."""
+        """Return True if a union or a merged list lets `query` run, although it has no legal fixed plan."""
         if any(_is_allowed_union(query, option) for option in options):
             return True
         try:
@@ -194,7 +197,7 @@ class Optimizer(Generic[R]):
         return True
 
     def _deciding(self, order: Sequence[Part], constants: Mapping[str, object]) -> tuple[Part, ...]:
-        """Return those parts of an order that can tell two rows apart."""
+        """Return `order` without the fields in `constants`, and without the fields after a complete key."""
         known = set(constants)
         parts = []
         for part in order:
@@ -204,7 +207,7 @@ class Optimizer(Generic[R]):
         return tuple(parts)
 
     def _options(self, task: _Task) -> Iterator[Node]:
-        """Yield an option for each useful set of subqueries to read whole."""
+        """Yield the candidates for each useful choice of which subqueries are read whole."""
         readable = readable_in(task.query)
         for read in _sets_to_read(readable):
             if not read:
@@ -224,12 +227,12 @@ class Optimizer(Generic[R]):
             return cheapest_of(options)
         if not all(use in results for use in read):
             return None
-        # Like each plan in a tree, this one must ask the subqueries that were not read.
+        # Like each plan in a tree, this one must probe the subqueries that were not read.
         query = with_results(task.query, results)._replace(asks_subqueries=True)
         return _whatever_the_values(self._planner.plan, query, task.left_out)
 
     def _without_subqueries(self, task: _Task) -> list[Node]:
-        """Return the options that read no subquery whole."""
+        """Return the candidates that probe all remaining subqueries instead of reading them whole."""
         if task.query.has_results:
             task = task._replace(query=with_lists_joined(task.query))
         return self._with_unions(task, self._planner.candidates(task.query, task.left_out), task.query.conditions)
@@ -246,13 +249,13 @@ class Optimizer(Generic[R]):
         return [*plans, *filter(None, unions)]
 
     def _may_divide(self, condition: Condition) -> bool:
-        """Tell whether a union of the terms of a condition may do what one path cannot."""
+        """Return True if `condition` is an `a | b` whose alternatives a union may search with different paths."""
         if not isinstance(condition, AnyOf) or len(condition.parts) > MAX_ARMS or condition.depth > _MAX_DEPTH:
             return False
         return not subqueries_of([condition]) and self._planner.may_need_union(condition)
 
     def _union(self, task: _Task, divided: Condition) -> UnionOf | None:
-        """Return a union with an arm for each term of `a | b`, or None if a term has no path."""
+        """Return a union with an arm for each alternative of `divided`, or None if one has no access path."""
         arms = []
         for term, query in _terms(task.query, divided):
             fields = self._planner.searched_fields(term)
@@ -264,7 +267,7 @@ class Optimizer(Generic[R]):
         return UnionOf(arms)
 
     def _refuse_order_of_terms(self, query: Query, left_out: frozenset[str]) -> None:
-        """Raise the error of a term if a union could find the rows, but not in the query's order."""
+        """If a union could find the rows but not in the query's order, raise the error of the arm that lacks it."""
         query = _with_empty_results(query)
         for divided in filter(self._may_divide, query.conditions):
             if self._union(_Task(query, left_out), divided) is not None:
@@ -274,21 +277,21 @@ class Optimizer(Generic[R]):
 
 
 def _is_narrowed_by_subquery(plan: QueryPlan) -> bool:
-    """Tell whether a list has one value unless a subquery adds more. Such a query may sort without a limit."""
+    """Return True if a searched list has one value before its subquery is read. Such a query may sort freely."""
     return plan.pending is not None and any(
         one.kind == "list" and len(one.values) == 1 for one in plan.searches.values()
     )
 
 
 def _with_empty_results(query: Query) -> Query:
-    """Return a query whose subqueries have no values. It has the form, and so the paths, that real values give."""
+    """Return `query` with empty results for its subqueries, which has the same shape as with real results."""
     return with_results(query, dict.fromkeys(readable_in(query), ()))
 
 
 def _terms(query: Query, divided: Condition) -> Iterator[tuple[Condition, Query]]:
-    """Yield each term of `a | b`, with a query for those of its rows that no earlier term has."""
+    """Yield each alternative of `divided`, with a query for its rows that excludes those of earlier ones."""
     assert isinstance(divided, AnyOf)
-    # The term keeps its place, because it may guard the conditions that follow.
+    # The alternative keeps the position of `a | b`, because it may guard the conditions that follow.
     place = query.conditions.index(divided)
     before = query.conditions[:place]
     after = [one for one in query.conditions[place:] if one is not divided]
@@ -316,10 +319,10 @@ def _whatever_the_values(
 
 
 def _asking_changes_order(query: Query, plan: QueryPlan) -> bool:
-    """Tell whether asking the subqueries, instead of reading them whole, may change the order of the rows.
+    """Return True if probing the subqueries, instead of reading them whole, may change the order of the rows.
 
-    An index of elements has several entries for a row, and the first one in the searched ranges sets the row's place.
-    A plan that asks its subqueries searches wider ranges, so it may find an earlier entry.
+    An index over elements has several entries for a row, and the row appears at the first one in the searched ranges. A
+    plan that probes its subqueries searches wider ranges, so it may find an earlier entry.
     """
     if plan.index is None or plan.index.each is None or query.needs_order or query.takes_any_rows:
         return False
@@ -328,7 +331,7 @@ def _asking_changes_order(query: Query, plan: QueryPlan) -> bool:
 
 
 def _searches(node: Node) -> bool:
-    """Tell whether a node has a way that does not read a whole table or index."""
+    """Return True if `node` has a candidate that does not read a whole table or index."""
     match node:
         case CheapestOf():
             return any(map(_searches, node.options))
@@ -341,12 +344,12 @@ def _searches(node: Node) -> bool:
 
 
 def _is_few_keys(plan: QueryPlan) -> bool:
-    """Tell whether a plan reads so few single keys that no other plan is worth trying."""
+    """Return True if `plan` makes so few point lookups that no other plan is worth racing."""
     return len(plan.points) <= FIRST_KEYS and plan.has_only_points
 
 
 def _is_allowed_union(query: Query, option: Node) -> bool:
-    """Tell whether an option makes a query legal that has no fixed plan."""
+    """Return True if `option` has a union that gives the order or may sort, which makes the query legal."""
     nodes = [option]
     if isinstance(option, AfterSubqueries):
         nodes = getattr(option.preview, "options", [option.preview])
@@ -359,7 +362,7 @@ def _sorts_few(union: UnionOf) -> bool:
 
 
 def _names_few_rows(plan: QueryPlan) -> bool:
-    """Tell whether a plan finds few enough rows, by their keys or unique values, to sort without `allow_sort`."""
+    """Return True if a plan finds few enough rows, by their keys or unique values, to sort without `allow_sort`."""
     if plan.spans:
         return 0 < len(plan.points) <= FIRST_KEYS
     # An empty list may stand in for a subquery that is not read yet, and that can have any number of values.
@@ -370,7 +373,7 @@ def _names_few_rows(plan: QueryPlan) -> bool:
 def _sets_to_read(readable: Sequence[Use]) -> Iterator[list[Use]]:
     """Yield the sets of subqueries to read whole: all, each alone, and none.
 
-    A subquery that cannot be asked is in every set.
+    A subquery that cannot be probed is in every set.
     """
     needed = [use for use in readable if not use.condition.can_ask]
     optional = [use for use in readable if use.condition.can_ask]

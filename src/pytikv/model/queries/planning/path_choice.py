@@ -1,23 +1,19 @@
-"""Choose the key or index for a query. The choice depends on the query's shape, not on its values. No I/O.
+"""Choose the access path for a query. The choice depends on the query's shape, not on its values. No I/O.
 
-The table's key and each index are possible *access paths*. A path can use the conditions on its leading parts: any
-number of values or lists of values, followed by ranges or prefixes of one part. The path that uses most conditions
-wins; `!=` and `~` exclude few rows, so they count half. Among equals, the best is one that does not end in a range,
-then the key, a unique index, and the one with the fewest parts. The remaining conditions are checked for each row.
-A path that needs only single keys replaces the winner.
+A path can search the conditions on its leading parts: any number of values or lists of values, followed by ranges or
+prefixes of one part. The path that searches most conditions wins; `!=` and `~` exclude few rows, so they count half.
+Among equals, the best is one that does not end in a range, then the key, a unique index, and the one with the fewest
+parts. A path that needs only point lookups replaces the winner. The remaining conditions are filters.
 
 A partial index lacks rows, so it is used only if it is named, or if the query implies its condition, which then counts
-half. An index over elements must be named, unless there is a condition on them.
-If no path can use any condition, the query must read the whole table,
-which it must allow. Without conditions, the query uses the key or the named index.
+half. An index over elements must be named, unless there is a condition on them. With text keys, a row that has None in
+an indexed field has no entry, so an index that could miss such a row must be named too.
 
-With text keys, a row that has None in an indexed field has no entry. An index that could miss a row for this reason is
-used only if it is named.
+If no path can search any condition, the query needs `allow_scan`. Without conditions, it uses the key or the named
+index. If the query has an order, only the paths that give it take part. Rows are sorted in memory only if no path does
+and the query allows it.
 
-If the query has an order, only the paths that give it take part. Rows are sorted in memory only if no path
-does and the query allows it.
-
-The path that is chosen here gives the fixed plan. A query also tries the other `candidate_paths`.
+The path that is chosen here gives the fixed plan. The other `candidate_paths` race against it.
 """
 
 from __future__ import annotations
@@ -51,7 +47,7 @@ _FILTERS: Final = (
 
 
 class PathChoice(Generic[R]):
-    """The choice of a path for one shape."""
+    """Chooses the access path for the queries of one shape, or explains why there is none."""
 
     def __init__(self, layout: Layout, records: Records[R], shape: Shape) -> None:
         self._layout = layout
@@ -86,7 +82,7 @@ class PathChoice(Generic[R]):
         raise self._no_order(has_order=best is not None) if is_for_order else self._no_path()
 
     def paths(self) -> list[AccessPath]:
-        """Return all paths that have every row of the query, whatever their order."""
+        """Return all access paths that can find every row of the query, regardless of their order."""
         return list(filter(self._searches_anchor, map(self._path, self._candidates())))
 
     def narrowest(self) -> AccessPath | None:
@@ -95,7 +91,7 @@ class PathChoice(Generic[R]):
         return path and dataclasses.replace(path, needs_sort=True)
 
     def narrows(self, path: AccessPath) -> bool:
-        """Tell whether a path uses any condition of the query."""
+        """Return True if `path` searches a condition, or is a partial index whose condition the query implies."""
         return bool(path.served or _implied_condition(self._shape, path))
 
     def _searches_anchor(self, path: AccessPath) -> bool:
@@ -115,7 +111,7 @@ class PathChoice(Generic[R]):
         return not shape.kinds and not shape.has_function
 
     def rank(self, path: AccessPath) -> tuple[float, ...]:
-        """Return what makes a path look good without knowing the data. Greater is better."""
+        """Return the key by which access paths are compared without statistics. The greatest is preferred."""
         is_unique = path.index is not None and path.index.is_unique
         is_wide = path.ends_in_range and self._kinds[path.parts[path.served - 1].field] == "except"
         is_implied = _implied_condition(self._shape, path) is not None
@@ -138,7 +134,7 @@ class PathChoice(Generic[R]):
         yield from (one for one in indexes.values() if one.name not in self._shape.left_out and self._has_all_rows(one))
 
     def _has_all_rows(self, index: IndexSchema) -> bool:
-        """Tell whether every row that can meet the conditions has an entry in an index."""
+        """Return True if every row that can match the query has an entry in `index`."""
         if index.where is not None and index.name not in self._shape.implied:
             return False
         if index.each is not None and self._kinds.get(index.each, "filter") == "filter":
@@ -153,7 +149,7 @@ class PathChoice(Generic[R]):
             if kind == "filter" or (part.field in self._elements and part.field != each):
                 break
             if kind in ("prefix", "mixed") and not self._layout.encoding.serves_prefix(index, part):
-                break  # in descending order, texts with a common prefix are not one range
+                break  # in descending order, strings with a common prefix are not one range
             if kind in ("range", "all", "except", "mixed") and not self._layout.encoding.serves_range(index, part):
                 break
             served += 1
@@ -201,7 +197,7 @@ class PathChoice(Generic[R]):
         return f"add the condition {partial.condition!r}"
 
     def _no_key_order(self, path: AccessPath) -> RowError:
-        """Return the error for a limit, an offset or `reverse` without an order, if `path` would choose the rows."""
+        """Return the error for a limit, offset or `reverse` without `order_by`, where `path` lacks the key order."""
         if self._shape.reverse and path.index is not None:
             return self._records.error(
                 f"finds these rows by index {path.index.name!r}, which does not give the order of the key for "
@@ -218,7 +214,10 @@ class PathChoice(Generic[R]):
         )
 
     def _no_order(self, *, has_order: bool) -> RowError:
-        """Return the error that names the index to declare. `has_order`: a path gives the order, but reads all rows."""
+        """Return the error for an order that no usable path gives, with the index to declare.
+
+        `has_order` says that some path gives the order, but would read the whole table.
+        """
         error, order = self._records.error, ", ".join(map(spelled_part, self._shape.order))
         for part in self.ordering.parts:
             if not self._can_index(part.field):
@@ -252,12 +251,12 @@ class PathChoice(Generic[R]):
         return error(f"has no key or index that finds rows{asked} in the order {order}: {advice}. {_SORT}")
 
     def advice(self) -> str | None:
-        """Return the declaration of an index that searches the conditions, or None if no new one would help."""
+        """Return the source of an `Index(...)` that would speed up the query, or None if no new index would help."""
         index = self._wanted_index()
         ranged = [field for field, kind in self._shape.kinds if kind not in (*EQUAL, "filter", "except")]
         ranged = [field for field in ranged if field not in index.fields and field not in self._elements]
         if ranged and self._can_index(ranged[0]):
-            # Reading many rows in their order has not helped, so the range takes the place of the order.
+            # An index in the query's order still reads many rows, so suggest the range field in place of the order.
             leading = [part for part in index.parts if self._kinds.get(part.field) in EQUAL]
             index = self._index_of((*leading, Part(ranged[0])), index.each)
         searched = self._path(index).served
@@ -268,7 +267,7 @@ class PathChoice(Generic[R]):
         return _declaration(index)
 
     def _wanted_index(self) -> IndexSchema:
-        """Return an index for the query: first the fields that have given values, then the order."""
+        """Return the ideal index for the query: the fields that it compares for equality, followed by its order."""
         in_order = {part.field for part in self.ordering.parts}
         equal = [field for field, kind in self._shape.kinds if kind in EQUAL and field not in in_order]
         each = next((field for field in equal if field in self._elements), None)
@@ -317,7 +316,7 @@ class _Merits(NamedTuple):
     needs_no_rows: bool
     has_few_ranges: bool
     condition: Expression | None
-    """That of a partial index."""
+    """The condition of the path's partial index, if the query implies it."""
 
     @property
     def used_fields(self) -> frozenset[str]:
@@ -336,10 +335,10 @@ class _Merits(NamedTuple):
 def candidate_paths(
     choice: PathChoice[Any], shape: Shape, facts: Mapping[str | None, IndexFacts], fixed: AccessPath | None
 ) -> list[AccessPath]:
-    """Return the paths to try. `fixed` is the result of `choice.best`, which is preferred to an equal path.
+    """Return the access paths for a plan race. `fixed`, the result of `choice.best`, is preferred among equals.
 
-    A path is left out if another path is at least as good whatever the data. That other path must search the same
-    conditions or more, and have each of its other `_Merits`.
+    A path is left out if another path is at least as good for any data. That other path must search the same conditions
+    or more, and have each of its other `_Merits`.
     """
     paths = [_with_order(choice, path) for path in choice.paths()]
     has_equality = any(path.served > path.ends_in_range for path in paths) and not shape.one_of
@@ -366,18 +365,21 @@ def _with_order(choice: PathChoice[Any], path: AccessPath) -> AccessPath:
 
 
 def _may_be_narrow(shape: Shape, path: AccessPath, has_equality: bool) -> bool:
-    """Tell whether a path may spare enough rows to be worth a try. `has_equality`: some path searches for values."""
+    """Return True if `path` may exclude enough rows to be worth racing.
+
+    `has_equality` says that some path of the query searches for a value or a list of values.
+    """
     if path.served:
         return True
     if path.index is None or path.index.name not in shape.implied:
         return False
-    # A unique index states a rule for most rows, such as all that are not deleted. Trying it would double the cost of
-    # every small query with that condition.
+    # A unique partial index usually covers most rows, such as all that are not deleted. Racing it would double the cost
+    # of every small query with that condition.
     return not (path.index.is_unique and has_equality)
 
 
 def _may_stop_early(choice: PathChoice[Any], shape: Shape, path: AccessPath) -> bool:
-    """Tell whether a path that searches nothing is worth a try, because it gives the order of a query with a limit."""
+    """Return True if `path` gives the order of a query with a limit, so that even a full scan may end early."""
     return shape.has_limit and not path.needs_sort and (path.index is None or bool(choice.ordering.parts))
 
 
@@ -388,7 +390,7 @@ def _merits(shape: Shape, path: AccessPath, facts: IndexFacts) -> _Merits:
         filtered = {field for field, _ in shape.kinds} - searched
         sorted_by = [part.field for part in shape.order] if path.needs_sort else []
         needs_no_rows = facts.held.issuperset([*shape.fields, *filtered, *sorted_by])
-    # Single keys share their requests, and a limit spares the ranges that are read one after the other.
+    # Point lookups share a request, and with a limit, ranges that are read in sequence need not all be opened.
     opens_all = not path.finds_single_keys and (path.merged or path.needs_sort or not shape.has_limit)
     has_few_ranges = not opens_all or searched.isdisjoint(shape.long_lists)
     return _Merits(searched, not path.needs_sort, needs_no_rows, has_few_ranges, _implied_condition(shape, path))

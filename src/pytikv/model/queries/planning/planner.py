@@ -1,14 +1,14 @@
 """Turn a query into a plan: what to search (`searches`), by which path (`path_choice`), and where (`key_ranges`).
 
-The choice of a path depends only on the query's `Shape`, so it is made once for each shape, and kept as a `Compiled`.
-A call then only finds its shape, and encodes its values. Whatever a value can change in a plan is part of the shape, as
-None, an empty or long list, the class of a number and the partial indexes that apply, or raises in `key_ranges`.
+The choice of an access path depends only on the query's `Shape`, so it is made once for each shape, and cached as a
+`Compiled`. Everything by which a value can change that choice is part of the shape: None, an empty or long list, the
+class of a number, and the partial indexes that apply.
 
-There is no I/O here. An index that is not built is left out (`QueryPlan.fallback`), so queries go on as before when a
-release declares a better one.
+There is no I/O here. If an index is not built, the query takes `QueryPlan.fallback`, so it keeps working when a release
+declares a better index.
 
-Unless the query needs an order, the rows of a plan come in the order of their values in its key or index. With an
-index over elements each row appears once, at its first matching entry.
+Unless the query needs an order, the rows of a plan come in the order of its key or index. With an index over elements
+each row appears once, at its first matching entry.
 """
 
 from __future__ import annotations
@@ -41,17 +41,17 @@ from pytikv.model.storage.layout import Layout
 R = TypeVar("R")
 
 MAX_SHAPES: Final = 256
-"""The number of shapes of queries whose paths a table remembers."""
+"""The most query shapes for which a table caches access paths, and the most prepared plans."""
 _NOTHING: Final = frozenset[str]()
 
 
 class Compiled(NamedTuple):
-    """What all queries of a shape have in common."""
+    """The cached access paths of one query shape."""
 
     fixed: AccessPath | None
-    """The path that looks best, or None if the shape has none."""
+    """The access path of the fixed plan, or None if queries of this shape are refused."""
     candidates: Sequence[AccessPath]
-    """The paths that may be the cheapest."""
+    """The access paths that take part in a plan race."""
     has_alternatives: bool
 
 
@@ -71,7 +71,7 @@ class Planner(Generic[R]):
         self.warn_of_scan = self._partial.warn_of_scan
 
     def plan(self, query: Query, left_out: frozenset[str] = _NOTHING) -> QueryPlan:
-        """Return the plan for the path that looks best. Raises RowError: no suitable index, or too many ranges."""
+        """Return the fixed plan that avoids the indexes `left_out`. Raises RowError if the query cannot run."""
         if subqueries_in(query):
             return self._with_pending(query, functools.partial(self._best, left_out))
         return self._best(left_out, query, False)
@@ -97,7 +97,7 @@ class Planner(Generic[R]):
     def _with_pending(self, query: Query, plan_of: Callable[[Query, bool], QueryPlan]) -> QueryPlan:
         """Make a plan with `plan_of`, and set its `pending` to the subqueries that can be read whole.
 
-        `plan_of` gets a query, and whether that query has subqueries left that must be asked.
+        `plan_of` gets a query, and whether that query has subqueries left that must be probed.
         """
         subqueries, readable = subqueries_in(query), readable_in(query)
         if not subqueries:
@@ -118,9 +118,9 @@ class Planner(Generic[R]):
         return Request(query, searches, asks_subqueries, left_out)
 
     def candidates(self, query: Query, left_out: frozenset[str], one_of: frozenset[str] = _NOTHING) -> list[QueryPlan]:
-        """Return a plan for each path that may be the cheapest. The plans ask all remaining subqueries.
+        """Return a plan for each access path that may be the cheapest. The plans probe all remaining subqueries.
 
-        With `one_of`, each path must search one of these fields.
+        If `one_of` is not empty, each path must search one of its fields.
         """
         request = self._request(query, bool(subqueries_in(query)), left_out)
         plans = self._candidate_plans(request, one_of)
@@ -134,7 +134,7 @@ class Planner(Generic[R]):
         return plans
 
     def further_searches(self, query: Query) -> list[tuple[str, Search]]:
-        """Return the searches that may be cheaper than those of the fixed plan, each with its field."""
+        """Return alternative searches that may be cheaper than those of the fixed plan, each with its field."""
         if query.named is not None:
             return []
         return further_searches(query.conditions, self.types, trusts_types=self._is_text)
@@ -160,19 +160,19 @@ class Planner(Generic[R]):
         return plans
 
     def searched_fields(self, condition: Condition) -> frozenset[str]:
-        """Return the fields that a condition reads, and the terms in it that indexes contain."""
+        """Return the fields that `condition` reads, and those of its nested or computed values that are indexed."""
         subjects = list(condition.subjects())
         if self.types.terms:
             subjects += on_terms(condition, self.types.terms).subjects()
         return frozenset([subject.field for subject in subjects])
 
     def may_need_union(self, condition: Condition) -> bool:
-        """Tell whether the terms of `a | b` may have different paths. One path searches those on a single field."""
+        """Return True if the alternatives of `a | b` may need different access paths, and so a union."""
         fields = self.searched_fields(condition)
         return len(fields) > 1 or not fields.isdisjoint(self._partial.fields)
 
     def constants(self, query: Query) -> dict[str, object]:
-        """Return the fields for which a query allows a single value, with that value as keys have it."""
+        """Return the fields that `query` restricts to a single value, each with that value in its key form."""
         searches = self._request(query, False).searches.items()
         single = {field: search.values[0] for field, search in searches if search.kind in SINGLE}
         return {field: value for field, value in single.items() if field not in self.types.by_element}
@@ -184,7 +184,7 @@ class Planner(Generic[R]):
         return plan
 
     def _without(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> QueryPlan | None:
-        """Return the plan that a query would have if some indexes were not declared."""
+        """Return the best plan without the indexes `left_out`, or None if the query then cannot run."""
         try:
             return self._best(left_out, query, asks_subqueries)
         except RowError:
@@ -215,7 +215,7 @@ class Planner(Generic[R]):
                 raise TooManyRanges(text, table=error.table) from None
 
     def plans_for_cursor(self, query: Query, best: QueryPlan) -> Iterator[QueryPlan]:
-        """Yield the plans that the first page of a query may have had, the most likely one first."""
+        """Yield every plan for which a cursor of `query` may have been made, beginning with `best`."""
         yield from with_fallbacks(best)
         yield from self._narrowed_plans(best)
         yield from self._plans_with_fewer_values(query, best)
@@ -229,7 +229,7 @@ class Planner(Generic[R]):
                 yield self._within_limit(request._replace(is_wide=True))
 
     def _narrowed_plans(self, best: QueryPlan) -> Iterator[QueryPlan]:
-        """Yield the plans by which version 0.3 sorted a few rows, although another path gave their order."""
+        """Yield the in-memory sort plans that version 0.3 chose for this query, so that its cursors stay valid."""
         for plan in with_fallbacks(best):
             if plan.shape is None or plan.shape.reverse or plan.sort is not None or plan.pending is not None:
                 continue
@@ -276,7 +276,7 @@ class Planner(Generic[R]):
     def _plan(self, request: Request) -> QueryPlan:
         shape = self._shape(request)
         compiled = self._compiled.get(shape) or self._compile(shape)
-        # An error is not kept, because each caller must get one of its own.
+        # Errors are not cached, because each caller must get a new exception object.
         path = compiled.fixed or PathChoice(self._layout, self._records, shape).best()
         plan = self._builder.along(request, path)
         plan.shape, plan.has_alternatives = shape, compiled.has_alternatives

@@ -1,7 +1,7 @@
 """Plans, and the trees that combine them. No I/O.
 
-A `QueryPlan` has the ranges of one access path, and the conditions to check for each row. If a query has several ways
-to its rows, these form a tree whose leaves are plans:
+A `QueryPlan` has the ranges of one access path, and the conditions to check for each row. If a query has several
+candidates, these form a tree whose leaves are plans:
 
     CheapestOf                  select((c.owner == 7) | (c.editor == 7), status="open")
       Plan  index 'status'
@@ -30,7 +30,7 @@ from pytikv.model.storage.layout import Layout, Span
 from pytikv.model.storage.table_schema import IndexSchema, Part
 
 FIRST_KEYS: Final = 100
-"""The size of each path's first page in a trial. A path with no more rows than this is *short*, and wins at once."""
+"""The first page of each candidate in a plan race. A candidate with no more rows is *short*, and wins at once."""
 _MANY_TERMS: Final = 8
 
 
@@ -38,9 +38,9 @@ class IndexFacts(NamedTuple):
     """What all plans with one index have in common. The defaults are those of the key."""
 
     held: frozenset[str] = frozenset()
-    """The fields that can be read from its entries."""
+    """The fields that can be read from the index's entries."""
     identity: str = "None"
-    """Its part of `QueryPlan.identity`."""
+    """The index's share of `QueryPlan.identity`."""
 
 
 class Pending(NamedTuple):
@@ -49,17 +49,17 @@ class Pending(NamedTuple):
     subqueries: Sequence[Use]
     plan_with: Callable[[Results], QueryPlan]
     changes_rows: bool
-    """As in the `Query` that has the subqueries."""
+    """Whether the query that has the subqueries is an update or a delete."""
 
 
 @dataclasses.dataclass
 class QueryPlan:
-    """How to run a query. A *position* is a stored key of its ranges, without the head."""
+    """The key ranges, filters and sort by which a query reads one access path."""
 
     layout: Layout
     path: AccessPath
     index: IndexSchema | None
-    """That of the path, or None for the key."""
+    """The index of the access path, or None for the table's key."""
     spans: list[list[Span]]
     """Groups of ranges, read one after the other. The ranges of a group must be merged by `rank`."""
     filters: list[Condition]
@@ -67,20 +67,20 @@ class QueryPlan:
     reverse: bool
     facts: IndexFacts
     ignored: Mapping[bytes, int]
-    """If lists of values are merged: for the start of each range, the length of the values that the order ignores."""
+    """For merged ranges: the length of the key prefix that the merge ignores, by the start of each range."""
     conditions: Sequence[Condition]
     """All conditions of the query, also those that the ranges meet."""
     searches: Mapping[str, Search]
     points: frozenset[bytes]
-    """The starts of the ranges that hold no other key than their start. Each has a single span, even with shards."""
+    """The starts of the ranges that are single keys. Each has one span, even in a sharded table."""
     merged: int
-    """The number of leading parts that the order ignores."""
+    """The number of leading key parts that the merge of the ranges ignores."""
     ties: Ties | None
     asks_subqueries: bool
-    """Whether some filters have subqueries, which are asked about each row."""
+    """Whether some filters have subqueries, which are probed for each row."""
     has_subqueries: bool
     point_shards: int = 1
-    """How often `identity` has the range of a point. The cursors of earlier versions have it for each shard."""
+    """How often `identity` repeats the range of a point. Cursors of earlier versions list it once for each shard."""
     sort: tuple[Part, ...] | None = None
     """The order in which the rows are sorted in memory. Positions are then ranks."""
     max_sorted: int | None = None
@@ -90,7 +90,7 @@ class QueryPlan:
     may_coalesce: bool = False
     """Whether the ranges are those of single values with small entries, which one scan may read together."""
     pending: Pending | None = None
-    """If this is set, the plan only shows the path. Its ranges and filters lack the values of the subqueries."""
+    """The subqueries that must be read first. If set, the ranges and filters are only placeholders."""
     fallback: Callable[[], QueryPlan | None] = dataclasses.field(default=lambda: None, compare=False)
     """Returns the next best plan, for when the index is not built. None if there is no other plan."""
     shape: Shape | None = dataclasses.field(default=None, compare=False)
@@ -99,11 +99,11 @@ class QueryPlan:
     has_choices: bool = dataclasses.field(default=False, compare=False)
     """Whether the optimizer gives this plan `choices`. A prepared plan keeps the answer, but not the function."""
     choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
-    """If this is set, the plan itself does not run. The function gets the indexes to avoid, and returns the `Tree`."""
+    """If set, a plan race runs instead of this plan. The function takes the unbuilt indexes, and returns the `Tree`."""
     single_choice: Callable[[QueryPlan, AccessPath], Tree] | None = dataclasses.field(default=None, compare=False)
-    """Gets this plan and a path of its shape, and returns the tree of only that path. Raises RowError."""
+    """Takes this plan and a path of its shape, and returns a tree of only that path. Raises RowError."""
     is_stand_in: bool = False
-    """Whether only `choices` can find the rows. The plan, which would read the whole table, then serves for cursors."""
+    """Whether this plan is a full scan that only defines the cursors, while `choices` must find the rows."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
     _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
     _terms: int | None = dataclasses.field(default=None, compare=False)
@@ -130,7 +130,7 @@ class QueryPlan:
         return sum(map(len, self.spans)) == len(self.points)
 
     def in_layout(self, layout: Layout) -> QueryPlan:
-        """Return the plan for a layout that may store its index under another name, as a stored schema can."""
+        """Return the plan with its ranges moved to where `layout` stores the index, which may have been renamed."""
         if self.index is None or layout.index_heads == self.layout.index_heads:
             return self
         old, new = self.layout.index_head(self.index.name), layout.index_head(self.index.name)
@@ -140,7 +140,7 @@ class QueryPlan:
         return dataclasses.replace(self, layout=layout, spans=spans, _ranges=None)
 
     def gives_ranks(self, order: Sequence[Part]) -> bool:
-        """Tell whether the rows of a plan in a tree come in the order of the tree, so that ranks can be taken."""
+        """Return True if the rows come sorted by `order`, with ranks that can be decoded from their keys."""
         # A plan for a single row has no order at all.
         if self.sort is not None or self.has_one_row() or self.depends_on_number_class():
             return False
@@ -153,10 +153,7 @@ class QueryPlan:
         return all(len(forms) == 1 and can_encode(forms) for forms in fixed.values())
 
     def depends_on_number_class(self) -> bool:
-        """Tell whether a cursor of this plan depends on the class in which a row stores a searched number.
-
-        A condition does not tell whether a row has 1, 1.0 or True, but keys keep these apart.
-        """
+        """Return True if the plan's positions depend on whether a row stores a searched number as 1, 1.0 or True."""
         if self.index is None or self.sort is not None or (self.ties is not None and self.ties.skipped):
             return False
         fields = list(self.index.fields[self.merged :])
@@ -166,16 +163,16 @@ class QueryPlan:
         return any(self.searches.get(field, FILTER).kind == "number" for field in fields)
 
     def fixed_among(self, parts: Sequence[Part]) -> dict[str, Sequence[object]]:
-        """Return the fields in which all rows of the plan have one value, with each form that keys may have of it.
+        """Return the fields among `parts` that the plan restricts to one value, with that value in each class.
 
-        The order of the path ignores them. In an arm of a union, the rows of other arms may have other values there.
+        The path's order ignores these fields. In a union, the rows of other arms may have other values in them.
         """
         searches = {part.field: self.searches.get(part.field, FILTER) for part in parts}
         elements = [index.each for index in self.layout.schema.indexes.values()]
         return {field: one.values for field, one in searches.items() if one.kind in SINGLE and field not in elements}
 
     def has_one_row(self) -> bool:
-        """Tell whether the plan names its row by a whole key or a unique value, in one class or in several."""
+        """Return True if the plan looks up a single row by its whole key or by a unique value."""
         if not self.points:
             return False
         return all(self.searches[part.field].kind != "list" for part in self.layout.encoding.parts_of(self.index))
@@ -185,13 +182,13 @@ class QueryPlan:
         return list(dict.fromkeys([subject.field for one in self.filters for subject in one.subjects()]))
 
     def has_many_terms(self) -> bool:
-        """Tell whether the filters have so many comparisons that preparing the values of a row pays off."""
+        """Return True if the filters have so many comparisons that `RowValues` pays off."""
         if self._terms is None:
             self._terms = len([subject for one in self.filters for subject in one.subjects()])
         return self._terms > _MANY_TERMS
 
     def describe(self, *, is_pending: bool = False) -> str:
-        """Describe what is read, for people. `is_pending`: the values of a subquery are not known yet."""
+        """Describe the plan for `explain`. `is_pending` says that the values of a subquery are not known yet."""
         count = sum(map(len, self.spans))
         merged = ", merged" if self.ignored else ""
         turned = ", from the end" if self.reverse else ""
@@ -206,7 +203,7 @@ class QueryPlan:
         return f"{ranges} of {path_name(self.index)}{merged}{turned}{rest}"
 
     def identity(self) -> str:
-        """Return a text that identifies the query in every process, for cursors."""
+        """Return a string that identifies the plan in every process, so that a cursor can be matched with it."""
         if self.has_subqueries or self.is_stand_in:
             # The ranges change with the results of the subqueries, and a cursor must outlast that.
             text = repr((self.facts.identity, sorted(map(repr, self.conditions)), self.reverse, self.merged))
@@ -231,12 +228,12 @@ class QueryPlan:
         return f"({self.facts.identity}, {repr((ranges, filters, self.reverse, *self.ignored.values()))[1:]}"
 
     def holds(self, key: bytes) -> bool:
-        """Tell whether a stored key is in one of the ranges."""
+        """Return True if the stored `key` lies in one of the plan's ranges."""
         size = self.head_size
         return self._start_of(key[size:]) is not None and key[:size] in self._heads
 
     def _start_of(self, position: bytes) -> bytes | None:
-        """Return the start of the range that has a position, or None."""
+        """Return the start of the range that contains `position`, or None."""
         # A row may have as many entries as the plan has ranges, so each is found by bisection.
         if self._ranges is None:
             spans = [span for group in self.spans for span in group]
@@ -248,14 +245,14 @@ class QueryPlan:
         return self._ranges[at][0]
 
     def rank(self, position: bytes) -> tuple[bytes, bytes]:
-        """Return the sort key of a position in ascending order: the bytes that the order uses, and the ignored ones."""
+        """Return the sort key of `position` in a merge: the bytes after the ignored prefix, then that prefix."""
         if not self.ignored:
             return position, b""
         cut = self.ignored_at(position)
         return position[cut:], position[:cut]
 
     def ignored_at(self, position: bytes) -> int:
-        """Return the number of bytes of a position that the order ignores."""
+        """Return the length of the prefix of `position` that the merge of the ranges ignores."""
         if not self.ignored:
             return 0
         start = self._start_of(position)
@@ -265,7 +262,7 @@ class QueryPlan:
         return self.ignored[start]
 
     def within(self, low: bytes, high: bytes) -> QueryPlan:
-        """Return the plan for those positions in which the bytes that the order uses are in a half-open range."""
+        """Return the plan narrowed to the positions from `low` to below `high`, not counting any ignored prefix."""
         groups, ignored = [], {}
         for group in self.spans:
             kept = []
@@ -280,7 +277,7 @@ class QueryPlan:
         return dataclasses.replace(self, spans=groups, ignored=ignored if self.ignored else {}, _ranges=None)
 
     def following(self, position: bytes | None) -> list[list[Span]]:
-        """Return the groups of ranges that follow a position, in the order of the query. None is the beginning."""
+        """Return the groups of ranges that remain after `position`, in the query's order. None means all ranges."""
         groups = self.spans if position is None else self._after(position)
         if self.ignored and groups and all(span.start in self.points for span in groups[0]):
             # The order of single keys is known before they are read.
@@ -307,7 +304,10 @@ class QueryPlan:
         return [reached, *later] if reached else later
 
     def _past_its_row(self, position: bytes) -> bytes:
-        """Return a position behind both forms of a unique entry: one with None ends in the row's key, others do not."""
+        """Return a position after both possible forms of the unique entry at `position`.
+
+        An entry that contains None ends in the row's key, and other unique entries do not.
+        """
         assert self.index is not None
         if not self.index.is_unique or self.layout.schema.is_text:
             return position
@@ -319,7 +319,7 @@ class QueryPlan:
         return position[:size] if self.reverse else position[:size] + b"\xff"
 
     def _order_has_key(self) -> bool:
-        """Tell whether the order includes the row's key, so that entries with equal sort bytes belong to one row."""
+        """Return True if the merged order includes the key, so that entries which sort equal belong to one row."""
         if self.index is None:
             return False
         if not self.index.is_unique:
@@ -335,14 +335,14 @@ class QueryPlan:
 
 
 def with_fallbacks(plan: QueryPlan | None) -> Iterator[QueryPlan]:
-    """Yield a plan and the next best ones, which run instead while its index is not built."""
+    """Yield `plan` and its chain of fallbacks, which run instead while an index is not built."""
     while plan is not None:
         yield plan
         plan = plan.fallback()
 
 
 def can_encode(values: Sequence[object]) -> bool:
-    """Tell whether every value can be encoded in a key."""
+    """Return True if every value can be encoded in a key."""
     try:
         encode(values)
     except InvalidArgument:
@@ -351,34 +351,34 @@ def can_encode(values: Sequence[object]) -> bool:
 
 
 class CheapestOf(NamedTuple):
-    """Each option gives all rows, and the cheapest one is found by running them."""
+    """A plan race. Each of `options` finds all rows, and running them shows which is the cheapest."""
 
     options: Sequence[Node]
 
 
 class UnionOf(NamedTuple):
-    """Each row is in exactly one arm."""
+    """A union. Each row of the result is in exactly one of `arms`."""
 
     arms: Sequence[Node]
 
 
 class AfterSubqueries(NamedTuple):
-    """Read some subqueries whole, and plan the rest with their results."""
+    """A candidate that reads `subqueries` whole, and then plans the rest of the query with their results."""
 
     subqueries: Sequence[Use]
     node_with: Callable[[Results], Node | None]
-    """Gives None if results are lacking without which no path finds the rows."""
+    """Plans the query with the results. It returns None if a subquery that the plan needs could not be read."""
     preview: Node
     """The result of `node_with` for empty results. It shows the paths before the subqueries are read."""
     is_complete: bool
-    """Whether `subqueries` has all that can be read. Once they are read, no other option can be cheaper."""
+    """Whether this candidate reads all subqueries that can be read. Once it has, no other one can be cheaper."""
 
 
 Node: TypeAlias = QueryPlan | CheapestOf | UnionOf | AfterSubqueries
 
 
 class Tree(NamedTuple):
-    """A node, and the order in which all of its parts return their rows."""
+    """The root of a tree of candidates, and the order in which all its nodes return their rows."""
 
     root: Node
     order: tuple[Part, ...] | None
@@ -386,16 +386,16 @@ class Tree(NamedTuple):
     constants: Mapping[str, object]
     """The fields for which the query allows a single value, and these values."""
     breaks_ties: bool = False
-    """Whether equal rows come in the order of their keys, also if a write has lifted the limit that asked for it."""
+    """Whether equal rows must come in key order. That stays true if a write lifts the limit that required it."""
 
 
 def cheapest_of(options: Sequence[Node]) -> Node:
-    """Return a trial of some options, or the only one."""
+    """Return a plan race of `options`, or the option itself if there is only one."""
     return options[0] if len(options) == 1 else CheapestOf(options)
 
 
 def gives_order(node: Node) -> bool:
-    """Tell whether a node can give the query's order without sorting."""
+    """Return True if `node` can give the query's order without a sort in memory."""
     match node:
         case CheapestOf():
             return any(map(gives_order, node.options))
@@ -408,7 +408,7 @@ def gives_order(node: Node) -> bool:
 
 
 def described(node: Node, *, is_pending: bool = False) -> str:
-    """Describe what a node reads, for people."""
+    """Describe `node` and its children for `explain`."""
     match node:
         case CheapestOf():
             return "the cheapest of " + _listed(node.options, is_pending)

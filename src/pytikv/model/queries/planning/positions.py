@@ -1,7 +1,7 @@
-"""Translate a place in the order of a query from one plan to another. No I/O.
+"""Translate a position in the order of a query from one plan to another. No I/O.
 
-A *rank* is the position that `running.sorting` gives a row: its encoded values of the order, and then its encoded key.
-Ranks are the same for all paths. A *mark* is what a position tells about its row: some values, by their fields.
+A *rank* is a row's encoded values of the order, followed by its encoded key. Ranks are the same for all access paths. A
+*mark* is a dict of the field values that can be decoded from a position.
 
 Take `select(shop=7, status="open").order_by("day")` on a table with the key `id`. Its first page ends with row 42,
 whose day is 5. Tuples stand for their encodings:
@@ -33,11 +33,11 @@ from pytikv.model.storage.table_schema import Part
 Mark = Mapping[str, object]
 
 _AFTER_ALL: Final = b"\xff"
-"""No encoded part and no text begins with this byte."""
+"""A byte that sorts after every encoded key part, and after every string of a text key."""
 
 
 def mark_at(plan: QueryPlan, position: bytes, order: Sequence[Part]) -> Mark:
-    """Return the values of the order and of the key that a position of a plan has."""
+    """Decode the fields of `order` and of the table's key from a `position` of `plan`."""
     if plan.sort is not None:
         return mark_of_rank(plan.layout, plan.sort, position)
     fields = {*plan.layout.schema.key_fields, *(part.field for part in order)}
@@ -45,7 +45,7 @@ def mark_at(plan: QueryPlan, position: bytes, order: Sequence[Part]) -> Mark:
 
 
 def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
-    """Return the values in a rank."""
+    """Decode the fields of `order` and of the table's key from `rank`."""
     if rank.endswith(_AFTER_ALL) and (mark := _mark_of_open_rank(order, rank)) is not None:
         return mark
     values, encoded_key = decode_first(rank, len(order))
@@ -55,7 +55,7 @@ def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
 def _mark_of_open_rank(order: Sequence[Part], rank: bytes) -> Mark | None:
     """Return the values in a rank that `rank_of` has cut short with `_AFTER_ALL`. Return None for any other rank."""
     for count in range(len(order) + 1):
-        # Behind a text, that byte would be read as the escape of a zero.
+        # After a string, that byte would be decoded as the escape of a zero byte.
         values, rest = decode_first(rank.removesuffix(_AFTER_ALL), count)
         if not rest:
             return _by_fields(order, values)
@@ -68,7 +68,7 @@ def _by_fields(order: Sequence[Part], values: Sequence[object]) -> dict[str, obj
 
 
 def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: bytes | None = None) -> bytes:
-    """Return the rank of a mark. A mark may lack its last values if the first ones identify a single row."""
+    """Encode the field values `mark` as a rank. If the last values are missing, the rank follows all their rows."""
     rank = b""
     for part in order:
         if part.field not in mark:
@@ -78,14 +78,14 @@ def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: byte
 
 
 def _after_partial_key(layout: Layout, mark: Mark) -> bytes:
-    """Return the end of the key range for a mark that has only the first fields of a key, or none of them."""
+    """Return the end of the range of row keys that begin with the leading key fields in `mark`."""
     fields = itertools.takewhile(mark.__contains__, layout.schema.key_fields)
     _, end = layout.encoding.equals(None, [mark[field] for field in fields])
     return end
 
 
 def rank_of_value(part: Part, value: object) -> bytes:
-    """Return the bytes that a value of the order has in a rank. Raises InvalidArgument if it has no order."""
+    """Encode `value` for the order field `part` of a rank. Raises InvalidArgument if it cannot be sorted."""
     # No index can hold a time without a zone, but such times have an order among themselves.
     if isinstance(value, datetime.datetime) and value.utcoffset() is None:
         value = value.replace(tzinfo=datetime.UTC)
@@ -100,7 +100,7 @@ def _encoded_key(layout: Layout, mark: Mark) -> bytes | None:
 
 
 def position_of(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bytes | None:
-    """Translate a mark into a position of a plan, to continue after it. None if that needs a key the mark lacks."""
+    """Return the position in `plan` of the row with the values `mark`, or None if `mark` lacks a needed key."""
     layout, index = plan.layout, plan.index
     if plan.sort is not None:
         return rank_of(layout, plan.sort, mark)
@@ -112,7 +112,7 @@ def position_of(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bytes | N
     is_exclusive = _omits_key(plan, mark, order)
     if encoded_key is None and not is_exclusive:
         return None
-    # The row must not come again, whatever it has in the parts that the order ignores.
+    # The row must not be returned again, whatever values it has in the parts that the order ignores.
     is_reversed = plan.reverse if plan.ties is None else plan.ties.reverse
     values = [known.get(field, End.FIRST if is_reversed else End.LAST) for field in index.fields]
     for part, value in zip(index.parts[plan.merged :], values[plan.merged :], strict=True):
@@ -123,15 +123,16 @@ def position_of(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bytes | N
 
 
 def _omits_key(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bool:
-    """Tell whether the position of a mark lacks the row's key, as in a unique index unless a value is None."""
+    """Return True if the entry for `mark` does not end in the row's key: it is unique, and has no None."""
     return plan.index is not None and plan.index.is_unique and None not in _known_values(plan, mark, order).values()
 
 
 def plan_near(plan: QueryPlan, mark: Mark, order: Sequence[Part], *, is_arm: bool) -> QueryPlan | None:
-    """Return a part of a plan with all rows that follow a mark, and perhaps earlier ones. None: it needs no such part.
+    """Narrow `plan` to ranges with all rows after `mark`, and perhaps some earlier rows, which the caller drops.
 
-    A mark has no position in an arm of a union that fixes a field of the order or of the key to another value. Nor
-    has it in an arm's unique index, where the entry with the mark's values may belong to a row with a higher key.
+    Return None if `position_of` can give an exact position instead. It cannot in an arm of a union that fixes a field
+    of the order or of the key to another value. Nor can it in an arm's unique index, where the entry with the mark's
+    values may belong to a row with a higher key.
     """
     parts, key_fields = (*order, *plan.layout.schema.key), plan.layout.schema.key_fields
     fixed = plan.fixed_among(parts)
@@ -156,7 +157,7 @@ def plan_near(plan: QueryPlan, mark: Mark, order: Sequence[Part], *, is_arm: boo
 
 
 def _sorts_before(layout: Layout, order: Sequence[Part], at: int, value: object, mark: Mark) -> bool:
-    """Tell whether a value is known to precede a mark's. `at` counts the parts of the order, and then of the key."""
+    """Return True if `value` surely sorts before the value of `mark` in field number `at` of the order and key."""
     if at < len(order):
         part = order[at]
         return part.field in mark and rank_of_value(part, value) < rank_of_value(part, mark[part.field])
@@ -170,14 +171,14 @@ def _sorts_before(layout: Layout, order: Sequence[Part], at: int, value: object,
 
 
 def _until_unique(fields: Sequence[str], key_fields: Set[str]) -> Sequence[str]:
-    """Return the first fields that tell all rows apart. A path need not be sorted by the later ones."""
+    """Return the shortest prefix of `fields` that includes all `key_fields`, or else all of `fields`."""
     return next((fields[:count] for count in range(len(fields)) if key_fields <= set(fields[:count])), fields)
 
 
 def _leading_values(plan: QueryPlan, mark: Mark, fields: Sequence[str]) -> tuple[list[object], int]:
-    """Return the values that a stored key begins with if it equals a mark in some fields, and how many it has of these.
+    """Return the key prefix in `plan` of the rows that equal `mark` in `fields`, as a list of values.
 
-    The fields are the first ones by which the rows of the plan are sorted.
+    The second result says how many of `fields`, the plan's leading sort fields, that prefix includes.
     """
     key_fields = plan.layout.schema.key_fields
     stored = key_fields if plan.index is None else (*plan.index.fields, *(() if plan.index.is_unique else key_fields))
@@ -202,7 +203,7 @@ def _leading_values(plan: QueryPlan, mark: Mark, fields: Sequence[str]) -> tuple
 
 
 def _from_values(plan: QueryPlan, leading: Sequence[object], *, skips_equal: bool) -> QueryPlan:
-    """Return a plan without the rows that come before those whose stored keys begin with some values."""
+    """Narrow `plan` to begin at the keys with the prefix `leading`, or after them if `skips_equal` is set."""
     if not leading:
         return plan
     encoding, index = plan.layout.encoding, plan.index
@@ -217,7 +218,7 @@ def _from_values(plan: QueryPlan, leading: Sequence[object], *, skips_equal: boo
 
 
 def _known_values(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> dict[str, object]:
-    """Return the values of an index that the row of a mark is known to have."""
+    """Return the values of the plan's index fields that follow from `mark` or from the query's conditions."""
     assert plan.index is not None
     ordered = {part.field for part in order}
     known = {field: mark[field] for field in plan.index.fields if field in mark and field != plan.index.each}

@@ -1,7 +1,7 @@
 """Reuse the plan of an equality query for other values, like a prepared statement. No I/O.
 
 In `select(author=7, topic=3)`, the values decide only the bounds of one key range and the operands of the filters.
-The access path, the filtered fields and the need for a trial are the same for all values. `PreparedPlans` keeps these
+The access path, the filtered fields and the need for a race are the same for all values. `PreparedPlans` keeps these
 from the first plan that the optimizer makes, so a later query only binds its values.
 """
 

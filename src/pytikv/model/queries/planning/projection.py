@@ -19,11 +19,11 @@ class Projection(NamedTuple):
     """What a query reads of each row."""
 
     fields: tuple[str, ...] | None
-    """None: whole records."""
+    """The fields to decode, or None for whole records."""
     from_entries: bool = False
     """Whether these fields are taken from the entries of the index, without reading the rows."""
     keys_only: bool = False
-    """Whether each stored key is a row of the result, and nothing else is wanted of it."""
+    """Whether each stored key is one row of the result and no field is needed, as in a count."""
 
 
 RECORDS: Final = Projection(None)
@@ -31,7 +31,10 @@ _ENTRY_KEYS: Final = Projection((), from_entries=True, keys_only=True)
 
 
 def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entries: bool = True) -> Projection:
-    """Return what a query must read. `trusts_entries` is false if the reader may see entries that no row has."""
+    """Return the least that `query` must read of each row of `plan`.
+
+    `trusts_entries` is False if the reader may see index entries whose rows have changed.
+    """
     if query.fields is None:
         return RECORDS
     index = plan.index
@@ -67,7 +70,7 @@ def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entrie
 
 
 def _are_exact(rows: Rows[R], plan: QueryPlan, fields: tuple[str, ...]) -> bool:
-    """Tell whether some fields, and those by which a plan finds its rows, are stored as the records have them."""
+    """Return True if `fields` and the plan's indexed fields can be decoded on their own, with unchanged values."""
     if rows.has_exact_fields:
         return True
     index, schema = plan.index, rows.schema
@@ -77,14 +80,14 @@ def _are_exact(rows: Rows[R], plan: QueryPlan, fields: tuple[str, ...]) -> bool:
 
 
 def needed_groups(rows: Rows[R], projection: Projection) -> list[str]:
-    """Return the groups that have the needed fields."""
+    """Return the field groups that hold the fields of `projection`."""
     if projection.fields is None:
         return list(rows.schema.groups)
     return [group for group in rows.groups_of(projection.fields) if group is not None]
 
 
 def may_drop_rows(rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
-    """Tell whether the ranges of a plan may hold rows or entries that are not part of the result."""
+    """Return True if the ranges of a plan may hold rows or entries that are not part of the result."""
     has_conditions = bool(plan.filters) or query.where is not None
     return has_conditions or plan.has_repeats or rows.schema.expires is not None
 

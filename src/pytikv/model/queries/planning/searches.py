@@ -25,11 +25,11 @@ from pytikv.settings.strictness import warn_caller
 R = TypeVar("R")
 
 Kind = Literal["value", "none", "number", "list", "range", "all", "except", "prefix", "mixed", "filter"]
-"""The form of a search.
+"""The kind of a search.
 
 `value`, `none`: one key. `number`: one number, with a key for each class that it may have. `list`: any other number of
 keys. `range`: ranges. `all`: a range without bounds. `except`: ranges with a negation, which usually hold most rows.
-`prefix`: texts that begin alike. `mixed`: prefixes with ranges or a negation. `filter`: no index can search it.
+`prefix`: strings with a common prefix. `mixed`: prefixes with ranges or a negation. `filter`: no index can search it.
 """
 
 SINGLE: Final = ("value", "none", "number")
@@ -37,7 +37,7 @@ EQUAL: Final = (*SINGLE, "list")
 
 
 _MAX_JUDGED: Final = 256
-"""The number of kinds of queries for which a table looks whether they read a whole index."""
+"""The most kinds of queries for which a table checks whether they scan a whole partial index."""
 
 
 class Search(NamedTuple):
@@ -49,12 +49,12 @@ class Search(NamedTuple):
     within: Condition | None = None
     """For the other kinds: the condition on the values in keys."""
     replaces: Sequence[Condition] = ()
-    """The conditions of the query that every row of the search meets, so they need no filter."""
+    """The conditions of the query that the search guarantees, and that therefore need no filter."""
     is_loose: bool = False
     """Whether the field may have values of several classes, which keys keep apart."""
 
     def finds_none(self) -> bool:
-        """Tell whether None is one of the values that it searches for."""
+        """Return True if a row with None in this field can match the search."""
         if self.within is not None:
             return self.within.matches(lambda _: None)
         return self.kind == "filter" or any(value is None for value in self.values)
@@ -80,7 +80,7 @@ def searches_of(conditions: Sequence[Condition], types: FieldTypes[R], *, trusts
 
 
 def equality_searches(conditions: Sequence[Condition], plain_fields: Set[str]) -> dict[str, Search] | None:
-    """Return the searches if each condition compares another of `plain_fields` with one value that is not None.
+    """Return the searches if each condition compares a different one of `plain_fields` with one value, not None.
 
     Most queries have this form, in which there is nothing to combine or convert. For any other, return None.
     """
@@ -120,7 +120,7 @@ def _combined_searches(
 def further_searches(
     conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool
 ) -> list[tuple[str, Search]]:
-    """Return the searches that may be cheaper than those of `searches_of`, each with its field."""
+    """Return alternatives to the searches of `searches_of` that may be cheaper, each with its field."""
     found: list[tuple[str, Search]] = []
     # Any of several elements may be the rarest.
     for field in sorted(types.by_element):
@@ -142,7 +142,7 @@ def _excludes_many(condition: Condition) -> bool:
 
 
 def _searched(given: Condition, by_element: bool) -> Condition | None:
-    """Return what a condition says about the value in an index entry. None if that is nothing that can be searched."""
+    """Return the condition that `given` imposes on the value in an index entry, or None if it cannot be searched."""
     condition = given.searchable()
     if condition is None:
         return None
@@ -172,7 +172,7 @@ def _nodes(condition: Condition) -> Iterator[Condition]:
 
 
 def _search(usable: _Usable, kind: ValueType, *, is_loose: bool) -> Search:
-    """Combine the conditions on one field."""
+    """Combine `usable`, the searchable conditions on one field, into a single search."""
     for inner in usable.values():
         if isinstance(inner, OneOf):
             return _equality(inner, usable, kind, is_loose=is_loose)
@@ -193,7 +193,7 @@ def _has_negation(condition: Condition) -> bool:
 
 
 def _allowed(listed: OneOf, conditions: Iterable[Condition]) -> list[object]:
-    """Return the values of a list that also meet the other conditions on its field."""
+    """Return those values of `listed` that also meet the other `conditions` on its field."""
     # One look-up answers all `!=`, of which there may be as many as values.
     excluded: list[object] = []
     rest = []
@@ -207,7 +207,7 @@ def _allowed(listed: OneOf, conditions: Iterable[Condition]) -> list[object]:
 
 
 def _is_always_single(listed: OneOf, conditions: Collection[Condition]) -> bool:
-    """Tell whether a list leaves one value without subqueries. A path must not depend on what these happen to give."""
+    """Return True if `listed` has one value regardless of subquery results, on which a path must not depend."""
     if Bound in map(type, conditions):
         return False
     given = [one for one in conditions if Bound not in map(type, _nodes(one))]
@@ -243,10 +243,11 @@ def _range_kind(within: Condition) -> Kind:
 
 
 class PartialIndexes:
-    """The indexes of one table whose `where` is an expression. Threads may share it.
+    """Decides which partial indexes of a table a query can use. Threads may share it.
 
-    An index takes UNSET for None, whereas a query tells them apart. So if `a` may be UNSET, a row with `a != None` need
-    not be in the index with that condition, and a row of the index with `a == None` need not meet it in a query.
+    An index treats msgspec's UNSET as None, whereas a query tells them apart. So if `a` may be UNSET, a row with `a !=
+    None` need not be in the index with that condition, and a row of the index with `a == None` need not meet it in a
+    query.
     """
 
     def __init__(self, schema: DeclaredTable, records: Records[Any]) -> None:
@@ -255,12 +256,12 @@ class PartialIndexes:
         self.fields = frozenset(term.field for term in terms)
         self._may_be_unset = {term for term in terms if any(map(is_unset_class, records.classes_of(term.text) or ()))}
         self._last: tuple[Expression | None, frozenset[str]] = (None, frozenset())
-        """The last question of `implied_by` and its answer. A query for children asks it again for each parent."""
+        """The last input and result of `implied_by`. A query for children repeats that call for each parent."""
         self._records = records
         self._judged: set[object] = set()
 
     def warn_of_scan(self, query: Query, index: str, can_search: Callable[[], bool]) -> None:
-        """Warn once if a query that does not allow a scan filters all rows of an index, unless it `can_search`.
+        """Warn once if `query` filters all rows of the partial `index` without `allow_scan`, unless `can_search()`.
 
         The index may have nearly all rows of the table. Earlier releases ran such queries, so they are not refused.
         """
@@ -284,7 +285,7 @@ class PartialIndexes:
         warn_caller(str(self._records.error(text)))
 
     def implied_by(self, query: Query) -> frozenset[str]:
-        """Return the indexes whose condition each row of a query meets."""
+        """Return the names of the partial indexes whose condition follows from the conditions of `query`."""
         stated = self._expressions(_whatever_the_anchor(query, self.fields), self.fields, is_given=True)
         if not stated:
             return frozenset()
@@ -296,16 +297,16 @@ class PartialIndexes:
         return names
 
     def guaranteed(self, index: str, conditions: Iterable[Condition]) -> list[Condition]:
-        """Return those conditions that all rows of an index meet, so that they need no filter."""
+        """Return those of `conditions` that every row of the partial `index` meets, so that they need no filter."""
         stated = self._expressions(conditions, self.fields, is_given=False)
         return [condition for condition, wanted in stated.items() if implies(self.conditions[index], wanted)]
 
     def _expressions(
         self, conditions: Iterable[Condition], fields: Set[str], *, is_given: bool
     ) -> dict[Condition, Expression]:
-        """Return the conditions that read one of some fields and that an index could have, each as an expression.
+        """Convert those `conditions` that read one of `fields` to expressions, where that is possible.
 
-        With `is_given`, each row of a condition meets its expression. Otherwise it is the other way round.
+        With `is_given`, each condition must imply its expression. Otherwise the expression must imply the condition.
         """
         found = {}
         for condition in conditions:
@@ -321,9 +322,10 @@ class PartialIndexes:
 
 
 def _whatever_the_anchor(query: Query, fields: Set[str]) -> Sequence[Condition]:
-    """Return the conditions of a query without the values of its anchor, because it is accepted before these are known.
+    """Return the conditions of `query` that hold for any values of its correlated fields.
 
-    It is known by then whether None is among them. That is kept for those anchors that are in `fields`.
+    A correlated query is accepted before these values are known. It is only known whether None is among them, so a
+    condition `!= None` is kept for the correlated fields that are in `fields`.
     """
     count = len(query.anchor)
     lists = [one for one in query.conditions[:count] if isinstance(one, OneOf) and one.subject.field in fields]

@@ -1,7 +1,7 @@
-"""The step of a query that takes pages of rows, and keeps the aggregates of each group. No I/O.
+"""Compute the aggregates of each group from pages of rows. No I/O.
 
-It keeps no row, so its memory grows with the groups alone. A page comes as a list of values for each field, because a
-Python call for each row would cost more than decoding the row.
+No row is kept, so memory grows only with the number of groups. A page comes as a list of values for each field, because
+a Python call for each row would cost more than decoding the row.
 
 The order in which rows are read depends on the index, so no result may depend on the order of the values. That is why
 floats are added without rounding too. `Tally`, `Extreme` and `Total` raise TypeError and ArithmeticError.
@@ -51,7 +51,7 @@ def rank(value: object) -> tuple[Any, ...]:
 
 
 class Tally:
-    """The number of some values."""
+    """The running state of `Count` for one group."""
 
     __slots__ = ("_count",)
 
@@ -59,7 +59,7 @@ class Tally:
         self._count = 0
 
     def add(self, values: Sequence[Any]) -> None:
-        """Take values that are not None."""
+        """Add `values`, none of which is None, to the aggregate."""
         self._count += len(values)
 
     def result(self) -> object:
@@ -68,7 +68,7 @@ class Tally:
 
 
 class Extreme:
-    """The least or the greatest of some values."""
+    """The running state of `Min` or `Max` for one group."""
 
     __slots__ = ("_best", "_choose")
 
@@ -89,7 +89,7 @@ class Extreme:
 
 
 class Total:
-    """The sum or the mean of some values. Call `add` in the context `EXACT`."""
+    """The running state of `Sum` or `Avg` for one group. Call `add` in the decimal context `EXACT`."""
 
     __slots__ = ("_count", "_floats", "_is_mean", "_not_finite", "_others")
 
@@ -127,7 +127,7 @@ class Total:
         self._floats = units
 
     def result(self) -> object:
-        """See `Tally`. The mean of Decimals is rounded by the current context."""
+        """Return the sum or the mean, or None without values. The current context rounds a mean of Decimals."""
         if not self._count:
             return None
         if self._floats is not None:
@@ -157,21 +157,21 @@ _State = Tally | Extreme | Total
 
 
 class ColumnPage(NamedTuple):
-    """Some rows: their number, and their values in each field that is needed."""
+    """A page of rows in columnar form: the number of rows, and a list of values for each needed field."""
 
     size: int
     columns: Mapping[str, Sequence[Any]]
 
 
 def with_one_nan(values: Sequence[object]) -> Iterable[object]:
-    """Return the groups of some values. NaN does not equal itself, so each is replaced by the same object."""
+    """Return `values` as group keys. Each NaN is replaced by the same object, so that all fall into one group."""
     if {float, decimal.Decimal}.isdisjoint(map(type, values)):
         return values
     return [math.nan if is_nan(value) else value for value in values]
 
 
 def elements_of(values: Sequence[object]) -> Iterator[object]:
-    """Yield the distinct elements of each collection."""
+    """Yield the distinct elements of each collection in `values`, skipping None."""
     for value in _without_unset(values):
         if value is not None:
             yield from dict.fromkeys(cast("Iterable[object]", value))
@@ -183,17 +183,17 @@ def elements_or_values(values: Sequence[object]) -> Iterator[object]:
 
 
 class Totals(NamedTuple):
-    """What to compute from the rows of a query."""
+    """The aggregates, groups and order that one aggregating call computes."""
 
     method: str
-    """The call that asks for it, for errors."""
+    """The name of the public method, for error messages."""
     aggregates: Mapping[str, Aggregate]
-    """As `checked_aggregates` returns them."""
+    """The aggregates by their result names, as `checked_aggregates` returns them."""
     groups: tuple[Part, ...] = ()
     """The fields to group by, which are also the order of the result. Without any, all rows are one group."""
     max_groups: int | None = None
     keys_of: Callable[[Sequence[object]], Iterable[object]] = with_one_nan
-    """Gives the groups for the values of a field. Only a count by one field may put a row into several groups."""
+    """Turns a column into group keys. Only `count_by` may yield several keys for one row."""
     order: tuple[Part, ...] = ()
     """Fields of the groups and names of aggregates by which the result is sorted, before `groups` break ties."""
     limit: int | None = None
@@ -205,11 +205,11 @@ class Totals(NamedTuple):
 
 
 class Accumulation:
-    """The state of some `Totals` while the rows of a table arrive. The methods raise RowError."""
+    """Computes `totals` incrementally from pages of rows. The methods raise RowError."""
 
     def __init__(self, records: Records[Any], totals: Totals) -> None:
         self.sizes = collections.Counter[Any]()
-        """The number of rows in each group. With several fields to group by, or with none, its key is a tuple."""
+        """The number of rows by group key. The key is a tuple, unless there is exactly one field to group by."""
         self._records = records
         self._totals = totals
         self._fields = [part.field for part in totals.groups]
@@ -218,7 +218,7 @@ class Accumulation:
         }
 
     def add(self, page: ColumnPage) -> None:
-        """Take a page of rows."""
+        """Add the rows of `page` to their groups."""
         keys = self._counted(page)
         for name, states in self._states.items():
             aggregate = self._totals.aggregates[name]
@@ -233,7 +233,7 @@ class Accumulation:
                 raise self._failure(aggregate, error) from error
 
     def _counted(self, page: ColumnPage) -> Sequence[object] | None:
-        """Count the rows of a page, and return the group of each. None if there is only one group."""
+        """Count the rows of `page` in `sizes`, and return each row's group key, or None if there is no `group_by`."""
         totals = self._totals
         if not self._fields:
             self.sizes[()] += page.size
@@ -312,7 +312,7 @@ def _new_state(aggregate: Aggregate) -> _State:
 
 
 def _by_group(keys: Sequence[object] | None, values: Sequence[object]) -> Mapping[object, Sequence[object]]:
-    """Return the values of each group, without None."""
+    """Return `values` without None, grouped by the corresponding `keys`. If `keys` is None, there is one group."""
     if keys is None:
         return {(): [value for value in values if value is not None]}
     lots = collections.defaultdict[object, list[object]](list)
@@ -347,6 +347,6 @@ def _without_unset(values: Sequence[Any]) -> Sequence[Any]:
 def _computed(formula: Formula, page: ColumnPage) -> list[object]:
     left, symbol, apply, right = parts_of(formula)
     pairs = zip(_values(left, page), _values(right, page), strict=True)
-    # A quotient may have no end, so the caller's context rounds it.
+    # A quotient may have infinitely many digits, so the caller's context rounds it.
     with decimal.localcontext(EXACT if symbol in ("+", "-", "*") else None):
         return [None if one is None or other is None else apply(one, other) for one, other in pairs]

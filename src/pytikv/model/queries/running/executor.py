@@ -48,29 +48,29 @@ from pytikv.model.storage.walk import Found
 R = TypeVar("R")
 
 Finish = Callable[[Reads, Sequence[Any]], Awaitable[Sequence[Any]]]
-"""Turns some rows into as many results. It may read more, and then sees what their query has seen."""
+"""Converts a page of rows to one result each, for example by adding related rows through the query's `Reads`."""
 
 _rows_read: Final = operator.attrgetter("rows_read")
 
 
 class RowPages(Generic[R]):
-    """The rows of a query in pages, as records or dicts. Use it in one task or thread at a time.
+    """Runs a query, and returns its rows in pages, as records or dicts. Use it in one task or thread at a time.
 
     Args:
-        txn: What the rows are read from.
+        txn: The transaction or snapshot to read from.
         rows: The table's rows.
-        plan: The ranges and filters, or the choices.
+        plan: The fixed plan of the query.
         query: Gives `offset`, `limit`, `where` and `fields`. Its other parts are in the plan.
-        after: The position of the last row of an earlier page; see `take`. The offset lies before it.
+        after: The position of the last row of an earlier page; see `take`. The offset is then not applied again.
         reads_all: Whether the caller will take all rows of the query.
         reads: The `Reads` of an outer query, if this query is a part of it.
     """
 
     # The initial values are in the class, because every query makes such an object.
     runs: Sequence[IndexScan[R]] = ()
-    """The paths that were read. There are several if the plan has choices."""
+    """The index scans that have started. A plan race or a union has several."""
     results: Results = types.MappingProxyType({})
-    """If the plan still waits for subqueries: those that were read whole."""
+    """The results of the subqueries that a candidate of the plan race has read whole."""
     rows_returned = 0
     _tree: Tree | None = None
     _step: QueryStep | None = None
@@ -92,7 +92,7 @@ class RowPages(Generic[R]):
         self.txn = txn
         self.schema = rows.schema
         self.plan = plan
-        """After the first read, this is another plan if the given one has subqueries or an unbuilt index."""
+        """The fixed plan. The first read replaces it if it has subqueries or needs an index that is not built."""
         self._rows = rows
         self._query = query
         self._after = after
@@ -104,7 +104,7 @@ class RowPages(Generic[R]):
 
     @property
     def reads(self) -> Reads:
-        """What the query reads through. The first use fixes which writes of the transaction it sees."""
+        """The query's `Reads`. Its first use fixes which writes of the transaction the query sees."""
         if self._reads is None:
             self._reads = Reads(self.txn)
         return self._reads
@@ -116,7 +116,7 @@ class RowPages(Generic[R]):
 
     @property
     def last_key(self) -> bytes | None:
-        """The stored key up to which a single path was read, once a page was returned."""
+        """The last stored key that was read, for a query with a single index scan. None before the first page."""
         pairs = self.runs[0].last_pairs
         return pairs[-1][0] if pairs else None
 
@@ -136,7 +136,7 @@ class RowPages(Generic[R]):
         return (await self._next_rows()).rows
 
     def one_by_one(self, results: Sequence[object]) -> Sequence[object]:
-        """Return a result for each row of the last page, for an iterator whose caller may stop at any of them."""
+        """Wrap the `results` of the last page for an iterator, so that only the rows that it yields count as read."""
         return results if self._usage is None else self._usage.counted(results)
 
     async def next_records(self) -> list[R]:
@@ -156,7 +156,7 @@ class RowPages(Generic[R]):
         return rows
 
     async def take(self, count: int) -> tuple[list[Found], list[object], bytes | None]:
-        """Return the first `count` rows with their pairs, and the position of the last one if more rows follow."""
+        """Return the stored pairs and rows of the first `count` results, and the last one's position if more follow."""
         # One more row shows whether there is a next page.
         self._left = count + 1
         self._reads_all = True
@@ -175,7 +175,7 @@ class RowPages(Generic[R]):
         return pairs, rows, position
 
     def _position_of(self, page: RowBatch, at: int) -> bytes | None:
-        """Return the position that a row of a page has in the fixed plan."""
+        """Return the position in the fixed plan of the row with the index `at` in `page`."""
         plan, tree = self.plan, self._tree
         if tree is None or tree.order is None:
             return page.pairs[at][0][(page.plan or plan).head_size :] if page.ranks is None else page.ranks[at]
@@ -198,14 +198,14 @@ class RowPages(Generic[R]):
 
     @property
     def is_direct(self) -> bool:
-        """Whether each pair of `next_stored` is the main value of a row of the result, unless that has expired."""
+        """Whether each pair of `next_stored` is a stored row of the result, so that only its expiry must be checked."""
         plan, query = self.plan, self._query
         if plan.has_subqueries or plan.choices is not None or plan.sort is not None or query.offset:
             return False
         return plan.index is None and not plan.filters and query.where is None
 
     async def next_stored(self) -> Sequence[Found]:
-        """Return the next stored rows or entries of a single path, and none at the end."""
+        """Return the next undecoded rows or entries of a query with a single index scan, and none at the end."""
         if self._left == 0:
             return []
         if self._step is None:
@@ -213,7 +213,7 @@ class RowPages(Generic[R]):
         return await self.runs[0].next_stored()
 
     def accept(self, count: int) -> int:
-        """Count rows that the caller has made of `next_stored` as returned. Return how many are within the limit."""
+        """Record that the caller has made `count` rows from `next_stored`. Return how many are within the limit."""
         if self._left is not None:
             count = min(count, self._left)
             self._left -= count
@@ -222,7 +222,7 @@ class RowPages(Generic[R]):
         return count
 
     async def decoded(self, pairs: Sequence[Found]) -> Sequence[object]:
-        """Return the rows of some pairs of `next_stored` that meet all conditions."""
+        """Decode `pairs` from `next_stored`, and return the rows that meet all conditions."""
         page = await self.runs[0].decoded(pairs)
         self._errors.raise_any()
         return page.rows
@@ -252,18 +252,18 @@ class RowPages(Generic[R]):
         return page
 
     def _takes_any_rows(self) -> bool:
-        """Tell whether any rows can fill the limit, as in `exists`."""
+        """Return True if the query has a limit that any matching rows may fill, as in `exists`."""
         return self._left is not None and self._query.takes_any_rows and not self._query.order
 
     def _without_errors(self, page: RowBatch) -> RowBatch:
-        """Raise the error of a row on which the result depends. Leave out those whose places other rows may fill."""
+        """Raise the error of a failed row within the limit, or drop failed rows if any others may replace them."""
         if self._takes_any_rows():
             return page.only([not has_failed for has_failed in self._errors.has_failed(page)])
         self._errors.raise_for(page.between(0, None if self._left is None else self._to_skip + self._left))
         return page
 
     def _within_slice(self, page: RowBatch) -> RowBatch:
-        """Count a page against the offset and the limit, and return its rows between them."""
+        """Return the rows of `page` within the offset and the limit, and reduce both accordingly."""
         start, end = min(self._to_skip, len(page.rows)), len(page.rows)
         self._to_skip -= start
         if self._left is not None:
@@ -272,7 +272,7 @@ class RowPages(Generic[R]):
         return page if end - start == len(page.rows) else page.between(start, end)
 
     def _report_waste(self) -> None:
-        """Log a finished query if it has read far too many rows. The reads of a trial's losers do not count."""
+        """Log a finished query if it has read far too many rows. The losers of a plan race do not count."""
         if self.rows_read >= MIN_WASTE:
             read = sum([run.rows_read for run in self.runs if run.is_used])
             report_waste(self._rows, self.plan, read, self.rows_returned + self._query.offset)
@@ -280,7 +280,7 @@ class RowPages(Generic[R]):
     # --- the beginning ------------------------------------------------------------------------------------------------
 
     async def _begin(self, *, counts: bool = False) -> QueryStep:
-        """Settle on a plan, and make its steps."""
+        """Choose the final plan for the indexes that are built, and make its steps."""
         rows = self._rows.bindings.known(self.txn)
         if rows is None:
             await self.renew(counts=counts)
@@ -295,9 +295,9 @@ class RowPages(Generic[R]):
         return await self._make_steps(counts)
 
     async def _by_last_winner(self) -> RowBatch | None:
-        """Return all rows by the path that has won the last trial, if it is still short. None: a trial must decide.
+        """Read all rows through the winner of the last plan race, if it is still short. Return None to run a race.
 
-        That trial takes the path's first page over. It also decides after an error, which another path may not meet.
+        That race reuses the page that was fetched here. It also runs after an error, which another path may not meet.
         """
         txn, plan = self.txn, self.plan
         last = histories_of(self._rows).last.get(plan.shape)
@@ -323,14 +323,17 @@ class RowPages(Generic[R]):
         return page
 
     def _can_start_again(self) -> bool:
-        """Tell whether the query can read all its rows by one path, and give them up unnoticed."""
+        """Return True if the query may read all rows through one path and then discard them without side effects."""
         if not self._reads_all or self._to_skip or self._query.where is not None:
             return False
         reads = self.reads
         return reads.meter is None and not reads.is_explained and can_read_ahead(self.txn)
 
     async def renew(self, *, counts: bool = False) -> None:
-        """If the lease is due, renew it beside the query's first requests. `counts`: the query only counts rows."""
+        """If the catalog lease is due, renew it concurrently with the query's first requests.
+
+        `counts` says that the query only counts rows.
+        """
         # Such a query cannot know its first requests, because they depend on other queries.
         if self.plan.pending is not None or self.reads.meter is not None:
             return
@@ -378,7 +381,7 @@ class RowPages(Generic[R]):
         return step
 
     def _finder(self, fields: Fields, demand: Demand, after: bytes | None) -> QueryStep:
-        """Return the step that finds the rows which meet all conditions."""
+        """Return the step that finds the rows which meet all conditions, before any final sort, offset or limit."""
         query, tree, function = self._query, self._tree, self._query.where
         if function is not None:
             query = query._replace(where=None, fields=None)
@@ -400,14 +403,14 @@ class RowPages(Generic[R]):
 
 
 def _pairs_are_rows(txn: Reader, rows: Rows[R], plan: QueryPlan, query: Query) -> bool:
-    """Tell whether it is known without reading the rows that each stored pair of a plan is one of the result."""
+    """Return True if each stored pair of `plan` is a row of the result, so that an offset can skip bare keys."""
     return projection_of(rows, plan, query._replace(fields=()), trusts_entries=trusts_entries(txn)).keys_only
 
 
 class _StepBuilder(Generic[R]):
-    """Makes steps that return the rows of a tree in the form `query.fields`.
+    """Turns a tree of candidates into steps that return rows in the form `query.fields`.
 
-    They begin behind `after`, which is a position of the plan `fixed`.
+    The steps begin after the position `after`, which belongs to the plan `fixed`.
     """
 
     def __init__(
@@ -421,7 +424,7 @@ class _StepBuilder(Generic[R]):
         errors: RowErrors,
     ) -> None:
         self.runs: list[IndexScan[R]] = []
-        """The steps of all plans so far."""
+        """The index scans that have been made so far."""
         self.results: dict[Use, Collection[Row]] = {}
         """The subqueries that were read whole."""
         self._rows = rows
@@ -438,14 +441,15 @@ class _StepBuilder(Generic[R]):
             self._mark = {**tree.constants, **mark_at(fixed, after, tree.order)}
 
     def step(self, node: Node, reads: Reads, *, is_arm: bool = False) -> QueryStep:
-        """Return the step for a node. `is_arm`: it is within a union, and so has only some of the rows."""
+        """Return the step for `node`. `is_arm` says that the node is within a union, and has only some of the rows."""
         match node:
             case CheapestOf():
                 history = histories_of(self._rows).of(self._shape, node.options, is_outermost=node is self._root)
                 if isinstance(reads.parallel, ReadsAhead):
-                    # The real run must start the same options.
+                    # This run only collects requests. It must leave the history unchanged, so the real run starts
+                    # alike.
                     history = copy.deepcopy(history)
-                # The options give the same sequence of rows only if they all break ties by the key.
+                # The candidates give the same sequence of rows only if they all break ties by the key.
                 order = self._order if self._breaks_ties else None
                 return Trial(reads, node.options, functools.partial(self.step, is_arm=is_arm), order, history)
             case UnionOf():
@@ -498,7 +502,7 @@ class _StepBuilder(Generic[R]):
 
 
 async def with_subqueries(txn: Reader, plan: QueryPlan, reads: Reads | None = None) -> QueryPlan:
-    """Return a plan with the results of its subqueries, unless its `choices` decide whether to read them."""
+    """Read the subqueries of `plan`, and plan again with their results, unless a plan race will decide on that."""
     if plan.pending is None or plan.choices is not None:
         return plan
     subqueries, plan_with, changes_rows = plan.pending
@@ -508,7 +512,10 @@ async def with_subqueries(txn: Reader, plan: QueryPlan, reads: Reads | None = No
 async def prepared(
     txn: Reader, rows: Rows[R], plan: QueryPlan, *, is_resumed: bool, reads: Reads | None = None
 ) -> QueryPlan:
-    """Return the plan to run. `is_resumed`: the query begins at a position. Raises SchemaError."""
+    """Return the plan to run: with its subqueries read, and on an index that is built. Raises SchemaError.
+
+    `is_resumed` says that the query continues from a cursor, so that it cannot fall back to another index.
+    """
     if plan.pending is not None:
         plan = await with_subqueries(txn, plan, reads)
     if plan.index is None:
@@ -550,13 +557,13 @@ async def _usable(txn: Reader, rows: Rows[R], plan: QueryPlan, *, asks_again: bo
 
 
 async def tree_of(txn: Reader, rows: Rows[R], plan: QueryPlan) -> Tree | None:
-    """Return the choices of a prepared plan that need only built indexes. None if the plan itself must run.
+    """Return the candidates of `plan` that need only built indexes, or None if the plan itself must run.
 
-    Raises SchemaError if the plan cannot run by itself and all its choices need an index that is not built.
+    Raises SchemaError if the plan cannot run by itself, and every candidate needs an index that is not built.
     """
     assert plan.choices is not None
     if plan.pending is not None:
-        # Check now, because a trial would ignore this error whenever another option wins.
+        # Check now, because a plan race would ignore this error whenever another candidate wins.
         check_with_none(plan.pending.subqueries)
     tree = plan.choices(frozenset(await _unbuilt(txn, rows, plan, asks_again=False)))
     if tree is not None or (plan.pending is None and not plan.is_stand_in):

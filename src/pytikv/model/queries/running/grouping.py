@@ -33,7 +33,7 @@ R = TypeVar("R")
 
 
 class Grouping(Generic[R]):
-    """Runs one query whose results are computed from many rows."""
+    """Runs one call of `aggregate`, `group_by`, `distinct` or `count_by`."""
 
     def __init__(self, rows: Rows[R], types: FieldTypes[R], optimizer: Optimizer[R]) -> None:
         self._rows = rows
@@ -65,7 +65,7 @@ class Grouping(Generic[R]):
         return [{field: row[field] for field in fields} for row in rows[query.offset :][: query.limit]]
 
     def plan_of_distinct(self, query: Query) -> QueryPlan:
-        """Return the plan by which `distinct` reads. Raises the errors that do not depend on the rows."""
+        """Return the plan that reads the input of `distinct`. Raises the errors that do not depend on the data."""
         totals, query = self._totals_of_distinct(query), query.before_distinct()
         plan = self._optimizer.plan(query)
         if plan.pending is not None:
@@ -109,7 +109,7 @@ class Grouping(Generic[R]):
     def _probable_pages(
         self, txn: Reader, plan: QueryPlan, planner: AggregatePlanner[R], totals: Totals
     ) -> RowPages[R]:
-        """Return the query that runs first if all indexes are built."""
+        """Return the query that will run first if all indexes are built, so that its requests can be prefetched."""
         query = planner.query
         if not totals.groups and (ends := planner.ends(list(totals.aggregates.values()))):
             plan, query = ends[0]
@@ -123,7 +123,7 @@ class Grouping(Generic[R]):
     async def _prepared_ends(
         self, txn: Reader, planner: AggregatePlanner[R], totals: Totals
     ) -> list[tuple[QueryPlan, Query]] | None:
-        """Like `AggregatePlanner.ends`, but None if an index that they need is not built."""
+        """Return the one-row plans of `AggregatePlanner.ends`, or None if they need an index that is not built."""
         ends = planner.ends(list(totals.aggregates.values()))
         if ends is None:
             return None
@@ -140,7 +140,7 @@ class Grouping(Generic[R]):
     async def _accumulated(
         self, txn: Reader, plan: QueryPlan, planner: AggregatePlanner[R], totals: Totals
     ) -> Accumulation:
-        """Read all rows of a query, whose own plan is `plan`."""
+        """Aggregate all rows of the query, from index entries alone if possible. `plan` is the query's own plan."""
         if plan.choices is not None:
             plan = planner.best()
         elif totals.fields() and not planner.query.is_sliced and trusts_entries(txn):
@@ -202,7 +202,7 @@ class Grouping(Generic[R]):
 
 
 def _is_fixed_tuple(field: Field | None) -> bool:
-    """Tell whether a field has tuples of a fixed length, such as points. These are one value each."""
+    """Return True if `field` holds tuples of a fixed length, which `count_by` counts as single values."""
     assert field is not None
     return any(is_a(arm, tuple) and _has_fixed_length(arm) for arm in arms_but_none(field.hint))
 

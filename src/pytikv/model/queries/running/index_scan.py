@@ -53,25 +53,25 @@ from pytikv.settings.strictness import warn_caller
 R = TypeVar("R")
 
 MAX_FETCHED: Final = 512
-"""The most rows that are fetched by key or decoded at once. Their size is not known before."""
+"""The most rows that are fetched by key or decoded at once, since their size is not known in advance."""
 _FIRST_KEYS: Final = 4096
-"""The largest first page of pairs that are little more than their keys."""
+"""The largest first page of small pairs: bare keys, or entries without covered fields."""
 _TRIAL_GROWTH: Final = 128
 _CACHED_BYTES: Final = 1 << 20
-"""A transaction keeps so much of a scan of rows. A long scan would otherwise fill its cache."""
+"""The most bytes of scanned rows that a transaction caches. A long scan would otherwise fill its cache."""
 
 
 class Demand(NamedTuple):
-    """What the caller of a step will take. The defaults are those of a sort."""
+    """How many rows the consumer of a step needs, which decides the page sizes. The defaults are those of a sort."""
 
     rows: int | None = None
-    """The rows that it needs. None: all."""
+    """The number of rows that the consumer needs, or None for all."""
     reads_all: bool = True
-    """Whether it takes all of these. An iterator may stop before."""
+    """Whether the consumer is sure to take that many. An iterator may stop earlier."""
     counts: bool = False
-    """Whether it wants only their number."""
+    """Whether the consumer needs only the number of rows."""
     drops_rows: bool = False
-    """Whether it may drop some rows, and then needs more."""
+    """Whether the consumer may filter out some rows, and then needs more."""
 
     @property
     def takes_all(self) -> bool:
@@ -80,11 +80,11 @@ class Demand(NamedTuple):
 
 
 def paging_for(plan: QueryPlan, demand: Demand, *, keys_only: bool, meter: Meter | None) -> tuple[Paging, int]:
-    """Return the paging of a plan's scans, and the number of pairs to work on first.
+    """Return the page sizes for the scans of `plan`, and the number of pairs whose rows are fetched first.
 
-    A caller that iterates may stop early, so its pages begin small and then double. A caller that takes every row
-    gets large pages at once. With a limit, the first request asks for no more than the query needs. An option of a
-    trial, which has a `meter`, begins with a small page and doubles.
+    A caller that iterates may stop early, so its pages begin small and then double. A caller that takes every row gets
+    large pages at once. With a limit, the first request asks for no more than the query needs. A candidate of a plan
+    race, which has a `meter`, begins with a small page and doubles.
     """
     wanted = demand.rows
     are_small = keys_only or (plan.index is not None and not plan.index.covering)
@@ -110,7 +110,7 @@ def paging_for(plan: QueryPlan, demand: Demand, *, keys_only: bool, meter: Meter
 
 
 class IndexScan(Generic[R]):
-    """The rows of a plan that follow the position `after`, in the order of its path and in the form `query.fields`."""
+    """The step that reads one plan after the position `after`, and returns its rows in the form `query.fields`."""
 
     # The initial values are in the class, because every query makes such an object.
     rows_read = 0
@@ -152,10 +152,10 @@ class IndexScan(Generic[R]):
         self._after = after
         self._meter = reads.meter
         self._is_tried = reads.meter is not None
-        """Whether another path takes over if this one fails."""
+        """Whether another access path takes over if this one fails."""
         self._wanted = demand.rows
         self._ahead: list[Found] = []
-        """In a trial: the pairs that were read before their turn, to learn where the ranges end."""
+        """In a plan race: the pairs that were read ahead of their rows, to learn where the ranges end."""
 
         if plan.filters:
             fields = self.projection.fields
@@ -177,11 +177,11 @@ class IndexScan(Generic[R]):
 
     @property
     def is_used(self) -> bool:
-        """Whether the result depends on what this path has read. In a trial, that is true only of some options."""
+        """Whether the result depends on what this scan has read. That is False for the losers of a plan race."""
         return self._meter is None or not self._meter.is_void()
 
     async def is_short(self) -> bool:
-        """Before the first page, send the request with which a trial would begin, and tell whether it has all pairs."""
+        """Fetch the first page as a plan race would, and return True if it holds all pairs. The page is kept."""
         meter, self._is_tried = Meter(None), True
         meter.is_preferred = is_serializable(self._txn)
         self._stored = self._open(self._after, self._demand, meter, keys_only=self._keys_only)
@@ -212,7 +212,7 @@ class IndexScan(Generic[R]):
         self._reads.parallel.keep(kept)
 
     def returned(self, count: int) -> None:
-        """Count rows as returned, so that fewer are requested from now on."""
+        """Record that `count` more rows were returned, so that later requests ask for fewer."""
         self.rows_found += count
         if self._wanted is not None:
             self._wanted -= count
@@ -224,13 +224,13 @@ class IndexScan(Generic[R]):
         return Estimate(left if self._stored.is_done else None, left if self._demand.takes_all else 0)
 
     async def decoded(self, pairs: Sequence[Found]) -> RowBatch:
-        """Return the rows of some pairs of `next_stored` that meet all conditions."""
+        """Decode `pairs` from `next_stored`, and return the rows that pass the plan's filters."""
         if self._loader is None:
             self._loader = Loader(self._txn, self._rows, self.plan, self.projection, self._reads)
         try:
             page = await self._loader.load(pairs)
         except Exception as error:
-            # A validator may raise anything, also for a row that another option never reads.
+            # A validator may raise anything, also for a row that another candidate never reads.
             if not self._is_tried or isinstance(error, TikvError):
                 raise
             fail_option(error)
@@ -242,11 +242,11 @@ class IndexScan(Generic[R]):
         return page
 
     def without_rows(self, pairs: Sequence[Found]) -> Sequence[Found]:
-        """Return as much of some stored pairs as `read_again` needs."""
+        """Return `pairs` without the row values, keeping only what `read_again` needs."""
         return [(key, b"") for key, _ in pairs] if self.plan.index is None else pairs
 
     async def read_again(self, pairs: Sequence[Found]) -> RowBatch:
-        """Return rows that `next_page` has returned before. The reader must have a fixed timestamp."""
+        """Fetch the rows of `pairs` again, which `next_page` has returned before. The timestamp must be fixed."""
         assert self._loader is not None
         if self.plan.index is None:
             values = await self._reads.read([key for key, _ in pairs])
@@ -259,7 +259,7 @@ class IndexScan(Generic[R]):
     # --- stored pairs -------------------------------------------------------------------------------------------------
 
     async def next_stored(self, most: int | None = None) -> Sequence[Found]:
-        """Return up to `most` stored rows or entries (None: a page of the scan), and none at the end."""
+        """Return up to `most` stored rows or entries, or a whole page if `most` is None. An empty result is the end."""
         if self._stored is None:
             self._stored = self._open(self._after, self._demand, self._meter, keys_only=self._keys_only)
         most = self._pairs_wanted() or most
@@ -279,7 +279,7 @@ class IndexScan(Generic[R]):
         return pairs
 
     async def _next_in_trial(self, stored: StoredPages, most: int | None) -> Sequence[Found]:
-        """Read ahead of the rows. If all are needed, the cheap keys alone can show which path has fewer."""
+        """Return the next pairs in a plan race. Entries are read ahead, because their number shows the cheaper path."""
         ahead = 1
         if self._demand.takes_all and self.plan.asks_subqueries:
             # Each row may take a request, and a whole batch shows that cost before the first one is sent.
@@ -308,7 +308,7 @@ class IndexScan(Generic[R]):
         return self.plan.index is not None and not self.projection.from_entries
 
     def _pairs_wanted(self) -> int | None:
-        """Return how many stored pairs to work on next. None: all that the scan has."""
+        """Return how many stored pairs to turn into rows next, or None for all that the scan has fetched."""
         if self._wanted is not None:
             # Without filters, each pair is a row, so the limit says how many are needed.
             is_exact = self._wanted > 0 and not (self._demand.drops_rows or self._may_drop_rows())
@@ -348,7 +348,7 @@ class IndexScan(Generic[R]):
         return TiesByKey(functools.partial(open_pages, self._reads, keys_only, along), plan, plan.ties, after, paging)
 
     def _groups_along(self) -> KeysAlong | None:
-        """Return the function that gives the keys of the groups that are needed with a row's main value, if any."""
+        """Return a function from a row's key to the keys of its needed field groups, or None if there are none."""
         rows = self._rows
         if self.plan.index is not None or not rows.schema.groups or rereads_rows(self._txn, rows, self.projection):
             return None
@@ -357,7 +357,7 @@ class IndexScan(Generic[R]):
 
 
 def trusts_entries(txn: Reader) -> bool:
-    """Tell whether each entry stands for a row. A pessimistic transaction may see outdated ones; see `Loader`."""
+    """Return True if every entry that `txn` sees is current. After a write, a pessimistic one may see stale ones."""
     return not (isinstance(txn, AsyncTransaction) and txn.is_pessimistic and has_writes(txn))
 
 
@@ -365,14 +365,14 @@ def trusts_entries(txn: Reader) -> bool:
 # Drop the loaded rows that the ranges of a query could not exclude.
 #
 # In a field with several classes, Python may be unable to evaluate a condition, such as `c.value.startswith("a")` for
-# 5. A row with such a *type mismatch* does not meet the condition, just as an index does not find it. The program may
-# mean that, so a read only warns. A write raises RowError.
+# 5. A row with such a *type mismatch* does not meet the condition, just as an index does not find it. The application
+# may mean that, so a read only warns. A write raises RowError.
 
 C = TypeVar("C", bound=Condition)
 
 
 class Filter:
-    """The filters of one plan, for rows of the form `fields`.
+    """Applies the filters of `plan` to pages of rows of the form `fields`.
 
     If a condition cannot be evaluated for a row, the row is kept unless another condition drops it; see `RowErrors`.
     """
@@ -443,7 +443,7 @@ def _column_of_dicts(rows: Sequence[Any], field: str) -> Sequence[object]:
 
 
 def _are_lists_of_values(conditions: Sequence[Condition], records: Records[Any]) -> bool:
-    """Tell whether each condition is `==` or `in_` on a stored field."""
+    """Return True if each condition is `==` or `in_` on a stored field."""
     for condition in conditions:
         if type(condition) is not OneOf or condition.subject.field not in records.fields:
             return False
@@ -451,7 +451,7 @@ def _are_lists_of_values(conditions: Sequence[Condition], records: Records[Any])
 
 
 def _without_frames(error: RowError) -> RowError:
-    """Prepare an error for being kept. Its frames, and those of its cause, would keep the whole page in memory."""
+    """Return `error` without its tracebacks, whose frames would keep a whole page of rows in memory."""
     if error.__cause__ is not None:
         error.add_note("".join(traceback.format_tb(error.__cause__.__traceback__, -1)).rstrip())
         error.__cause__.__traceback__ = None
@@ -461,11 +461,14 @@ def _without_frames(error: RowError) -> RowError:
 def _before_and_after_asking(
     given: Sequence[Condition], filters: Sequence[Condition]
 ) -> tuple[list[Condition], list[Condition]]:
-    """Divide the results of `watched`, so that subqueries are asked about as few rows as possible."""
+    """Split `filters` into those to apply before any subquery is probed, and the rest, to keep probes few.
+
+    `given` are the same conditions before `watched` has wrapped them.
+    """
     before: list[Condition] = []
     after: list[Condition] = []
     for plain, condition in zip(given, filters, strict=True):
-        # A later condition that reports doubtful values must not see the rows that a subquery excludes.
+        # A later condition that reports type mismatches must not see the rows that a subquery excludes.
         if subqueries_of([condition]) or (after and condition is not plain):
             after.append(condition)
         else:
@@ -477,7 +480,7 @@ def _before_and_after_asking(
 
 
 def watched(conditions: Sequence[Condition], records: Records[Any], query: Query) -> list[Condition]:
-    """Return conditions with the same results, which report type mismatches. They serve for one run of a query."""
+    """Wrap `conditions` so that a type mismatch warns once in a read, and raises RowError in a write."""
     rules = _Rules(records, query.changes_rows)
     return [_watched(condition, rules, is_nested=False) for condition in conditions]
 

@@ -32,14 +32,15 @@ from pytikv.model.storage.walk import Found
 R = TypeVar("R")
 
 _MAX_FIRSTS: Final = 100_000
-"""How many rows a query remembers. One that it has forgotten is only judged again."""
+"""The most rows whose first entry a scan of an index over elements caches. A forgotten one is computed again."""
 
 
 @dataclasses.dataclass(slots=True)
 class RowBatch:
-    """A page of rows, and at the same places the stored pairs by which they were found.
+    """A page of rows, with the stored pair by which each row was found.
 
-    The rows of a single path have its `plan` and `usage`. Rows that were sorted or merged have `keys` and `ranks`.
+    The rows of a single index scan have its `plan` and `usage`. Rows that were sorted or merged have `keys` and
+    `ranks`.
     """
 
     pairs: Sequence[Found]
@@ -50,13 +51,13 @@ class RowBatch:
     ranks: Sequence[bytes] | None = None
 
     def encoded_keys(self) -> Sequence[bytes]:
-        """Return the keys of the rows."""
+        """Return the encoded table key of each row."""
         if self.keys is None and self.plan is not None:
             self.keys = keys_of_rows(self.plan, self.pairs)
         return self.keys or ()
 
     def only(self, wanted: Iterable[object]) -> RowBatch:
-        """Return the rows at the places where `wanted` is true."""
+        """Return the rows for which the corresponding item of `wanted` is true."""
         wanted = list(wanted)
         if all(wanted):
             return self
@@ -83,19 +84,19 @@ def _are_present(rows: Iterable[object]) -> Iterator[bool]:
 
 
 def rereads_rows(txn: Reader, rows: Rows[R], projection: Projection) -> bool:
-    """Tell whether main values must be read again with their groups, which would otherwise have a later timestamp."""
+    """Return True if a row must be read again with its field groups, so that all its values have one timestamp."""
     return bool(rows.schema.groups) and reads_newest(txn) and bool(needed_groups(rows, projection))
 
 
 def keys_of_rows(plan: QueryPlan, pairs: Sequence[Found]) -> Sequence[bytes]:
-    """Return the keys of the rows of some stored pairs."""
+    """Return the encoded table key of the row that each of `pairs`, read by `plan`, belongs to."""
     if plan.index is None or not pairs:
         return [plan.layout.encoded_of_row(row_key) for row_key, _ in pairs]
     return EntryPage(plan.layout, plan.index, pairs, plan.head_size).encoded_keys
 
 
 class Loader(Generic[R]):
-    """Loads the rows of one query."""
+    """Turns the stored pairs of one index scan into rows, and fetches the rows of index entries."""
 
     __slots__ = ("_at_hand", "_firsts", "_own", "_plan", "_projection", "_read", "_rows", "_txn")
 
@@ -112,7 +113,7 @@ class Loader(Generic[R]):
         """For an index over elements: the first entry of each row that has several, by the row's encoded key."""
 
     async def load(self, pairs: Sequence[Found]) -> RowBatch:
-        """Return the rows of some pairs, without those that are missing or expired."""
+        """Return the rows of `pairs`, without those that are missing or expired."""
         index, fields = self._plan.index, self._projection.fields
         if index is None:
             if rereads_rows(self._txn, self._rows, self._projection):
@@ -136,7 +137,7 @@ class Loader(Generic[R]):
     # --- by the key ---------------------------------------------------------------------------------------------------
 
     def _fetched(self, encoded_keys: Sequence[bytes]) -> Awaitable[Sequence[Any]]:
-        """Return the records or the needed fields of rows, from one read. None for missing rows."""
+        """Fetch the rows with `encoded_keys` in one read, as records or dicts. A missing row gives None."""
         if self._projection.fields is None:
             return self._rows.load(self._txn, encoded_keys, self._read)
         return self._rows.load_fields(self._txn, self._read, encoded_keys, self._projection.fields)
@@ -165,7 +166,7 @@ class Loader(Generic[R]):
         return RowBatch(pairs, records).only([not is_expired(get(record, expires), now) for record in records])
 
     async def _live_records(self, pairs: Sequence[Found], now: datetime.datetime) -> RowBatch:
-        """Like `_records`, and judge the rows by their stored values."""
+        """Like `_records`, but check the expiry on the stored values, so that expired rows are never decoded."""
         stored = [self._rows.stored.at(*pair) for pair in pairs]
         gone = await self._rows.expired(self._read, stored, now)
         pairs = [pair for pair in pairs if pair[0] not in gone]
@@ -198,7 +199,7 @@ class Loader(Generic[R]):
     # --- by an index --------------------------------------------------------------------------------------------------
 
     async def _rows_of_entries(self, entries: EntryPage) -> RowBatch:
-        """Fetch the rows of some entries, and check them: a program that ignores the catalog leaves stale entries."""
+        """Fetch the rows of `entries`, and drop the stale entries of writers that ignore the catalog."""
         loaded = records = await self._fetched(entries.encoded_keys)
         if self._projection.fields is not None:
             # The layout takes the values of an index from attributes.
@@ -211,7 +212,7 @@ class Loader(Generic[R]):
         return RowBatch(entries.pairs, loaded).only(counts)
 
     async def _counts(self, entries: EntryPage, at: int, record: object) -> bool:
-        """Tell whether the entry at a place of its page stands for a row of the query."""
+        """Return True if `record`, fetched for the entry with the index `at`, belongs in the result at that entry."""
         present = self._present_keys(entries, at, record)
         if entries.pairs[at][0] in present:
             return True
@@ -227,14 +228,14 @@ class Loader(Generic[R]):
         return not await self._read(in_ranges)
 
     def _present_keys(self, entries: EntryPage, at: int, record: object) -> list[bytes]:
-        """Return the keys of the entries that the row of an entry should have."""
+        """Return the keys of the entries that `record` should have in the index of `entries`."""
         layout, index = self._rows.layout, entries.index
         if not layout.is_wanted(index, record):
             return []
         try:
             return layout.entry_keys(index.name, record, entries.encoded_keys[at], entries.key_at(at))
         except RowError:
-            # An earlier version has indexed a result that does not fit its property. Only the conditions can judge it.
+            # An earlier version has indexed a result that does not fit its property. Only the conditions can tell.
             if not layout.is_computed(index):
                 raise
         read = functools.partial(self._rows.records.get, cast("R", record))
@@ -243,7 +244,7 @@ class Loader(Generic[R]):
         return []
 
     def _is_outdated(self, entries: EntryPage, at: int) -> bool:
-        """Tell whether an entry belongs to an older version of a row that the transaction has written.
+        """Return True if the entry with the index `at` belongs to an older version of a row that `txn` has written.
 
         A pessimistic transaction changes the newest version of a row, but still scans the entries that the row had at
         the start. The entries of its own version are among its writes.
@@ -254,14 +255,14 @@ class Loader(Generic[R]):
     # --- by an index over elements ------------------------------------------------------------------------------------
 
     async def _rows_of_elements(self, entries: EntryPage) -> RowBatch:
-        """Return each row at the first of its entries that the query finds.
+        """Return the rows of `entries` of an index over elements, each only at its first matching entry.
 
         That entry is computed from the record, so a row appears once even if several processes read the pages.
         """
         pairs, keys, firsts = entries.pairs, entries.encoded_keys, self._firsts
         if len(firsts) > _MAX_FIRSTS and not reads_newest(self._txn):
             firsts.clear()
-        # A row with n elements may be found n times, so it is fetched and judged only at the first time.
+        # A row with n elements may be found n times, so it is fetched and checked only the first time.
         due = [at for at, (entry_key, _) in enumerate(pairs) if firsts.get(keys[at], entry_key) == entry_key]
         wanted = list(dict.fromkeys(keys[at] for at in due))
         records = dict(zip(wanted, await self._rows.load(self._txn, wanted, self._read), strict=True))
@@ -277,7 +278,7 @@ class Loader(Generic[R]):
         return RowBatch([pairs[at] for at in kept], [records[keys[at]] for at in kept])
 
     async def _first_entry(self, entries: EntryPage, at: int, record: object) -> bytes | None:
-        """Return the key of the first entry of a row in the order of the query, and remember it if there are more."""
+        """Return the key of the first matching entry of `record`, and cache it if the row has several."""
         plan, encoded_key = self._plan, entries.encoded_keys[at]
         present = self._present_keys(entries, at, record)
         if entries.pairs[at][0] not in present and not self._is_outdated(entries, at):

@@ -21,7 +21,7 @@ _ADVICE: Final = "give all its numbers one class, or sort by a property that is 
 
 
 def check_order(txn: Reader, rows: Rows[Any], order: Sequence[Part]) -> None:
-    """Raise RowError if the declared types allow such numbers in an order. A sort in memory checks the values too."""
+    """Raise RowError if a field of `order` is declared with numbers of several classes, such as `int | float`."""
     records = rows.records
     for part in order:
         kind = records.type_of(part.field)
@@ -41,7 +41,7 @@ def _is_in_keys(rows: Rows[Any], field: str) -> bool:
 
 
 def refuse_mixed_numbers(records: Records[Any], field: str, classes: Iterable[type]) -> None:
-    """Raise RowError if a field of an order has numbers of several classes."""
+    """Raise RowError if `classes`, the value classes of the order field `field`, include several number classes."""
     numbers = {_number_class(cls) for cls in classes}
     mixed = tuple(cls for cls in _NUMBERS if cls in numbers)
     if len(mixed) > 1:

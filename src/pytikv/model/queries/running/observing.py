@@ -1,7 +1,7 @@
 """Report what queries read.
 
-Metrics, traces and the slow log learn the index and the numbers of rows. A `Select` that reads far more rows than it
-returns is logged, once for each form of query.
+Metrics, traces and the slow log get the index and the numbers of rows. A `Select` that reads far more rows than it
+returns is logged, once for each combination of searched fields and order.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ MIN_WASTE: Final = 1000
 """A query that has read fewer rows is never logged."""
 _RATIO: Final = 100
 _MAX_FORMS: Final = 1000
-"""After so many forms of queries on one table, no further one is logged."""
+"""The most wasteful queries that are logged for one table."""
 
 _logged: Final[weakref.WeakKeyDictionary[Rows[Any], set[tuple[object, ...]]]] = weakref.WeakKeyDictionary()
 
 
 def report_waste(rows: Rows[Any], plan: QueryPlan, read: int, returned: int) -> None:
-    """Log a warning if a path has read a hundred times the rows that the query has returned."""
+    """Log a warning, once for each kind of query, if it has read at least a hundred times the rows that it returned."""
     shape = plan.shape
     if shape is None or read < max(MIN_WASTE, _RATIO * returned):
         return
@@ -56,14 +56,14 @@ def report_waste(rows: Rows[Any], plan: QueryPlan, read: int, returned: int) -> 
 
 
 def _named(shape: Shape) -> str:
-    """Describe a query without its values, which do not belong into a log."""
+    """Describe a query by its fields and order. Its values must stay out of the log."""
     fields = " and ".join(field for field, _ in shape.kinds)
     order = ", ".join(part.field for part in shape.order)
     return "a query" + (fields and f" by {fields}") + (order and f" in the order of {order}")
 
 
 class RunningQuery(Protocol):
-    """What is reported of a query; see `RowPages`."""
+    """The attributes of `RowPages` that metrics and traces report."""
 
     txn: Reader
     schema: DeclaredTable
@@ -86,7 +86,7 @@ class RunningQuery(Protocol):
 
 
 def noted(pages: RunningQuery, work: _Work[T]) -> _Work[T]:
-    """Return `work`, which reads from `pages`. If it is observed, its rows are noted in the current table operation."""
+    """Wrap `work`, which reads from `pages`, so that metrics and traces get its index and row counts, if enabled."""
     return _noted(pages, work) if is_observed(pages.txn) else work
 
 
@@ -101,7 +101,7 @@ async def _noted(pages: RunningQuery, work: _Work[T]) -> T:
 
 
 def page_source(pages: RunningQuery, operation: str, next_page: _Source[T]) -> _Source[T]:
-    """Return `next_page`, which reads from `pages`. If it is observed, each page is an operation."""
+    """Wrap `next_page`, which reads from `pages`, so that each page is recorded as an `operation`, if enabled."""
     if not is_observed(pages.txn):
         return next_page
     run = functools.partial(recorded, pages.schema, operation, pages.txn, _page, pages, {}, next_page)

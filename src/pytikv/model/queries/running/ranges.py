@@ -1,7 +1,7 @@
 """Read the stored pairs of a plan's ranges, in the order of the query.
 
-Most plans have `OneRange`. Several ranges are opened in *waves*, whose requests leave together: one batch get for the
-single keys, and a scan for each other range. The first wave has about as many ranges as the query needs rows, and later
+Most plans have `OneRange`. Several ranges are opened in *waves*, whose requests are sent together: one batch get for
+the points, and a scan for each other range. The first wave has about as many ranges as the query needs rows, and later
 waves grow unless their pairs are large. When a scan needs a page, the scans that will soon need one fetch theirs too.
 """
 
@@ -24,7 +24,7 @@ from pytikv.model.storage.layout import Span
 from pytikv.model.storage.walk import Found
 
 FIRST_PAGE: Final = 32
-"""The pairs that a query requests first from a range, unless it knows how many it needs."""
+"""The size of the first page of a range, unless the query knows how many pairs it needs."""
 _FIRST_KEYS: Final = 512
 _MAX_KEYS: Final = 4096
 _FIRST_SCANS_OF_ROWS: Final = 64
@@ -32,16 +32,16 @@ _FIRST_SCANS_OF_ROWS: Final = 64
 _MAX_SCANS: Final = 512
 _GROWTH: Final = 4
 _EARLY_PAIRS: Final = 4096
-"""Ranges whose turn has not come fetch no more pages once they hold so many pairs together."""
+"""The most pairs that are prefetched for all ranges after the current one together."""
 _EARLY_PAIRS_OF_RANGE: Final = 256
 
 _Groups = list[list[Span]]
 KeysAlong = Callable[[bytes], Sequence[bytes]]
-"""Returns the other keys that will be needed if a key exists."""
+"""Maps the key of a row to the keys of its field groups, which are read in the same request."""
 
 
 class OpenRange:
-    """One range, page by page. `ignored`: the number of bytes after the head of a key that the order ignores."""
+    """A buffer over the pages of one range. `ignored` is the length of the key prefix that a merge ignores."""
 
     __slots__ = ("_at", "_bytes", "_cut", "_head_size", "_page", "_pages", "can_fetch", "held", "last_fetched")
 
@@ -77,7 +77,7 @@ class OpenRange:
         return sum([len(key) + len(value) for key, value in self._page[len(self._page) - self.last_fetched :]])
 
     def rank(self) -> tuple[bytes, bytes]:
-        """Return `QueryPlan.rank` of the next pair."""
+        """Return the key by which a merge sorts the next pair; see `QueryPlan.rank`."""
         if not self._at:
             # A merge takes single pairs, which is quickest from a list.
             self._page = list(self._page)
@@ -108,7 +108,7 @@ class _Head:
 
 
 class OpenGroup:
-    """Ranges whose pairs are merged: one for each shard, or for each value of a list."""
+    """Ranges whose pairs are merged in key order: one for each shard, or for each value of a list."""
 
     __slots__ = ("_heads", "_reverse", "_used_up", "is_merged", "ranges")
 
@@ -126,7 +126,7 @@ class OpenGroup:
         return not self._heads and not any(one.held or one.can_fetch for one in self._used_up)
 
     def running_low(self) -> list[OpenRange]:
-        """Return the ranges that need a page now or soon. The ranges of a merge are used up at about the same time."""
+        """Return the ranges that need a page now or soon, so that their requests can share a round trip."""
         return [one for one in self.ranges if one.can_fetch and 2 * one.held <= one.last_fetched]
 
     def take(self, most: int | None) -> Sequence[Found]:
@@ -160,7 +160,7 @@ class OpenGroup:
 
 
 class CoalescedScan:
-    """The first page of a scan over all ranges of a run, without the entries between them."""
+    """One scan across the nearby ranges in `run`. It reads a single page, and drops the entries between the ranges."""
 
     __slots__ = ("_pages", "_run", "entries", "is_done", "rest")
 
@@ -169,7 +169,7 @@ class CoalescedScan:
         self._run = run
         self.is_done = False
         self.entries = 0.0
-        """The entries that the page had for each value."""
+        """The average number of entries per value in the page, which `Density` learns from."""
         self.rest: list[Span] = []
         """The ranges that the page did not reach."""
 
@@ -196,7 +196,7 @@ class CoalescedScan:
 
 
 class _Keys:
-    """Single keys as a scan of one page. The values of the keys `along` them are put into `extra`."""
+    """Point lookups of `keys`, presented as a scan of one page. Their field groups (`along`) go into `extra`."""
 
     def __init__(
         self, reads: ParallelReads, keys: list[bytes], along: KeysAlong | None, extra: dict[bytes, bytes | None]
@@ -215,7 +215,7 @@ class _Keys:
 
 
 class StoredPages(Protocol):
-    """The rows or index entries of a plan, as they are stored."""
+    """A source of the undecoded rows or index entries of a plan, in the query's order."""
 
     @property
     def is_done(self) -> bool:
@@ -223,18 +223,18 @@ class StoredPages(Protocol):
         ...
 
     async def next_page(self, most: int | None) -> Sequence[Found]:
-        """Return up to `most` pairs (None: all that are there). There are none only at the end."""
+        """Return up to `most` pairs, or all buffered ones if `most` is None. An empty result is the end."""
         ...
 
     async def is_short(self) -> bool:
-        """Before the first page, tell whether one request has all pairs. If it is sent, its response is not lost."""
+        """Prefetch the first page, and return True if it holds all pairs. Call this before `next_page`."""
         ...
 
 
 def open_pages(
     reads: Reads, keys_only: bool, along: KeysAlong | None, plan: QueryPlan, after: bytes | None, paging: Paging
 ) -> StoredPages:
-    """Return the pairs of a plan that follow the position `after`. Nothing is sent yet."""
+    """Return a reader of the pairs of `plan` after the position `after`. Nothing is sent yet."""
     groups = plan.following(after)
     if len(groups) == 1 and len(groups[0]) == 1 and not plan.points:
         [[(head, start, end)]] = groups
@@ -268,7 +268,7 @@ class OneRange(OpenRange):
 
 
 class _Waves:
-    """The `StoredPages` of some groups of ranges."""
+    """The `StoredPages` of a plan with several ranges or with points, which it opens in waves."""
 
     def __init__(
         self, reads: Reads, keys_only: bool, along: KeysAlong | None, plan: QueryPlan, groups: _Groups, paging: Paging
@@ -284,7 +284,7 @@ class _Waves:
         self._open: collections.deque[OpenGroup] = collections.deque()
         self._density = plan.path.density if plan.may_coalesce and reads.own is None and reads.meter is None else None
         self._coalesced: dict[OpenGroup, CoalescedScan] = {}
-        """The open groups whose scans may leave a rest."""
+        """The open groups that are coalesced scans, which may end before their last range."""
 
         first = paging.first
         self._most_keys = _FIRST_KEYS if paging.wanted is None else first + min(first, FIRST_PAGE)
@@ -373,7 +373,7 @@ class _Waves:
         return wave
 
     def _scans(self, group: Sequence[Span], groups: int, *, is_first: bool) -> OpenGroup:
-        """Return the scans of one of so many groups in a wave."""
+        """Open the scans of `group`, which shares the first page's budget with the other `groups` of its wave."""
         plan, paging = self._plan, self._paging
         # The first group may have all rows that a query with a limit needs.
         if groups > 1 and not (is_first and paging.wanted is not None):
@@ -400,7 +400,7 @@ class _Waves:
             self._coalesced[self._open[-1]] = scan
 
     def _entries_per_value(self) -> float:
-        """Return what the first pages of a wave show. If one is not complete, nothing is known."""
+        """Return the entries per value that the first pages of a wave show, or `MAX_ENTRIES` if a page was full."""
         found = [scan.entries for scan in self._coalesced.values()]
         ranges = [group.ranges[0] for group in self._open if group not in self._coalesced]
         if any(one.can_fetch for one in ranges):
@@ -408,7 +408,7 @@ class _Waves:
         return max([*found, sum([one.held for one in ranges]) / max(1, len(ranges))])
 
     def _open_rests(self) -> None:
-        """Open the ranges that a finished scan has not reached, directly behind it."""
+        """Open ordinary scans for the ranges that a finished coalesced scan has not reached."""
         for group, scan in list(self._coalesced.items()):
             if scan.is_done:
                 del self._coalesced[group]
@@ -425,7 +425,7 @@ class _Waves:
         await _fetch(self._reads, due)
 
     def _early(self, pairs: int) -> list[OpenRange]:
-        """Return the ranges of later groups that fetch a page now, as far as the next `pairs` pairs may reach."""
+        """Return the ranges of later groups that should prefetch a page, as far as the next `pairs` pairs reach."""
         due = []
         size = 0
         for group in itertools.islice(self._open, 1, None):
@@ -444,5 +444,5 @@ async def _fetch(reads: Reads, ranges: Sequence[OpenRange]) -> None:
 
 
 def _share(paging: Paging, parts: int) -> Paging:
-    """Return the paging for each of some scans that fetch a first page together. Their pairs are not spread evenly."""
+    """Divide the first page of `paging` among `parts` scans, with a margin because pairs are spread unevenly."""
     return paging._replace(first=max(min(paging.first, FIRST_PAGE), 2 * paging.first // parts))

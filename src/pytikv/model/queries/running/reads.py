@@ -1,11 +1,11 @@
-"""How the steps of one query reach the store.
+"""How the steps of one query send their requests.
 
 All reads see the writes that the transaction had made when the query began. Otherwise a loop that updates its rows
 would meet them again in a later range.
 
-Several queries (`in_lockstep`) or steps (`PausedCall`) can run side by side. Each runs until it needs the store. Then
-all scans leave together, or, if there is none, one batch get has all keys. Twenty queries by an index thus take two
-trips. One task resumes them in turn, because a transaction runs one operation at a time.
+Several queries (`in_lockstep`) or steps (`PausedCall`) can run side by side. Each runs until it needs a request. Then
+all scans are sent together, or, if there is none, one batch get has all keys. Twenty queries by an index thus take two
+round trips. One task resumes them in turn, because a transaction runs one operation at a time.
 """
 
 from __future__ import annotations
@@ -32,22 +32,22 @@ Job = Callable[[], Coroutine[Any, Any, object]]
 Run = Callable[[Sequence[Job]], Awaitable[None]]
 
 REQUEST_BYTES: Final = 2048
-"""A request takes about as much of the client's time as so many bytes of rows."""
+"""The cost of one request, as the bytes of rows that take the client as long to process."""
 FREE_REQUESTS: Final = 32
-"""An option's first requests are not charged, because holding them back would cost round trips."""
+"""The number of a candidate's first requests that cost nothing, since holding them back would add round trips."""
 
 
 T = TypeVar("T")
 Clock = Callable[[], float]
 
 _REQUESTS_FOR_A_QUERY: Final = 4
-"""Planning and running a small query takes about as long as so many requests of a single query."""
+"""The cost of planning and running a small query, as a number of requests."""
 
 
 class Meter:
-    """What one option of a trial has cost, and whether the result depends on it (`counts`).
+    """The cost of one candidate of a plan race, and whether the result depends on its reads (`counts`).
 
-    `outer` is the meter of the enclosing option, if the trial is nested in another trial.
+    `outer` is the meter of the enclosing candidate, if the race is nested in another one.
     """
 
     __slots__ = ("_expected", "_free", "_outer", "_received", "counts", "is_preferred", "requests")
@@ -60,31 +60,31 @@ class Meter:
         self.requests = 0
         self.counts = False
         self.is_preferred = False
-        """Whether the option wins if it is short, whatever the others find."""
+        """Whether the candidate wins if it is short, whatever the others find."""
 
     def spend(self, size: int) -> None:
-        """Note some bytes of responses."""
+        """Add `size` bytes of responses to the cost of this candidate and of the enclosing ones."""
         self._received += size
         if self._outer is not None:
             self._outer.spend(size)
 
     def expect(self, requests: int) -> bool:
-        """Charge for requests that the option will need. Return whether their total now exceeds `FREE_REQUESTS`."""
+        """Charge in advance for further `requests`. Return True if their total now exceeds `FREE_REQUESTS`."""
         self._expected = max(self._expected, self.requests) + requests
         return self._expected > FREE_REQUESTS
 
     def cost_with(self, requests: int) -> int:
-        """Return the cost in bytes once some more requests are sent."""
+        """Return the candidate's cost in bytes, including further `requests` that it is about to send."""
         charged = max(self._expected, self.requests + requests) - self._free
         return self._received + REQUEST_BYTES * max(0, charged)
 
     def is_void(self) -> bool:
-        """Tell whether the result is independent of all that the option has read."""
+        """Return True if the result depends on none of the candidate's reads, so they need no check at commit."""
         return not self.counts or (self._outer is not None and self._outer.is_void())
 
 
 class Reads:
-    """What all reads of one query share."""
+    """The reader that all steps of one query share: a transaction or snapshot, with a fixed view of its own writes."""
 
     __slots__ = ("_bind", "along", "has_points", "meter", "own", "parallel", "read", "rows_read", "run", "txn")
 
@@ -94,17 +94,17 @@ class Reads:
         self.own = self.parallel.own
         """The transaction's writes before the query. None for a snapshot."""
         self.along: dict[bytes, bytes | None] = {}
-        """What the last wave has read for its `KeysAlong`. None: the key does not exist."""
-        # Such a snapshot has no fixed moment, so it refuses the scans of a query, whatever their ranges are.
+        """The field groups that the last batch of point lookups has read with its rows. None is a missing key."""
+        # A snapshot of the latest values must refuse every query, so its points are read as scans, which it rejects.
         self.has_points = not reads_single_keys(txn)
         self.meter: Meter | None = None
-        """Set within a trial."""
+        """The cost meter of the current candidate within a plan race, and otherwise None."""
         self.rows_read: dict[str, int] | None = None
         """Set by `explain`: the rows or index entries that were looked at, by the names of their tables."""
         self.run: Run = self.parallel.run
         """Runs jobs that use `parallel`."""
         self._bind: Callable[[ParallelReads], Read] | None = functools.partial(_direct_read, txn)
-        """Makes `read` for another `parallel`. None if other queries share `read`, whose reads cannot be taken back."""
+        """Creates `read` for another `parallel`. None if other queries share `read`, so its reads cannot be trimmed."""
         self.read: Read = _direct_read(txn, self.parallel)
         """Reads keys. It must be called outside the jobs of `run`."""
 
@@ -123,7 +123,7 @@ class Reads:
         return other
 
     def apart(self, unused: Callable[[], Unused]) -> Reads:
-        """Return reads that a serializable transaction notes separately, and of which `unused` may take some back."""
+        """Return a copy with a read set of its own in a serializable transaction, which `unused()` trims at commit."""
         is_void = None if self.meter is None else self.meter.is_void
         other = self._copy()
         other.parallel = self.parallel.apart(unused, is_void)
@@ -132,9 +132,9 @@ class Reads:
         return other
 
     def for_part(self, part: ValuePart, *, scans_rows: bool) -> Reads:
-        """Return reads of a serializable transaction that use only a part of each row's values.
+        """Return a copy for which a serializable commit checks only `part` of each row's value.
 
-        `scans_rows`: whether the query's ranges hold rows. Entries of an index count whole.
+        `scans_rows` says that the query's ranges hold rows. Index entries are always checked whole.
         """
         other, parallel = self._copy(), self.parallel.for_part(part)
         # Another query must not take values from here, since it may use more of them.
@@ -146,19 +146,19 @@ class Reads:
         return other
 
     def through(self, run: Run, read: Read) -> Reads:
-        """Return the reads for a further query, which sees the same writes and sends its requests in another way."""
+        """Return a copy for another query, which sees the same writes but sends through `run` and `read`."""
         other = self._copy()
         other.run, other.read, other.along, other._bind = run, read, {}, None  # noqa: SLF001 (it is a copy of this one)
         return other
 
     def collected_by(self, ahead: ReadsAhead) -> Reads:
-        """Return reads whose jobs send nothing. Pass them to `paused_reads`."""
+        """Return a copy whose requests are collected in `ahead` instead of being sent. Pass it to `paused_reads`."""
         other = self._copy()
         other.parallel = ahead
         return other
 
     def as_jobs(self, run: Run, meter: Meter | None) -> Reads:
-        """Like `through`, but keys are read by jobs too, so each read is known to belong to its own step."""
+        """Like `through`, but point reads are jobs too, so that `meter` can be charged for each of them."""
         bind = functools.partial(_read_by_job, run, meter)
         other = self.through(run, bind(self.parallel))
         other.meter, other._bind = meter, bind  # noqa: SLF001 (it is a copy of this one)
@@ -209,11 +209,14 @@ class _Result(NamedTuple):
 
 
 _Stop = _Jobs | _Keys | _Result
-"""Where a query stands: at a request, or at its end."""
+"""The reason why a paused query has stopped: it waits for scans or for keys, or it has its result."""
 
 
 async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutine[Any, Any, T]]]) -> list[T]:
-    """Return the results of some queries. Each must read through the `Reads` that it gets."""
+    """Run `queries` side by side with shared round trips, and return their results.
+
+    Each function must read through the `Reads` that it is called with.
+    """
     if len(queries) == 1:
         return [await queries[0](reads.through(reads.run, reads.read))]
     if len(queries) > FREE_REQUESTS:
@@ -231,16 +234,16 @@ async def in_lockstep(reads: Reads, queries: Sequence[Callable[[Reads], Coroutin
 
 
 async def charge_in_advance(reads: Reads, requests: int) -> None:
-    """Charge the current option of a trial for work that it is about to plan.
+    """Charge the current candidate of a plan race for `requests` that it is about to plan.
 
-    If the option's total is high, pause it, so that a cheaper option can finish before that work begins.
+    If its total is high, pause it, so that a cheaper candidate can finish before that work begins.
     """
     if reads.meter is not None and reads.meter.expect(requests):
         await reads.run([])
 
 
 async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> Mapping[int, object]:
-    """Send the next requests, and return their answers by the places of their queries."""
+    """Send the requests that `stops` wait for, and return the responses by the index of each query."""
     # Scans go first, because the keys of their rows can then join the keys that are waiting.
     if scanning := {at: stop.jobs for at, stop in enumerate(stops) if isinstance(stop, _Jobs)}:
         await reads.run([job for jobs in scanning.values() for job in jobs])
@@ -253,16 +256,19 @@ async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> Mapping[int, ob
 
 
 def paused_reads(reads: Reads, meter: Meter | None) -> Reads:
-    """Return the reads for a step that `PausedCall` will run."""
+    """Return `Reads` that pause their caller at each request, for a step that a `PausedCall` runs."""
     return reads.as_jobs(_run, meter)
 
 
 class PausedCall(Generic[T]):
-    """Calls a function again and again, and pauses it at each request. It must read through `paused_reads`."""
+    """Runs `function` as a coroutine that pauses at each request, so that its owner can batch or delay requests.
+
+    The function must read through `paused_reads`. After `take`, it is called again for the next result.
+    """
 
     def __init__(self, function: Callable[[], Coroutine[Any, Any, T]], meter: Meter | None = None) -> None:
         self.took_s: float | None = None
-        """The time of its quickest request, among those that were timed. It is infinite until one is answered."""
+        """The duration of the quickest timed request. It is None before any is timed, and infinite until a response."""
         self._meter = meter or Meter(None)
         self._function = function
         self._call: Coroutine[Any, Any, T] | None = None
@@ -280,7 +286,7 @@ class PausedCall(Generic[T]):
 
     @property
     def cost(self) -> int:
-        """What the calls have cost in bytes, with the requests that wait."""
+        """The cost of all calls so far in bytes, including the requests that wait to be sent."""
         return self._meter.cost_with(len(self.jobs or ()))
 
     @property
@@ -318,7 +324,7 @@ class PausedCall(Generic[T]):
         self._stop = None
 
     async def timed(self, job: Job, clock: Clock) -> None:
-        """Run one of `jobs`, and note its time."""
+        """Run `job`, and record its duration by `clock` in `took_s`."""
         began = clock()
         if self.took_s is None:
             self.took_s = math.inf
@@ -326,13 +332,13 @@ class PausedCall(Generic[T]):
         self.took_s = min(self.took_s, clock() - began)
 
     def close(self) -> None:
-        """Give up the call that is under way."""
+        """Cancel the call that is under way, if any."""
         if self._call is not None:
             self._call.close()
 
 
 async def send_together(reads: Reads, calls: Sequence[PausedCall[Any]], clock: Clock | None = None) -> None:
-    """Send the requests for which some calls have paused. With a clock, they are timed."""
+    """Send the requests for which `calls` have paused, in one round trip. With a `clock`, they are timed."""
     waiting = {call: call.jobs for call in calls if call.jobs is not None}
     if clock is not None:
         for call, jobs in waiting.items():
@@ -344,7 +350,7 @@ async def send_together(reads: Reads, calls: Sequence[PausedCall[Any]], clock: C
 
 
 async def send_cheapest(reads: Reads, calls: Sequence[PausedCall[Any]], clock: Clock | None = None) -> None:
-    """Like `send_together` for calls that compete, of which those wait that have cost more than the others.
+    """Like `send_together`, but hold back the competing `calls` that have cost much more than the cheapest.
 
     A request at most doubles the cost of its call. With this lead, k calls cost at most 2k times as much as the best.
     """
@@ -375,7 +381,7 @@ def _resume(query: Coroutine[Any, Any, object], answer: object) -> Generator[Any
     try:
         awaited = query.send(answer)
         while not isinstance(awaited, (_Jobs, _Keys)):
-            # The query waits for something else, such as the catalog. That is between it and the runtime.
+            # The query waits for something else, such as the catalog, so that wait is passed on to the event loop.
             try:
                 reply = yield awaited
             except BaseException as error:

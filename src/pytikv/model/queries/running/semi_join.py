@@ -1,4 +1,4 @@
-"""Get the results of subqueries: whole, or only for the values that some rows have."""
+"""Evaluate subqueries, by reading them whole or by probing them for the values that some outer rows have."""
 
 from __future__ import annotations
 
@@ -39,20 +39,20 @@ _ASKED_AT_ONCE: Final = 512
 _KEYS_FOR_A_REQUEST: Final = 16
 """Planning and looking up so many keys takes about as much of the client's time as one request."""
 _MAX_TRIED_LEVELS: Final = 3
-"""A trial may read the levels below it twice, so the cost of a deeper subquery would double with each level."""
+"""The deepest nesting at which inner subqueries are raced. Each race may read the levels below it twice."""
 
 
 async def read_whole(
     reads: Reads, uses: Sequence[Use], changes_rows: bool, unread: list[SchemaError] | None = None
 ) -> Results:
-    """Read subqueries from the inside out, so that their depth takes no room on the stack.
+    """Read the subqueries `uses` whole, innermost first and without recursion, and return their results.
 
-    An inner subquery that can be asked is left to the query around it, whose trial decides whether to read it. With
-    `unread`, so is one of `uses` that needs an index which is not built, and its error is added to that list.
+    An inner subquery that can be probed is left to the plan race of the query around it. If `unread` is given, one of
+    `uses` that can be probed and needs an unbuilt index is skipped, and its error is appended to `unread`.
     """
     check_with_none(uses)
     results: dict[Use, Collection[Row]] = {}
-    # If several queries share a subquery, their trials would multiply its reads from level to level.
+    # If several queries share a subquery, their plan races would multiply its reads from level to level.
     inner_of = Use.inner if _share_a_subquery(uses) else _read_before
     for use in innermost_first(uses, inner_of):
         query = with_results(use.query(), results) if inner_of(use) else use.query()
@@ -67,7 +67,7 @@ async def read_whole(
 
 
 def _read_before(use: Use) -> list[Use]:
-    """Return the inner subqueries that are read without a trial."""
+    """Return the inner subqueries of `use` that are read whole beforehand, without a plan race."""
     if use.condition.levels > _MAX_TRIED_LEVELS:
         return use.inner()
     return use.prerequisites()
@@ -79,13 +79,16 @@ def _share_a_subquery(uses: Sequence[Use]) -> bool:
 
 
 async def with_subqueries_read(reads: Reads, query: Query) -> Query:
-    """Return a query with the results of the subqueries that can be read, for when many plans will be made of it."""
+    """Read the subqueries of `query` whole where possible, and return `query` with their results as lists."""
     uses = readable_in(query)
     return with_results(query, await read_whole(reads, uses, query.changes_rows)) if uses else query
 
 
 def check_with_none(uses: Sequence[Use]) -> None:
-    """Raise the error that a None from an inner subquery would cause. The indexes of text keys lack None."""
+    """Raise RowError if a None in the result of an inner subquery would leave one of `uses` without a plan.
+
+    That happens with text keys, whose indexes have no entries for None. The check makes the error independent of data.
+    """
     for use in innermost_first(uses, Use.inner):
         if use.is_negated and (inner := use.inner()):
             results: Results = {one: [(None,)] if one.may_have_none() else [] for one in inner}
@@ -93,10 +96,11 @@ def check_with_none(uses: Sequence[Use]) -> None:
 
 
 class CorrelatedQuery:
-    """A query that runs for each of many values: a subquery that is asked, or the query for the children of rows.
+    """A query that runs for each of many values: a probed subquery, or the query for the children of rows.
 
-    A trial in each of these runs would begin to read the query's own subqueries again and again. So the runs ask them,
-    while one call beside the runs reads them whole, at the same cost. Once that call ends, the runs use its results.
+    A plan race in each of these runs would begin to read the query's own subqueries again and again. So the runs probe
+    them, while a single competing call reads them whole with an equal budget. Once that call ends, the runs use its
+    results.
     """
 
     def __init__(self, reads: Reads, query: Query) -> None:
@@ -110,7 +114,7 @@ class CorrelatedQuery:
             self._reading = PausedCall(read, self._reading_meter)
 
     async def run(self, work: Callable[[Reads, Query], Coroutine[Any, Any, T]]) -> T:
-        """Return the result of `work`, which runs the query for some values. It may be given up and called again."""
+        """Return the result of `work`, which runs the query for some values. `work` may be abandoned and restarted."""
         self._query = await with_subqueries_read(self._reads, self._query)
         if (reading := self._reading) is not None:
             ask = functools.partial(work, paused_reads(self._reads, self._asking_meter), self._query)
@@ -134,7 +138,8 @@ class CorrelatedQuery:
                     if call is self._reading:
                         self._reading = None
                     if not running:
-                        # The program may catch the error and act on it.
+                        # The application may catch the error and act on it, so all reads stay in the transaction's read
+                        # set.
                         self._asking_meter.counts = self._reading_meter.counts = True
                         raise_final(self._reads, error)
                 if call.has_result:
@@ -143,7 +148,7 @@ class CorrelatedQuery:
 
 
 class SemiJoin:
-    """Asks the subqueries of one query about values. `known` has those that were read whole."""
+    """Probes the subqueries of `query`, and caches the answers. `known` has the results that were read whole."""
 
     def __init__(self, reads: Reads, query: Query, known: Results | None = None) -> None:
         self._reads = reads
@@ -167,7 +172,7 @@ class SemiJoin:
             try:
                 return await self._among(use, _values_of(use, rows, read))
             except SchemaError:
-                # The index for the questions is not built. A `CorrelatedQuery` reads the subquery once for all runs.
+                # The index for the probes is not built. A `CorrelatedQuery` reads the subquery once for all runs.
                 if self._query.anchor or not use.condition.can_read:
                     raise
         self._whole |= await read_whole(self._reads, [use], self._query.changes_rows)
@@ -188,7 +193,7 @@ class SemiJoin:
     async def _ask(self, use: Use, values: Sequence[Row]) -> list[Row]:
         if use not in self._asked:
             outer = self._query
-            # If the outer query runs for many values, a call beside it is already reading this subquery whole.
+            # If the outer query is correlated, its `CorrelatedQuery` is already reading this subquery whole.
             only_asks = outer.asks_subqueries and use.condition.can_read
             query = use.query()._replace(changes_rows=outer.changes_rows, asks_subqueries=only_asks)
             self._asked[use] = CorrelatedQuery(self._reads, query)
@@ -196,7 +201,7 @@ class SemiJoin:
 
 
 def _values_of(use: Use, rows: Sequence[Any], read: Callable[[Any, str], object]) -> list[Row]:
-    """Return the distinct values of some rows that a subquery may contain."""
+    """Return the distinct values of `rows` for which the subquery `use` must be probed."""
     kinds = use.condition.kinds
     values: dict[Row, None] = {}
     for row in rows:
@@ -217,8 +222,8 @@ async def _found_values(use: Use, values: Sequence[Row], reads: Reads, query: Qu
 
 
 async def _found_by_keys(use: Use, values: Sequence[Row], keys_each: int, reads: Reads, query: Query) -> list[Row]:
-    """Ask the subquery about many values at once. A list in the subquery makes each value need several keys."""
-    # The meter counts responses, so the many keys that do not exist would cost this option nothing.
+    """Probe the subquery for many `values` at once by point lookups, of which each value needs `keys_each`."""
+    # The meter counts response bytes, so the many keys that do not exist would cost this candidate nothing.
     if requests := (keys_each - 1) * len(values) // _KEYS_FOR_A_REQUEST:
         await charge_in_advance(reads, requests)
 

@@ -40,7 +40,7 @@ class RankedRow(NamedTuple):
 
 
 def ranks_of(page: RowBatch, order: Sequence[Part]) -> Sequence[bytes]:
-    """Return the ranks of a page whose rows are in an order."""
+    """Return the rank of each row of `page`, which must already be sorted by `order`."""
     if page.ranks is not None:
         return page.ranks
     if not order or not page.rows:
@@ -59,28 +59,28 @@ def ranks_of(page: RowBatch, order: Sequence[Part]) -> Sequence[bytes]:
 
 
 def ranked_rows(page: RowBatch, order: Sequence[Part]) -> list[RankedRow]:
-    """Return the rows of a page that is in an order."""
+    """Pair each row of `page`, which must already be sorted by `order`, with its rank and key."""
     return list(map(RankedRow, ranks_of(page, order), page.encoded_keys(), page.pairs, page.rows))
 
 
 def page_of(rows: Sequence[RankedRow]) -> RowBatch:
-    """Return some rows as a page."""
+    """Convert ranked rows back into a page."""
     ranks, keys, pairs, values = zip(*rows, strict=True) if rows else ((), (), (), ())
     return RowBatch(pairs, values, keys=keys, ranks=ranks)
 
 
 class Sorting(NamedTuple):
-    """Which rows a `Sort` returns."""
+    """The order, projection, start and limits of an in-memory sort."""
 
     order: Sequence[Part]
     fields: Fields
     """The fields of the returned rows, or None for records."""
     after: bytes | None
-    """The rank of the last row of an earlier page."""
+    """The rank after which the result begins, from a cursor. None means the first row."""
     wanted: int | None
-    """How many rows are kept. None: all."""
+    """How many of the first rows are needed, or None for all."""
     max_rows: int | None = None
-    """More rows than these raise RowError."""
+    """The most input rows. Beyond this number, the sort raises RowError."""
     reverse: bool = False
     """Whether the highest rank comes first."""
 
@@ -93,7 +93,7 @@ class Sorting(NamedTuple):
 
 
 class Sort:
-    """Collects all rows of a step, and returns them as one page.
+    """A step that reads all rows of `inner`, sorts them in memory, and returns them as one page.
 
     `part_to_hold` may replace the pairs and rows of a page by smaller ones, after their ranks are known.
     """
@@ -120,7 +120,7 @@ class Sort:
         return self._inner.estimate()._replace(rows_held=len(self._kept))
 
     async def next_page(self) -> RowBatch:
-        """See `QueryStep`. Raises RowError if there are too many rows, or a value has no order."""
+        """Return all sorted rows, then an empty page. Raises RowError for too many rows or an unsortable value."""
         if self.is_done:
             return END
         page = page_of(await self.sorted_rows())
@@ -172,7 +172,7 @@ class Sort:
 
 
 def after_rank(order: Sequence[Part], rank: bytes, page: RowBatch) -> RowBatch:
-    """Return those rows of a page in an order that follow a rank."""
+    """Return the rows of `page`, which is sorted by `order`, whose rank is greater than `rank`."""
     return page.only([own > rank for own in ranks_of(page, order)])
 
 
@@ -181,7 +181,7 @@ def _rank_without_key(row: RankedRow) -> bytes:
 
 
 class _Arm:
-    """One arm, and in a merge the rows that wait for their turn."""
+    """The state of one arm of a union: its step, its paused call, and the rows that wait to be merged."""
 
     def __init__(self, step: QueryStep) -> None:
         self.step = step
@@ -196,10 +196,10 @@ class _Arm:
 
 
 class Union:
-    """The rows of some arms, which have no row in common and send their requests together.
+    """A step that combines the rows of `arms`, which have no row in common and send their requests together.
 
-    All arms give their rows in `order`, which is kept, or in any order if that is None. Without `breaks_ties`, an arm
-    may give equal rows in any order.
+    If `order` is given, each arm must be sorted by it, and the arms are merged. With `breaks_ties`, equal rows must
+    come in key order.
     """
 
     def __init__(
@@ -261,7 +261,7 @@ class Union:
 
 
 class RereadingSort:
-    """Sorts a path of a trial for an iterator, whose caller expects it to need little memory.
+    """A sort with bounded memory, for a candidate of a plan race whose caller iterates over the result.
 
     Beyond `_HELD_BYTES`, it keeps only ranks and keys, and reads those rows again. So the timestamp must be fixed.
     """

@@ -4,10 +4,10 @@ A step returns its rows in pages, and gets them from the steps below it:
 
     RowPages            the offset and the limit
       Sort              if no path gives the order
-        Dropping        the functions among the conditions
-          Trial         if several options may be the cheapest
+        Dropping        the Python functions among the conditions
+          PlanRace      if several candidates may be the cheapest
             IndexScan   the ranges of one plan, their rows, and the filters
-            Union       the terms of `a | b`, each by its own path
+            Union       the alternatives of `a | b`, each by its own path
 
 Every step works on a whole page, because a Python call for each row would cost more than decoding the row.
 """
@@ -25,7 +25,7 @@ from pytikv.model.queries.running.reads import Reads
 from pytikv.model.records.classes import Records
 
 MAX_HELD: Final = 100_000
-"""The most rows or keys that are kept in memory to find out which option is the cheapest."""
+"""The most rows or keys that a plan race keeps in memory."""
 _MAX_ERRORS: Final = 100_000
 """A query that has met more rows with errors raises one, even if its result does not depend on that row."""
 
@@ -34,18 +34,18 @@ Fields = tuple[str, ...] | None
 
 
 class Estimate(NamedTuple):
-    """What a step knows about the work that it has left."""
+    """A step's estimate of its remaining work, by which a plan race compares candidates."""
 
     rows_left: int | None = None
-    """The rows that it must still fetch, if it has reached the end of its ranges."""
+    """The rows that the step must still fetch, or None if it has not reached the end of its ranges."""
     rows_at_least: int = 0
-    """The rows that it must fetch in any case."""
+    """A lower bound of the rows that the step must still fetch."""
     rows_held: int = 0
-    """The rows that it keeps in memory to sort them."""
+    """The rows that the step keeps in memory to sort them."""
 
 
 class QueryStep(Protocol):
-    """A source of rows, for one consumer."""
+    """An operator of a running query, which returns pages of rows to one consumer."""
 
     @property
     def is_done(self) -> bool:
@@ -74,7 +74,7 @@ class RowErrors:
         self.by_key: dict[bytes, RowError] = {}
 
     def add(self, errors: Mapping[bytes, RowError]) -> None:
-        """Note the errors of some rows by their encoded keys. Raises one if there are too many to keep."""
+        """Record `errors` by the encoded keys of their rows. Raises one of them if there are too many to keep."""
         self.by_key.update(errors)
         if len(self.by_key) > _MAX_ERRORS:
             self.raise_any()
@@ -98,11 +98,11 @@ class RowErrors:
 
 
 class _FunctionFailed(RowError):
-    """Carries the error of a user's function or class out of an option of a trial, so that another can take over."""
+    """Wraps an exception of the application's code in a plan race, so that another candidate can take over."""
 
 
 def call_in_trial(function: Callable[[Any], object], record: object) -> object:
-    """Call the function of a subquery that an option of a trial runs."""
+    """Call the filter `function` on `record` within a plan race, where an exception only fails the candidate."""
     try:
         return function(record)
     except Exception as error:
@@ -110,20 +110,20 @@ def call_in_trial(function: Callable[[Any], object], record: object) -> object:
 
 
 def fail_option(error: Exception) -> NoReturn:
-    """In an `except` block, end an option of a trial with an error of the program's code."""
+    """Fail the current candidate of a plan race with `error` from the application. Call it in an `except` block."""
     pass_interrupt()
     raise _FunctionFailed("the code of the program has failed for a row") from error
 
 
 def raise_final(reads: Reads, error: Exception) -> NoReturn:
-    """Raise the error with which a trial ends. The outermost trial raises a function's own error."""
+    """Raise `error` after all candidates have failed. The outermost race unwraps an exception of the application."""
     if isinstance(error, _FunctionFailed) and error.__cause__ is not None and reads.meter is None:
         raise error.__cause__
     raise error
 
 
 class Dropping:
-    """Returns those rows of each page of a step that `keep` returns."""
+    """A step that passes each page of `inner` through the filter `keep`."""
 
     def __init__(self, inner: QueryStep, keep: Callable[[RowBatch], RowBatch]) -> None:
         self._inner = inner
@@ -143,7 +143,7 @@ class Dropping:
 
 @dataclasses.dataclass
 class Matching:
-    """Keeps the records for which a function is true, in the form `fields`, until `wanted` records have passed."""
+    """A page filter that keeps the records for which `function` is true, up to `wanted`, in the form `fields`."""
 
     function: Callable[[Any], object]
     records: Records[Any]
@@ -167,7 +167,10 @@ class Matching:
 
 
 class Deferred:
-    """A step that can be made only after some reads. With `is_sure`, no other option is cheaper once it is made."""
+    """A step that `make` creates on first use, after reading subqueries.
+
+    `is_sure` says that no other candidate of the plan race can be cheaper once it is made.
+    """
 
     def __init__(self, make: Callable[[], Awaitable[QueryStep]], *, is_sure: bool) -> None:
         self._make = make
@@ -190,7 +193,7 @@ class Deferred:
 
 
 class OnePage:
-    """Rows that were read already."""
+    """A step that returns one page of rows that were read already."""
 
     def __init__(self, page: RowBatch) -> None:
         self._page = page
@@ -205,7 +208,7 @@ class OnePage:
 
 
 async def all_rows(step: QueryStep, wanted: int | None) -> RowBatch:
-    """Return the rows of a single path as one page, until it has `wanted` rows."""
+    """Collect the pages of a single index scan into one page, stopping once there are `wanted` rows."""
     whole = END
     while (wanted is None or len(whole.rows) < wanted) and not step.is_done and (page := await step.next_page()).rows:
         if whole.rows:
@@ -215,12 +218,12 @@ async def all_rows(step: QueryStep, wanted: int | None) -> RowBatch:
 
 
 def reader_of_fields(records: Records[Any], fields: Fields) -> Callable[[Any, str], object]:
-    """Return the function that takes a field from a row of some form."""
+    """Return a function `(row, name)` that reads a field from a record, or from a dict if `fields` is given."""
     return records.get if fields is None else dict.__getitem__
 
 
 def in_form(records: Records[Any], rows: Sequence[object], given: Fields, wanted: Fields) -> Sequence[object]:
-    """Return rows of the form `given` in the form `wanted`, which has no other fields."""
+    """Convert `rows` from the form `given` to dicts of the fields `wanted`. If that is None, leave them unchanged."""
     if wanted is None or wanted == given:
         return rows
     read = reader_of_fields(records, given)

@@ -31,7 +31,7 @@ Open = Callable[[QueryPlan, bytes | None, Paging], StoredPages]
 
 
 class TiesByKey:
-    """The `StoredPages` of a plan with `ties`. `open_pages` reads a plan as it is stored."""
+    """Reorders the stored pairs of `plan` so that ties come in key order. `open_pages` reads the stored order."""
 
     def __init__(self, open_pages: Open, plan: QueryPlan, ties: Ties, after: bytes | None, paging: Paging) -> None:
         self._open_pages = open_pages
@@ -44,13 +44,13 @@ class TiesByKey:
         self._long_run = _LONG_RUN if paging.wanted is None else min(_LONG_RUN, self._paging.first)
         self._ready: list[Found] = []
         self._run: list[tuple[bytes, Found]] = []
-        """The pairs of the current run so far, each with the bytes that sort like its row's key."""
+        """The pairs read so far of the current run of ties, each with the bytes that sort like its row's key."""
         self._bounds: Range = (b"", b"")
-        """The range of the current run, for `QueryPlan.within`."""
+        """The key range of the current run of ties, for `QueryPlan.within`."""
         self._after = after
-        """The position up to which an earlier page has returned the current run."""
+        """The cursor's position. The pairs of the first run up to it were returned by an earlier page."""
         self._turned: StoredPages | None = None
-        """A long run that is being read from its other end."""
+        """The reader of a long run of ties, which reads the run again from its other end."""
         if after is not None:
             self._bounds, _ = _split(plan, ties, after)
             plan = _from_run(plan, self._bounds, includes_run=True)
@@ -105,22 +105,22 @@ class TiesByKey:
         self._run, self._after = [], None
 
     def _turn(self) -> None:
-        """Begin to read the current run in the order of the keys, and let the other pages go on behind it."""
+        """Read the current run of ties again in key order, and restart the main scan after that run."""
         self._turned = self._open_pages(_turned(self._plan, self._ties, self._bounds), self._after, self._run_paging)
         self._pages = self._open_pages(_from_run(self._plan, self._bounds, includes_run=False), None, self._paging)
         self._run, self._after = [], None
-        # A filter may drop the rows of many runs, and turning each of them would cost several round trips.
+        # A filter may drop the rows of many runs, and rereading each of them would cost several round trips.
         self._long_run = min(_LONG_RUN, 2 * self._long_run)
 
 
 def following_with_ties(plan: QueryPlan, ties: Ties, position: bytes) -> list[list[Span]]:
-    """Like `QueryPlan.following`, for a plan with ties: the rest of the position's run, and all later runs."""
+    """Return the ranges after `position` in tie order: the rest of its run of ties, and all later runs."""
     bounds, _ = _split(plan, ties, position)
     return _turned(plan, ties, bounds).following(position) + _from_run(plan, bounds, includes_run=False).spans
 
 
 def _split(plan: QueryPlan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
-    """Return the range of a position's run, and the bytes that sort like its row's key."""
+    """Return the key range of the ties that `position` belongs to, and the bytes that order it among them."""
     size = plan.layout.encoding.leading_size(plan.index, position, ties.parts)
     shared, rest = position[plan.ignored_at(position) : size], position[size:]
     # The last part of a text key has no terminator, so its extensions are other values.
@@ -131,7 +131,7 @@ def _split(plan: QueryPlan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
 
 
 def _turned(plan: QueryPlan, ties: Ties, bounds: Range) -> QueryPlan:
-    """Return the plan that reads a run in the order of the keys."""
+    """Return a plan that reads the ties within `bounds` in the order of their rows' keys."""
     if ties.skipped:
         return _merged_classes(plan, ties, bounds[0])
     run = plan.within(*bounds)
@@ -153,7 +153,7 @@ def _merged_classes(plan: QueryPlan, ties: Ties, shared: bytes) -> QueryPlan:
 
 
 def _from_run(plan: QueryPlan, bounds: Range, *, includes_run: bool) -> QueryPlan:
-    """Return the plan for what follows a run."""
+    """Narrow `plan` to the keys after the run of ties `bounds`, or from that run on if `includes_run` is set."""
     low, high = bounds
     if plan.reverse:
         return plan.within(b"", high if includes_run else low)

@@ -1,23 +1,34 @@
-"""Run the options of a query side by side, until one ends or the caller has enough rows.
+"""Race the candidates of a query against each other, until one ends or the caller has enough rows.
 
-TiKV has no statistics, so only reading can tell which path is the cheapest. The options send their requests together,
-and each doubles its pages. One that has cost more than the others waits for them; see `send_cheapest`.
+TiKV has no statistics, so only reading can tell which access path is the cheapest. The candidates send their requests
+together, and each doubles its pages. One that has cost more than the others waits for them; see `send_cheapest`.
 
-Rows are returned as soon as any option finds them, each row once. An option wins early if it has at most `FIRST_KEYS`
-rows left to fetch. An option drops out early if it must fetch at least as many rows as another option has left.
+An example. A table of tickets has indexes on `owner` and on `state`. Owner 7 has 3 tickets, owner 9 has 50,000, and of
+a million tickets 40 are closed.
 
-An option may fail on a row that is not part of the result, or on an index that is not built. The others then take over.
+1. `select(owner=7, state="open").all(db)` has no history, so both candidates request 101 entries in one round trip.
+`owner` gets 3 and has reached its end. `state` gets 101 and has not. `owner` is *short*, so it wins, fetches 3 rows and
+filters them by their state. `state` fetches no row.
+2. For the next owner, the executor reads `owner` alone. Its first page is complete again, so no race runs.
+3. For `select(owner=9, state="closed")`, that first page overflows. A race starts and reuses the page. `state` joins
+when its delay is over, reaches its end after 40 entries, and wins.
+4. The next query starts with `owner` again. Queries have searched it for many different values and `state` for only
+two, so `owner` is *preferred*, and `state` never runs alone.
 
-A serializable transaction checks only the reads of those options on which the result depends; see `Meter`.
+Rows are returned as soon as any candidate finds them, each row once. A candidate wins early if it has at most
+`FIRST_KEYS` rows left to fetch. It drops out early if it must fetch at least as many rows as another one has left. If
+it fails on a row that is not part of the result, or on an index that is not built, the others take over. A serializable
+transaction checks only the reads of the candidates on which the result depends; see `CostMeter`.
 
-The `History` of earlier trials decides when each option starts, and which short one wins. It never changes an answer.
+The `RaceHistory` decides when each candidate starts, and which short one wins. It never changes an answer.
 
-* An option is *preferred* if queries have searched it for more different values. An index on the customer then comes
-  before one on the status, whose few ranges are shared by all transactions and are full of deleted entries.
-* The options after the last winner start late, and so usually not at all.
-* So does an option whose first response was slow. The store's work on deleted entries shows only as time.
-* A short last winner starts alone, unless it has far fewer values. If it is short again, no trial runs; see `executor`.
-* In a serializable transaction, an option with far fewer values than the preferred one starts later still.
+* The candidate that queries have searched for the most different values is preferred. An index on a state has few
+  ranges, which all transactions share and which are full of deleted entries.
+* The candidates that are less preferred than the last winner start late, and so usually not at all.
+* So does a candidate whose first response was slow. The store's work on deleted entries shows only as time.
+* In a serializable transaction, a candidate with far fewer values than the preferred one starts later still.
+
+`TUNING` has all thresholds.
 """
 
 from __future__ import annotations
@@ -73,20 +84,23 @@ Otherwise one unreadable row could make each query scan the whole table before i
 
 
 class Start(NamedTuple):
-    """The option at `place` of its trial starts once the options that are running have cost `delay` bytes."""
+    """The candidate with the index `place` starts once the running candidates have cost `delay` bytes."""
 
     place: int
     delay: int
     free_requests: int = 0
-    """The requests that the last winner needed. They have proved to be worth their cost."""
+    """The requests that are not charged to the candidate, because it needed that many when it won last time."""
 
 
 class History:
-    """The trials of one form of query. Threads may share it: a lost update only makes a later trial less informed."""
+    """What earlier plan races of one query shape have shown about its candidates, which it knows by their index.
+
+    Threads may share it: a lost update only makes a later race less informed.
+    """
 
     def __init__(self, options: int) -> None:
         self._winner: int | None = None
-        """The place of the option that has won last."""
+        """The index of the candidate that has won last."""
         self._was_cheap = False
         self._was_short = False
         self._preferred = 0
@@ -99,7 +113,10 @@ class History:
         self._until_full_trial = _FULL_TRIAL_EVERY
 
     def starts(self, options: Sequence[Node], *, is_serializable: bool, tries_all: bool) -> list[Start]:
-        """Take note of a new trial, and return the starts of its options, the most preferred one first."""
+        """Record a new race of `options`, and return when each starts, the most preferred one first.
+
+        With `tries_all`, as in `explain`, no candidate is delayed for the last winner's sake.
+        """
         alone = None if tries_all else self.short_winner(is_serializable=is_serializable)
         varieties = self._varieties(options)
         places = sorted(range(len(options)), key=lambda place: -varieties[place])
@@ -113,7 +130,7 @@ class History:
             self._free_requests = {}
             delays = [0] * len(options)
             if self._was_cheap and not tries_all:
-                # A slow option could not gain as much as it costs to ask it again.
+                # The winner was cheap, so a slow candidate could not gain as much as it costs to try it again.
                 for place in self._behind_winner(places):
                     delays[place] = self._lags[place]
         else:
@@ -130,20 +147,20 @@ class History:
         return [Start(place, delays[place] - least, self._free_requests.get(place, 0)) for place in places]
 
     def short_winner(self, *, is_serializable: bool) -> int | None:
-        """Return the place of the option that the next query starts alone, if there is one."""
+        """Return the index of the last winner if it was short and may run alone in the next query, or else None."""
         place = self._winner
         if place is None or not self._was_short or self._lags[place] or self._until_full_trial <= 1:
             return None
         # What a transaction conflicts with must not depend on the values of the last query.
         if is_serializable and place != self._preferred:
             return None
-        # An option with far fewer values wins only for a few large owners, and is the dearer one for all others.
+        # A candidate with far fewer values wins only for rare values of the other field, and is expensive otherwise.
         if 2 * max(1, len(self._values[place])) <= len(self._values[self._preferred]):
             return None
         return place
 
     def note_short_again(self, paths: Sequence[AccessPath | None], searches: Mapping[str, Search]) -> None:
-        """Take note of a query that the `short_winner` has answered. `paths` are those of `LastTrial`."""
+        """Record a query that the `short_winner` has answered without a race. `paths` are those of `LastRace`."""
         self._until_full_trial -= 1
         for place, path in enumerate(paths):
             seen = self._values[place]
@@ -153,7 +170,7 @@ class History:
                 self._preferred = place
 
     def _varieties(self, options: Sequence[Node]) -> list[int]:
-        """Note the values that each option searches, and return how many different ones it has searched so far."""
+        """Record the values that each candidate searches, and return how many different ones each has had."""
         found = []
         for seen, option in zip(self._values, options, strict=True):
             if len(seen) < _MAX_VALUES and (values := _searched_values(option)):
@@ -173,16 +190,16 @@ class History:
         return () if winner is None else places[places.index(winner) + 1 :]
 
     def note_winner(self, place: int, cost: int, requests: int, *, is_short: bool) -> None:
-        """Take note of the option that leads or has won, and of what it has cost so far.
+        """Record that the candidate with the index `place` leads or has won, after `cost` bytes and `requests`.
 
-        `is_short`: its first request has reached the end of its ranges.
+        `is_short` says that its first request has reached the end of its ranges.
         """
         self._was_short = is_short
         self._winner, self._was_cheap = place, cost <= HEAD_START_BYTES
         self._free_requests = {place: requests}
 
     def note_times(self, seconds: Mapping[int, float]) -> None:
-        """Take note of how long the options at some places have waited for their first responses.
+        """Record the `seconds` that some candidates, by index, have waited for their first responses.
 
         Only requests that were sent together are compared, since a busy client or network delays them alike.
         """
@@ -202,21 +219,21 @@ class History:
 
 
 class LastTrial(NamedTuple):
-    """The outermost trial of the last query of a shape. An option has no path if it is not one of that shape."""
+    """The outermost race of a shape's last query: its history, and each candidate's path, or None for a union."""
 
     history: History
     paths: Sequence[AccessPath | None]
 
 
 class Histories:
-    """The trials within the queries of one table. Threads may share it."""
+    """The race histories of all query shapes of one table. Threads may share it."""
 
     def __init__(self) -> None:
         self._by_form: dict[object, History] = {}
         self.last: dict[Shape | None, LastTrial] = {}
 
     def of(self, shape: Shape | None, options: Sequence[Node], *, is_outermost: bool) -> History:
-        """Return the history of a trial within the queries of a shape."""
+        """Return the history of the race between `options` in queries of `shape`, and create it if necessary."""
         form = (shape, *map(_name_of, options))
         history = self._by_form.get(form)
         if history is None:
@@ -234,7 +251,7 @@ _histories: Final[weakref.WeakKeyDictionary[Rows[Any], Histories]] = weakref.Wea
 
 
 def histories_of(rows: Rows[Any]) -> Histories:
-    """Return the histories of a table."""
+    """Return the race histories of the table that `rows` belong to."""
     return _histories.get(rows) or _histories.setdefault(rows, Histories())
 
 
@@ -243,7 +260,7 @@ def _name_of(option: Node) -> object:
 
 
 def _searched_values(option: Node) -> list[object]:
-    """Return the values that an option searches. Of a list or a closed range, one stands for all."""
+    """Return a sample of the values that a candidate searches: one for each list or closed range."""
     match option:
         case CheapestOf(nodes) | UnionOf(nodes):
             return [value for node in nodes for value in _searched_values(node)]
@@ -278,16 +295,16 @@ def _sample_of(values: Collection[object]) -> list[object]:
     return [min(map(repr, values))] if values else []
 
 
-# --- trials -----------------------------------------------------------------------------------------------------------
+# --- the race ---------------------------------------------------------------------------------------------------------
 
 
 def _clock_of(rt: Runtime) -> Callable[[], float]:
-    """Return the clock that times the options. Tests replace it, so that a busy machine changes no plan."""
+    """Return the clock that times the candidates. Tests replace it, so that a busy machine changes no plan."""
     return rt.now
 
 
 class _Option:
-    """An option that has started: its step, the paused call of that step, and what it has cost and found."""
+    """A candidate that has started: its step, the paused call of that step, and what it has cost and found."""
 
     def __init__(self, place: int, step: QueryStep, meter: Meter) -> None:
         self.place = place
@@ -300,7 +317,7 @@ class _Option:
 
 
 class Trial:
-    """The rows of some options. All give them in `order`, or in any order if that is None."""
+    """A step that races `nodes` and returns each row once. All nodes are sorted by `order`, unless that is None."""
 
     def __init__(
         self,
@@ -338,12 +355,12 @@ class Trial:
     def estimate(self) -> Estimate:
         estimates = self._estimates() or [Estimate()]
         left = min([one.rows_left for one in estimates if one.rows_left is not None], default=None)
-        # An option that has not started may need no rows at all.
+        # A candidate that has not started may need no rows at all.
         at_least = 0 if self._waiting else min(one.rows_at_least for one in estimates)
         return Estimate(left, at_least, min(one.rows_held for one in estimates))
 
     async def next_page(self) -> RowBatch:
-        # Options that start together are compared by their times, which pages that were read ahead would hide.
+        # Candidates that start together are compared by their response times, which prefetched pages would hide.
         if len(self._running) > 1 and isinstance(self._reads.parallel, ReadsAhead):
             return END
         while True:
@@ -354,7 +371,7 @@ class Trial:
             if not ready:
                 await self._go_on()
                 continue
-            # An option that has ended makes the others needless.
+            # A candidate that has ended makes the others needless.
             option = min(ready, key=lambda one: bool(one.call.result.rows))
             page = option.call.take()
             if not page.rows:
@@ -365,7 +382,7 @@ class Trial:
                 return page
 
     def _new_rows(self, option: _Option, page: RowBatch) -> RowBatch:
-        """Return the rows of a page that no option has given before."""
+        """Return the rows of the candidate's `page` that no candidate has returned before."""
         option.rows_found += len(page.rows)
         if self._cost_limit is not None:
             self._cost_limit = max(self._cost_limit, option.call.cost + _FALLBACK_BYTES)
@@ -375,7 +392,7 @@ class Trial:
         self._note_winner(option)
         option.meter.counts = True
         if self._given.order is not None:
-            # This option has found all earlier rows too.
+            # The rows are sorted, so this candidate has found all earlier rows too.
             self._rely_on_only(option)
         if self._given.is_full:
             self._declare_winner(max(self._running, key=lambda one: one.rows_found / (1 + one.call.cost)))
@@ -384,7 +401,7 @@ class Trial:
     # --- starting and sending -----------------------------------------------------------------------------------------
 
     def _start_options(self, effort: int) -> bool:
-        """Start the options whose delay is over, and tell whether there were any."""
+        """Start the candidates whose delay is at most `effort` bytes. Return True if there were any."""
         due = [start for start in self._waiting if start.delay <= effort]
         for start in due:
             self._waiting.remove(start)
@@ -397,7 +414,7 @@ class Trial:
         return bool(due)
 
     def _effort(self) -> int:
-        """Return what the cheapest running option has cost, or is known to cost."""
+        """Return the cost in bytes of the cheapest running candidate, including the rows that it must still fetch."""
         costs = [option.call.cost + _ROW_BYTES * option.step.estimate().rows_at_least for option in self._running]
         if self._is_serializable:
             # A few round trips cost less than a conflict over a busy range.
@@ -405,7 +422,7 @@ class Trial:
         return min(costs) + _TRIP_BYTES * self._trips
 
     async def _go_on(self) -> None:
-        """Start further options if they are due. Otherwise send the next requests."""
+        """Start further candidates if they are due. Otherwise send the next requests."""
         if self._waiting and self._start_options(self._effort()):
             return
         if self._cost_limit is not None and min(option.call.cost for option in self._running) > self._cost_limit:
@@ -415,14 +432,14 @@ class Trial:
         try:
             await send_cheapest(self._reads, [option.call for option in self._running], clock if new else None)
         finally:
-            # After a timeout too, so that the next query does not wait for the same option.
+            # After a timeout too, so that the next query does not wait for the same candidate.
             self._history.note_times({one.place: one.call.took_s for one in new if one.call.took_s is not None})
         self._trips += 1
 
     # --- failing ------------------------------------------------------------------------------------------------------
 
     async def _advance(self) -> None:
-        """Let each option work until it needs the store or has rows."""
+        """Run each candidate until it needs a request or has a page of rows."""
         while due := [option for option in self._running if not option.call.is_paused]:
             option = due[0]
             try:
@@ -432,8 +449,8 @@ class Trial:
                 self._replace_failed(option)
 
     def _replace_failed(self, option: _Option) -> None:
-        """Go on without an option. If it was the last one, those that have lost or not started begin anew."""
-        # The first plan is the one that the query would take without a trial.
+        """Remove a failed candidate. If it was the last one running, start those that have lost or not yet started."""
+        # The first plan is the one that the query would take without a race, so its error probably concerns the result.
         is_first_plan = option.place == 0 and isinstance(self._nodes[0], QueryPlan)
         is_short = option.step.estimate().rows_left is not None
         if isinstance(self._errors[option.place], RowError) and (is_first_plan or is_short):
@@ -446,10 +463,10 @@ class Trial:
             self._give_up()
 
     def _give_up(self) -> NoReturn:
-        # The program may catch the error and act on it.
+        # The application may catch the error and act on it, so all reads stay in the transaction's read set.
         for meter in self._meters:
             meter.counts = True
-        # An index that is not built matters only if no option could run without it.
+        # An index that is not built matters only if no candidate could run without it.
         place = min(self._errors, key=lambda one: (isinstance(self._errors[one], SchemaError), one))
         raise_final(self._reads, self._errors.pop(place))
 
@@ -491,7 +508,7 @@ class Trial:
 
 
 class _GivenRows:
-    """The rows that a trial has returned, so that no option returns one of them again."""
+    """The rows that a race has returned, so that no candidate returns one of them again."""
 
     def __init__(self, order: Sequence[Part] | None) -> None:
         self.order = order
@@ -502,11 +519,11 @@ class _GivenRows:
 
     @property
     def is_full(self) -> bool:
-        """Whether further rows are not remembered, so that they must all come from one option."""
+        """Whether no further rows are remembered, so that they must all come from one candidate."""
         return self._count > MAX_HELD
 
     def add(self, source: object, page: RowBatch) -> RowBatch:
-        """Return the rows of an option's page that are new. `source` identifies the option."""
+        """Record and return the rows of `page` that are new. `source` identifies the candidate."""
         order = self.order
         page = self._not_among_keys(page) if order is None else self._after_last_row(source, page, order)
         self._count += len(page.rows)
@@ -529,14 +546,14 @@ class _GivenRows:
 
 
 def early_winner(estimates: Sequence[Estimate], spare_rows: int) -> int | None:
-    """Return the index of the first option that is short, and at most `spare_rows` longer than the shortest."""
+    """Return the index of the first candidate that is short, and at most `spare_rows` longer than the shortest."""
     left = _rows_left(estimates)
     most = min(FIRST_KEYS, min(left.values(), default=0) + spare_rows)
     return next((at for at, rows in left.items() if rows <= most), None)
 
 
 def still_running(estimates: Sequence[Estimate]) -> list[int]:
-    """Return the indexes of the options that may still be the cheapest."""
+    """Return the indexes of the candidates that may still be the cheapest."""
     places = list(range(len(estimates)))
     if left := _rows_left(estimates):
         best = min(left, key=left.__getitem__)

@@ -1,11 +1,10 @@
-"""How much of its ranges a query has used, for the check of a serializable transaction. No I/O.
+"""Track how much of its ranges a query has used, to keep a serializable transaction's read set small. No I/O.
 
-A query fetches more than it hands out: whole pages, a page of each shard or merged range, the end of a run of ties, and
-the rows of all entries of a page. But its result depends only on what comes up to its last row, in the order of the
-query. So everything behind that row is taken out of the transaction's reads, unless the caller has learned that no row
-is left.
+A query fetches more than it returns: whole pages, a page of each shard or merged range, the end of a run of ties, and
+the rows of all entries of a page. But its result depends only on the keys up to its last row, in the order of the
+query. So all later keys are removed from the read set, unless the caller has learned that no row is left.
 
-A query that decodes only some fields has not used the others, so these are taken out too.
+A query that decodes only some fields has not used the others, so these are removed too.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ T = TypeVar("T")
 
 
 def followed(reads: Reads, usage: Usage, rows: Rows[Any], projection: Projection) -> Reads:
-    """Return the `Reads` for a query's own rows, of which a serializable transaction checks only what was used."""
+    """Return `Reads` whose read set is trimmed by `usage`, and limited to the fields of `projection`."""
     # Related rows are read through `reads` too, and may lie in the same ranges.
     reads = reads.apart(usage.unused)
     if projection.fields is None or projection.from_entries:
@@ -36,36 +35,39 @@ def followed(reads: Reads, usage: Usage, rows: Rows[Any], projection: Projection
 
 
 class Usage:
-    """Follows one query. The transaction keeps this object until its end, so it must not refer to the transaction."""
+    """Tracks the last row that one index scan has returned to its caller.
+
+    The transaction keeps this object until its end, so it must not refer to the transaction.
+    """
 
     __slots__ = ("_page", "_progress", "_returned", "plan")
 
     def __init__(self, plan: QueryPlan) -> None:
         self.plan = plan
         self._page: Sequence[Found] = ()
-        """The last stored pairs that were taken. Empty if all reads count."""
+        """The pairs of the scan's latest page. It is empty if everything that was read stays in the read set."""
         self._returned: Sequence[bytes] = ()
-        """The keys of those that became rows of the result."""
+        """The keys of the pairs in `_page` that became rows of the result."""
         self._progress: Progress | None = None
 
     def took(self, pairs: Sequence[Found]) -> None:
-        """Note the stored pairs that the query works on next. An empty page is the end of its ranges."""
+        """Record `pairs` as the scan's latest page. An empty page means that the scan has reached its end."""
         # The values of rows may be large, and only those of entries are needed.
         self._page = [(key, b"") for key, _ in pairs] if self.plan.index is None else pairs
         self._returned, self._progress = (), None
 
     def returned(self, pairs: Sequence[Found]) -> None:
-        """Note which of the pairs that were taken last are the next rows of the result."""
+        """Record which `pairs` of the latest page were returned as rows of the result."""
         self._returned = [key for key, _ in pairs]
 
     def counted(self, rows: Sequence[T]) -> Sequence[T]:
-        """Return the rows of `returned` for a caller that gets them one by one, and may stop."""
+        """Wrap the returned `rows` to count how many an iterating caller takes before it stops."""
         page = CountedPage(list(rows))
         self._progress = page.progress
         return page
 
     def unused(self) -> Unused:
-        """Return what lies behind the last row that the caller got."""
+        """Return the ranges and row keys after the last row that the caller got, which need no check at commit."""
         plan, page = self.plan, self._page
         if not page:
             return Unused()
@@ -77,7 +79,7 @@ class Usage:
         return Unused(ranges, self._keys_of_rows_from([key for key, _ in page].index(last_key) + 1))
 
     def _keys_of_rows_from(self, start: int) -> set[bytes]:
-        """Return the stored keys of the rows that only the pairs of the page from `start` on stand for."""
+        """Return the keys of the rows that only the pairs from index `start` on in the latest page refer to."""
         plan, layout, page = self.plan, self.plan.layout, self._page
         # With several entries of a row, an earlier page may have used the row.
         if start == len(page) or plan.has_repeats:

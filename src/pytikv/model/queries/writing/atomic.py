@@ -1,7 +1,7 @@
 """Update or delete the rows of a query in one transaction, for `Select.update` and `Select.delete`.
 
-The rows are chosen first, page by page, and only their keys are kept. One write then changes them all. So either all
-are changed or none is, no row is met twice, and rows can exchange their unique values.
+The rows are chosen first, page by page, and only their keys are kept. One write then changes them all. So the change is
+atomic, no row is visited twice, and rows can exchange their unique values.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _NextKeys = Callable[[], Awaitable[Sequence[bytes]]]
 
 
 class AtomicChange(Generic[R]):
-    """One call that changes the rows of a query. Without `assignments`, it deletes them. It may run several times."""
+    """An update of the rows of a query, or a delete if `assignments` is None. A retry may run it again."""
 
     def __init__(
         self, rows: Rows[R], optimizer: Optimizer[R], query: Query, assignments: Assignments[R] | None
@@ -100,7 +100,7 @@ class AtomicChange(Generic[R]):
         return records
 
     async def _chosen_by_built_indexes(self, txn: AsyncTransaction) -> list[bytes]:
-        """Like `_chosen`. The only index with the order of the key may not be built yet."""
+        """Like `_chosen`, but give up a merely preferred key order if the index that gives it is not built."""
         try:
             return await self._chosen(txn)
         except SchemaError:
@@ -114,24 +114,24 @@ class AtomicChange(Generic[R]):
         plan, query = await with_subqueries(txn, self._plan), self._query
         named = None if query.is_sliced or query.states_order else self._named_keys(plan)
         if named is not None:
-            # These rows need no search, so a pessimistic transaction judges only their newest versions.
+            # The keys are known without a search, so a pessimistic transaction checks only the newest versions.
             await self._rows.renew_to_write(txn, named[:MAX_FETCHED])
             self._rows = await self._rows.on(txn)
             await self._rows.catalog.require_table(txn)
             return await self._accepted(txn, Judge(self._rows, plan, query, txn), named, _no_more_keys)
 
-        # Others may have changed the first rows since the search. The next ones then take their places.
+        # A row may no longer match in its newest version. The search then needs rows beyond the limit to replace it.
         judges_newer_rows = txn.is_pessimistic or reads_newest(txn)
         search = query._replace(limit=None) if judges_newer_rows and query.limit else query
         pages = RowPages(txn, self._rows, plan, search, reads_all=search.limit == query.limit)
         first = await noted(pages, pages.next_keys())
-        # The search comes first, because it renews the lease beside its own requests.
+        # The search runs before this, because it renews the catalog lease together with its own requests.
         self._rows = await self._rows.on(txn)
         judge = Judge(self._rows, pages.plan, query, txn, pages.results)
         return await self._accepted(txn, judge, first, lambda: noted(pages, pages.next_keys()))
 
     async def _judge_again(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> None:
-        """Raise WriteConflict unless the rows, which are locked now, meet the newest results of the subqueries."""
+        """Raise WriteConflict unless the locked rows with `keys` still match after the subqueries are read again."""
         plan = await with_subqueries(txn, self._plan)
         judge = Judge(self._rows, plan, self._query, txn)
         verdicts = await judge.verdicts(await self._rows.load(txn, keys, txn.batch_get_for_update))
@@ -140,7 +140,7 @@ class AtomicChange(Generic[R]):
                 raise judge.outdated(key)
 
     def _named_keys(self, plan: QueryPlan) -> list[bytes] | None:
-        """Return the encoded keys of the rows if the query names each by its whole key."""
+        """Return the encoded keys of the rows if `plan` consists only of lookups by key. Otherwise return None."""
         if plan.index is not None or plan.pending is not None or not plan.has_only_points:
             return None
         return [self._rows.layout.encoded_of_row(span.head + span.start) for group in plan.spans for span in group]
@@ -148,7 +148,10 @@ class AtomicChange(Generic[R]):
     async def _accepted(
         self, txn: AsyncTransaction, judge: Judge[R], found: Sequence[bytes], next_keys: _NextKeys
     ) -> list[bytes]:
-        """Judge the rows `found` and those that follow, up to the limit. It locks no more rows than it must."""
+        """Recheck the rows `found` and those from `next_keys`, and return the matching keys, up to the limit.
+
+        No more rows are read at once than the limit still needs, so a pessimistic transaction locks no extra rows.
+        """
         limit, most_bytes = self._query.limit, max_txn_bytes(txn)
         chosen: dict[bytes, int] = {}
         size_bytes = at = 0
@@ -181,19 +184,17 @@ async def _no_more_keys() -> Sequence[bytes]:
 
 
 # --- recheck ----------------------------------------------------------------------------------------------------------
-# Decide which of the rows that a query has found may be changed.
+# A query reads a snapshot, and may trust index entries. So the conditions are evaluated again on the whole record, in
+# the version that the write will replace. A pessimistic transaction locks the rows and gets their newest versions. An
+# optimistic one fails to commit if another transaction writes one of them meanwhile.
 #
-# A query reads a snapshot, and may trust index entries. So the whole records are judged again, in the version that the
-# write will replace. A pessimistic transaction locks the rows and gets their newest versions. An optimistic one fails
-# to commit if somebody else writes one of them meanwhile.
-#
-# A subquery's result is as old as the snapshot, so it cannot judge a newer version. That is a conflict.
+# A subquery's result is as old as the snapshot, so it cannot decide about a newer version. That is a conflict.
 
 
 class Judge(Generic[R]):
-    """Checks records against the conditions of one query.
+    """Evaluates the conditions of a query on the records that are about to be changed.
 
-    A subquery that the plan has not read yet is asked about the records, unless `results` has its values.
+    A subquery that the plan has not read is probed for these records, unless `results` has its values.
     """
 
     def __init__(
@@ -207,15 +208,15 @@ class Judge(Generic[R]):
         self._is_named = query.named is not None
         asks = plan.pending is not None or plan.asks_subqueries
         self._semi_join = SemiJoin(Reads(txn), query, results) if asks else None
-        # If the ranges of the key alone decide, even a row that cannot be read is changed.
+        # If the key ranges alone select the rows, nothing is decoded, so even an unreadable row can be deleted.
         self._needs_records = asks or plan.index is not None or may_drop_rows(rows, plan, query)
 
     def accepts(self, record: R) -> bool:
-        """Tell whether a record meets all conditions of a query without subqueries."""
+        """Return True if `record` meets all conditions. The query must have no subqueries."""
         return self._meets(self._conditions, record)
 
     async def verdicts(self, records: Sequence[R | None]) -> list[bool]:
-        """Tell for each record whether it exists and meets all conditions."""
+        """Return for each of `records` whether it is not None and meets all conditions."""
         conditions = self._conditions
         if self._semi_join is not None:
             existing = [record for record in records if record is not None]
@@ -233,7 +234,10 @@ class Judge(Generic[R]):
         return index is None or self._is_in(index, record)
 
     def _is_in(self, index: IndexSchema, record: R) -> bool:
-        """A named index may be partial. It also has no entry for an empty list, or with text keys for None."""
+        """Return True if `record` has an entry in `index`.
+
+        A named index may be partial. It also has no entry for an empty list, or with text keys for None.
+        """
         layout = self._rows.layout
         if not layout.is_wanted(index, record):
             return False
@@ -243,7 +247,7 @@ class Judge(Generic[R]):
         return bool(layout.entry_keys(index.name, record, layout.encoded_key(key), key))
 
     async def accepted(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> dict[bytes, int]:
-        """Return the encoded keys of those rows that exist and meet the conditions, each with its stored bytes."""
+        """Read or lock the rows with `keys`, and return the stored size of each matching row by its encoded key."""
         rows = self._rows
         stored: dict[bytes, bytes] = {}
         earlier: dict[bytes, bytes] = {}
@@ -278,7 +282,7 @@ class Judge(Generic[R]):
         return sizes
 
     def outdated(self, key: bytes) -> WriteConflict:
-        """Return the error for a row that a subquery has chosen by an earlier state."""
+        """Return the error for the row with `key`, which has changed since the subquery that selected it was read."""
         return WriteConflict(
             f"no row of table {self._rows.schema.name!r} was changed, because another transaction has written since "
             "the subquery was read: run the transaction again",

@@ -1,4 +1,4 @@
-"""Check the endings of `Select` that write, and run them with a client or transaction of either kind."""
+"""Check the terminal methods of `Select` that write, and run them with a blocking or asyncio client or transaction."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _DELETE: Final = WriteNeeds("delete", is_query=True, deletes=True)
 
 
 class Writes:
-    """The calls that change the rows of one query. Raises WrongType if the table is read-only."""
+    """The methods that update or delete the rows of one query. Raises WrongType if the table is read-only."""
 
     def __init__(self, queries: Queries[Any], query: Query) -> None:
         if queries.is_read_only:
@@ -38,7 +38,7 @@ class Writes:
         self._query = self._given.in_any_order()
 
     def update(self, txn: object, changes: Mapping[str, object], result: Result | None = None) -> object:
-        """See `Select.update`. With `result`, return a list of what it makes of each new record."""
+        """Implement `Select.update`. If `result` is given, return `result(record)` for each new record."""
         rows = self._rows
         if not changes:
             raise rows.records.error("needs at least one change for update, as in update(txn, field=value)")
@@ -50,7 +50,7 @@ class Writes:
         return writing(rows.schema, _UPDATE, txn, run, fields=assignments.given, computed=assignments.formulas)
 
     def delete(self, txn: object, result: Result | None = None) -> object:
-        """See `Select.delete`. With `result`, return a list of what it makes of each old record."""
+        """Implement `Select.delete`. If `result` is given, return `result(record)` for each deleted record."""
         self._require_condition("delete")
         return writing(self._rows.schema, _DELETE, txn, self._atomic(None, result))
 
@@ -123,7 +123,7 @@ class Writes:
         return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job, once, checks_restores=True)
 
     def _check_subqueries(self, name: str, *, deletes: bool) -> None:
-        """Raise InvalidArgument unless each step of a job can judge its own rows by the subqueries."""
+        """Raise InvalidArgument unless the job `name` can evaluate the query's subqueries anew in each step."""
         subqueries = subqueries_of(self._query.conditions)
         if not subqueries:
             return

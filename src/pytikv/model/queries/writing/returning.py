@@ -1,5 +1,5 @@
 # `make generate` writes the blocking overloads in this file, each from the asyncio overload below it.
-"""`Returning`: the endings of a query that write, and return the rows instead of their number."""
+"""`Returning`: an update or delete of a query that returns the affected rows instead of their number."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Returning(Generic[T]):
     """
 
     def __init__(self, writes: Writes, records: Records[Any], fields: Sequence[str] | None, value: str | None) -> None:
-        """Use `Select.returning` instead: this is for the library itself."""
+        """Get this object from `Select.returning`. This constructor is internal."""
         self._writes = writes
         self._records = records
         self._fields = fields

@@ -1,10 +1,10 @@
 """Update or delete the rows of a query as a job, for `Select.backfill` and `Select.delete_in_steps`.
 
-A `Walk` passes over the ranges of the plan, in the order in which they are stored. Each of its transactions judges and
-changes the rows of some pairs, so it never overwrites what others have written meanwhile.
+A `Walk` passes over the ranges of the plan, in the order in which they are stored. Each of its transactions rechecks
+and changes some rows, so it never overwrites what others have written meanwhile.
 
 A change can move a row's entry ahead of the walk. So a backfill lists the entries of an index at one timestamp, under a
-GC barrier. A job with a name may pause for longer than a barrier lasts, so it walks the key, where rows do not move.
+GC barrier. A named job may pause for longer than a barrier lasts, so it walks the table's key, where rows do not move.
 """
 
 # ruff: noqa: SLF001 (the parts of a subquery are hidden only from the users of `Select`)
@@ -62,17 +62,17 @@ _COLUMN: Final = re.compile(r"\bc\.(\w+)")
 
 
 class StepwiseChange(Generic[R]):
-    """One job. `function` returns the changes for a record. Without it, the rows are deleted."""
+    """A job that applies the changes that `function` returns for each record, or deletes the rows if that is None."""
 
     def __init__(self, rows: Rows[R], plan: QueryPlan, query: Query, function: Callable[[R], object] | None) -> None:
         self._rows = rows
         self._plan = plan
-        """The plan that judges the rows."""
+        """The plan whose conditions each row is rechecked against."""
         self._walked = plan
         """The plan whose ranges are walked to find the rows."""
         self._query = query
         self._candidates = candidates(query)
-        """The query that the plans are made for. It has no `Has`."""
+        """The query without its `Has` conditions, from which the plans are made."""
         self._has_relations = bool(all_subqueries(query))
         self._function = function
         self._listed_at: int | None = None
@@ -155,7 +155,7 @@ class StepwiseChange(Generic[R]):
         return await walk.run_passes(ledger, self._passes())
 
     def _identity_of(self, condition: Condition) -> str:
-        """Return the text by which a later call recognizes a condition, also after the rename of its field."""
+        """Return the string by which a resuming call recognizes `condition`, even after a field was renamed."""
         first_names = self._rows.catalog.declaration.first_names
         fields = [first_names.get(one.field, one.field) for one in condition.subjects()]
         text = repr((fields, condition.identity()))
@@ -165,14 +165,17 @@ class StepwiseChange(Generic[R]):
         return sorted((head + start, head + end) for group in self._walked.spans for head, start, end in group)
 
     def _lister(self, txn: AsyncTransaction) -> Reader:
-        """Return what the entries or keys are read from."""
+        """Return the reader from which a step lists its entries or keys: `txn`, or a snapshot."""
         if self._has_relations:
             # A serializable step would otherwise conflict with every write to the range that it has listed.
             return snapshot_at(backend_of(txn), txn.start_ts)
         return txn if self._listed_at is None else snapshot_at(backend_of(txn), self._listed_at)
 
     async def _read(self, txn: AsyncTransaction, spans: StepSpans, size: int) -> tuple[list[Found], bytes | None]:
-        """Read like a query, with many ranges at once. It locks no entries, because writers lock their rows first."""
+        """Read up to `size` pairs from `spans`, and return them with the last key if more may follow.
+
+        No entries are locked, because writers lock their rows first.
+        """
         found: list[Found] = []
         # A long list has far more ranges than a step needs, so they are taken in growing portions.
         waiting, count, reader = iter(spans), 2 * size, self._lister(txn)
@@ -210,7 +213,7 @@ class StepwiseChange(Generic[R]):
     async def _change(
         self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
     ) -> int:
-        """Store the changes that `compute` returns for some rows. Return how many rows were written."""
+        """Apply the changes that `compute` returns to the rows with `keys`. Return how many rows were written."""
         # Taking a write plan may change the catalog, so a job does that only once it has found a row to change.
         count = await self._change_plainly(txn, keys, compute) if self._has_changed else None
         if count is None:
@@ -219,7 +222,7 @@ class StepwiseChange(Generic[R]):
         return count
 
     async def _delete_by_relations(self, txn: AsyncTransaction, pairs: Sequence[Found]) -> int:
-        """Judge rows on a snapshot, and the accepted ones again in `txn`. Rows that stay then cause no conflicts."""
+        """Filter on a snapshot, then recheck and delete only the matches, so other rows stay out of the read set."""
         rows, snapshot = self._rows, self._lister(txn)
         plan = dataclasses.replace(self._plan, conditions=self._query.conditions, asks_subqueries=True)
         keys = await self._due(snapshot, pairs)
@@ -231,7 +234,7 @@ class StepwiseChange(Generic[R]):
     async def _change_plainly(
         self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
     ) -> int | None:
-        """Change some rows and return their number, or return None if the table or its rows allow no plain updates."""
+        """Like `_change`, through the faster `PlainUpdates`. Return None if the table or its rows do not allow that."""
         rows, updates = self._rows, PlainUpdates(self._rows, txn)
         await rows.catalog.require_table(txn)
         if rows.awaits_schema or not updates.are_possible(await rows.catalog.write_plan(txn)):
@@ -246,7 +249,7 @@ class StepwiseChange(Generic[R]):
         return count
 
     async def _due(self, reader: Reader, pairs: Sequence[Found]) -> list[bytes]:
-        """Return the encoded keys of the rows to change when the walk reaches these pairs."""
+        """Return the encoded keys of the rows to process for `pairs`, so that no row is changed twice."""
         keys = list(keys_of_rows(self._walked, pairs))
         if self._walked is not self._plan and self._query.named is not None:
             # The index that the query names has no entry for some rows, such as those with an empty list.
@@ -259,7 +262,7 @@ class StepwiseChange(Generic[R]):
         return list(dict.fromkeys(due))
 
     async def _first_entries(self, reader: Reader, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Return, for each row, the first of its index entries that the walk meets. The row is changed only there."""
+        """Return the first existing index entry in the plan's ranges for each of the rows with `keys`."""
         entries = {key: sorted(own) for key, own in (await self._entries_in_plan(reader, keys)).items() if own}
         there = await reader.batch_get([own[0] for own in entries.values()])
         # Only a damaged index lacks an entry.
@@ -269,7 +272,7 @@ class StepwiseChange(Generic[R]):
         return {key: own[0] for key, own in stored.items() if own}
 
     async def _entries_in_plan(self, reader: Reader, keys: Sequence[bytes]) -> dict[bytes, list[bytes]]:
-        """Return the keys of the entries that some rows should have within the ranges of the plan."""
+        """Return for each of the rows with `keys` the index entries that it should have in the plan's ranges."""
         stored, layout, index = self._rows.stored, self._rows.layout, self._plan.index
         assert index is not None
         found = stored.all_at(await reader.batch_get(layout.row_keys(dict.fromkeys(keys))))
@@ -308,14 +311,12 @@ class StepwiseChange(Generic[R]):
         return assignments.given | assignments.computed_for(record)
 
 
-# --- related steps ----------------------------------------------------------------------------------------------------
-# `Has` in `delete_in_steps`: which conditions a job can take, and which rows its walk visits.
-#
-# The walk follows the other conditions, and each step asks the related tables about its own rows. A job must not change
+# --- `Has` in `delete_in_steps` ---------------------------------------------------------------------------------------
+# The walk follows the other conditions, and each step probes the related tables for its own rows. A job must not change
 # these tables, because the rows that it deletes would then depend on the size and the order of its steps.
 
 MAX_LISTED: Final = 10_000
-"""If the query of a `Has` has no more rows than this, the walk searches for their values."""
+"""If the subquery of a `Has` has at most this many rows, the walk searches an index for their values."""
 
 
 def all_subqueries(query: Query) -> list[Use]:
@@ -327,7 +328,7 @@ def all_subqueries(query: Query) -> list[Use]:
 
 
 def changed_relative(table: Declaration, query: Query) -> TableLocation | None:
-    """Return a table that a subquery reads, and that deleting the rows of the query may change."""
+    """Return a table that a subquery of `query` reads and that the delete or its cascades may change, or None."""
     links = [pair for pair in _acting_links(table) if not _excludes_children(query, pair[0])]
     for link, child in links:
         if link.on_delete == CASCADE:
@@ -338,7 +339,7 @@ def changed_relative(table: Declaration, query: Query) -> TableLocation | None:
 
 
 def related_tables(table: Declaration, query: Query) -> set[TableLocation]:
-    """Return the tables that deleting the rows of a query reads or changes."""
+    """Return the other tables that deleting the rows of `query` from `table` may read or change."""
     found = {_schema_of(use.condition).place for use in all_subqueries(query)}
     shrinking = [table]
     for parent in shrinking:
@@ -349,7 +350,7 @@ def related_tables(table: Declaration, query: Query) -> set[TableLocation]:
 
 
 def _acting_links(parent: Declaration) -> Iterator[tuple[Link, Declaration]]:
-    """Yield the references along which a delete changes children, each with the table of these children."""
+    """Yield each reference to `parent` whose `on_delete` changes the children, with the children's declaration."""
     for child in [*parent.children.values(), *parent.children_by_name().values()]:
         for link in child.parents:
             if link.target.place == parent.schema.place and link.on_delete != RESTRICT:
@@ -357,7 +358,7 @@ def _acting_links(parent: Declaration) -> Iterator[tuple[Link, Declaration]]:
 
 
 def _excludes_children(query: Query, link: Link) -> bool:
-    """Tell whether a query selects only rows that have no child by a reference, so that nothing cascades along it."""
+    """Return True if `query` selects only rows without children through `link`, so that nothing cascades along it."""
     for condition in query.conditions:
         if isinstance(condition, Negation) and isinstance(condition.inner, InQuery):
             schema, children = _schema_of(condition.inner), condition.inner.source._as_subquery()
@@ -372,7 +373,7 @@ def _schema_of(condition: InQuery) -> DeclaredTable:
 
 
 def candidates(query: Query) -> Query:
-    """Return a query without subqueries that has at least the rows of `query`."""
+    """Return `query` without the conditions that have subqueries. The result finds a superset of its rows."""
     if not subqueries_in(query):
         return query
     plain = [condition for condition in query.conditions if not subqueries_of([condition])]
@@ -390,7 +391,7 @@ async def fewer_candidates(reader: Reader, query: Query) -> Query:
         try:
             rows = await condition.source._read_rows(Reads(reader), first_rows)
         except SchemaError:
-            # Its index may not be built yet. The steps only ask about their own rows, and raise if that fails too.
+            # The subquery's index may not be built yet. The steps then probe it, and raise if that fails too.
             continue
         if len(rows) <= MAX_LISTED:
             rows = condition.converted([row for row in rows if None not in row])

@@ -21,7 +21,7 @@ _UPDATE_MANY: Final = WriteNeeds("update_many", may_extend_expiry=True, has_many
 
 
 class TableUpdates(Generic[R]):
-    """The part of `Table` that changes a row or else inserts it, and changes several rows in different ways."""
+    """The base class that gives `Table` its methods `upsert` and `update_many`."""
 
     rows: Rows[R]
     queries: Queries[R]
@@ -92,7 +92,7 @@ class TableUpdates(Generic[R]):
             new = Assignments(rows.records, values_of(rows, record, names))
             rows.writer.check_changes(new.given)
         run = Upsert(rows, self.queries.types, record, fields, new, is_whole=update is None).run
-        # With the key among the fields, even an insert without changes makes the put of another task stale.
+        # Listing the key fields makes even an upsert without changes invalidate a concurrent task's put of the row.
         computed = (*new.formulas, *rows.schema.key_fields)
         return writing(rows.schema, _UPSERT, txn, run, fields=new.given, computed=computed)
 
@@ -119,7 +119,7 @@ class TableUpdates(Generic[R]):
         return writing(self.rows.schema, _UPDATE_MANY, txn, write, updates, fields=given, computed=computed)
 
     def _assignments(self, changes: Mapping[str, object]) -> Assignments[R]:
-        """Return changes after the checks that need no row."""
+        """Run the checks on `changes` that need no stored row, and return them as `Assignments`."""
         rows = self.rows
         rows.records.check_fields([name for name in changes if not isinstance(name, str)])
         new = Assignments(rows.records, changes)

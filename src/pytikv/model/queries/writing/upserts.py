@@ -41,7 +41,7 @@ def check_record(rows: Rows[R], record: R, changes: Mapping[str, object] | None 
 
 
 def values_of(rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str, object]:
-    """Return some fields of a record. None stands for all that an update can change. Raises RowError."""
+    """Return the values that `record` has in the fields `names`, or in all updatable fields if that is None."""
     records = rows.records
     check_record(rows, record)
     values = {**records.extras(record), **{name: records.get(record, name) for name in records.fields}}
@@ -53,7 +53,7 @@ def values_of(rows: Rows[R], record: R, names: Sequence[str] | None) -> dict[str
 
 
 class Upsert(Generic[R]):
-    """One call, which finds its row by the fields `by`. It may run several times. Raises RowError."""
+    """One call of `upsert`, which finds the existing row by the fields `by`. A retry may run it again."""
 
     def __init__(
         self,
@@ -72,11 +72,14 @@ class Upsert(Generic[R]):
         self._record = record
         self._changes = changes
         self._is_whole = is_whole
-        """Whether the changes are all fields of the record, which the caller has not named."""
+        """Whether `update` was not given, so that all fields of the record replace the stored ones."""
         self._indexes = [] if set(by) == set(rows.schema.key_fields) else self._indexes_over(by)
 
     def _indexes_over(self, by: Sequence[str]) -> list[IndexSchema]:
-        """Return the unique indexes in which the record has exactly one entry. Only that stops a racing call."""
+        """Return the unique indexes over `by` in which the record has exactly one entry. Raises RowError.
+
+        Only such an entry makes two concurrent upserts conflict.
+        """
         rows, error = self._rows, self._rows.records.error
         found = unique_indexes(rows, by)
         name = found[0].name
@@ -117,7 +120,7 @@ class Upsert(Generic[R]):
             raise
 
     async def _renew(self, txn: AsyncTransaction, last: Rows[R]) -> None:
-        """Renew the lease beside the first read that the call would make under the last view."""
+        """Renew the catalog lease together with the call's first read, as guessed from the last known schema."""
         writer = last.writer
         if self._indexes and (txn.is_pessimistic or writer.needs_id(self._record)):
             fields = {field: last.records.get(self._record, field) for field in self._indexes[0].fields}
@@ -128,7 +131,7 @@ class Upsert(Generic[R]):
             await writer.pipeline.renew(insert, Pending(txn))
 
     def _use(self, rows: Rows[R]) -> None:
-        """Continue under a stored schema, which may set fields that the class does not declare as such."""
+        """Switch to `rows` of the stored schema, which may make the table set fields such as the revision itself."""
         self._rows = rows
         if rows.writer.pipeline.phases.stamp:
             if self._is_whole:
@@ -137,7 +140,7 @@ class Upsert(Generic[R]):
 
     async def _by_key(self, txn: AsyncTransaction, insert: Write[R]) -> R | None:
         if not insert.rows:
-            # No row has an id that is still to be taken.
+            # The record gets a new id, so no existing row can have its key.
             return None
         rows = self._rows
         unset = self._unset_key_fields()
@@ -148,7 +151,7 @@ class Upsert(Generic[R]):
         return await self._updated(txn, update)
 
     def _unset_key_fields(self) -> list[str]:
-        """Return the fields that would number the rows, and still have their default None; see `unset_keys`."""
+        """Return the key fields that look like an id, but are still None in the record; see `rows.unset_keys`."""
         schema, records = self._rows.schema, self._rows.records
         missing = [name for name in schema.key_fields if records.get(self._record, name) is None]
         return [name for name in missing if name in numbering_fields(schema, records)]
@@ -171,7 +174,7 @@ class Upsert(Generic[R]):
     async def _by_entry(
         self, txn: AsyncTransaction, insert: Write[R], index: IndexSchema, entry_key: bytes, value: bytes
     ) -> R | None:
-        """Update the row of a unique entry, unless that row is gone or has lost the entry."""
+        """Update the row that a unique entry points to. Return None if that row is gone or no longer has the entry."""
         layout = self._rows.layout
         key, _ = layout.read_entry(index, entry_key, value)
         encoded = layout.encoded_key(key)
@@ -196,7 +199,7 @@ class Upsert(Generic[R]):
         return None
 
     async def _read_first(self, txn: AsyncTransaction, insert: Write[R], keys: list[bytes], ahead: list[bytes]) -> None:
-        """Read the keys that find the row. Those of the insert come with them, if that can do no harm."""
+        """Read `keys`, which locate the existing row. An optimistic transaction prefetches the insert's keys too."""
         # A pessimistic transaction would lock the further keys.
         if insert.rows and not txn.is_pessimistic:
             of_insert, for_later = self._rows.writer.pipeline.first_keys(txn, insert)
@@ -207,7 +210,7 @@ class Upsert(Generic[R]):
         await Pending(txn).fetch(insert, dict.fromkeys(keys), ahead)
 
     def _update_of(self, encoded_key: bytes, insert: Write[R], compute: Compute | None) -> Write[R]:
-        """Return the update of a row, which shares its reads with the insert."""
+        """Return the write that updates the row with `encoded_key`. It shares the values that `insert` has read."""
         options = Write.Options(self._changes.given, compute, if_expired=False)
         update = self._rows.writer.request(UPDATE, options=options)
         update.rows = [RowChange(encoded_key, self._rows.layout.row_key(encoded_key))]
@@ -230,7 +233,7 @@ class Upsert(Generic[R]):
         return self._rows.record(txn, row.row_key, row.old.values)
 
     async def _refuse_late_row(self, txn: AsyncTransaction, insert: Write[R], key: bytes | None) -> None:
-        """Raise WriteConflict if the insert was refused for a row that the search may have missed.
+        """Raise WriteConflict if the insert failed on `key` because a row was committed after the upsert's lookup.
 
         Only an optimistic transaction with read committed meets such a row: it reads newer data, and has no locks.
         """
