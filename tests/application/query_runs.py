@@ -17,7 +17,7 @@ from unittest import mock
 
 from pytikv import AsyncTransactionClient
 from pytikv.model import Migrations
-from pytikv.model.queries.running.trial import History
+from pytikv.model.queries.running.plan_race import RaceHistory
 from pytikv.testing.sim import World
 from pytikv.tools.simulation.simulated import Outcome, SimulationOptions, play_out
 from tests.application import limits
@@ -125,7 +125,7 @@ class _Run:
             return play_out(world, self._main(world), [])
         # In a tiny table the first path or a scan would win most trials, and hide the faults of the other paths.
         rng = random.Random(self._seed)
-        with mock.patch.object(History, "_delays", lambda _, places: rng.choices(_DELAYS_BYTES, k=len(places))):
+        with mock.patch.object(RaceHistory, "_delays", lambda _, places: rng.choices(_DELAYS_BYTES, k=len(places))):
             return play_out(world, self._main(world), [])
 
     async def _main(self, world: World) -> None:

@@ -10,7 +10,7 @@ from unittest import mock
 
 from pytikv import AsyncTransaction, AsyncTransactionClient
 from pytikv.model import RowError, RowExists, SchemaError, UniqueViolation
-from pytikv.model.queries.running import trial
+from pytikv.model.queries.running import plan_race
 from pytikv.testing.sim import SimRuntime
 from tests.application.program import Program
 from tests.application.truth.answers import Call, Refusal, Refused
@@ -187,7 +187,7 @@ class Session:
         following = await self._compare_one(call, self._db)
         warm = self.history[-1][1]
         with contextlib.ExitStack() as cold:
-            cold.enter_context(mock.patch.object(trial, "_histories", {}))
+            cold.enter_context(mock.patch.object(plan_race, "_histories", {}))
             for table in self._tables:
                 cold.enter_context(mock.patch.object(self.program.names[table.name].queries.planner, "_compiled", {}))
             await self._compare_one(call, self._db)

@@ -10,13 +10,13 @@ from collections.abc import Callable
 
 import pytest
 
-from pytikv.model.queries.running import trial
+from pytikv.model.queries.running import plan_race
 from pytikv.rt.interface import Runtime
 from pytikv.testing.sim import SimRuntime
 
 
 def install(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(trial, "_clock_of", _clock_of)
+    patch.setattr(plan_race, "_clock_of", _clock_of)
 
 
 def _clock_of(rt: Runtime) -> Callable[[], float]:

@@ -598,7 +598,7 @@ class Select(Subquery, Generic[T]):
         return self._query.in_any_order()
 
     def _check_plan(self, query: Query) -> Sequence[Condition]:
-        return self._queries.plan(query, may_be_asked=True).filters
+        return self._queries.plan(query, may_be_probed=True).filters
 
     def _value_types(self) -> Sequence[ValueType]:
         return [self._queries.types.of(field) for field in self._query.fields or ()]
@@ -609,7 +609,7 @@ class Select(Subquery, Generic[T]):
         return list(zip(*columns, strict=True))
 
     def _count_single_keys(self, query: Query) -> int:
-        return len(self._queries.plan(query, may_be_asked=True).points)
+        return len(self._queries.plan(query, may_be_probed=True).points)
 
 
 def _with_one_order(query: Query) -> Query:

@@ -192,7 +192,7 @@ class Conditions:
         other = self.draw.schema.tables[reference.parent if is_parent else reference.child]
         query = Query(other, self._inner(table=other).some(0, 2), lacks=PERMISSIONS)
         # Beyond that many levels a subquery is read whole, which needs the permission.
-        if "model.queries._MAX_ASKED_LEVELS" in self.draw.limits or self.draw.chance(0.3):
+        if "model.queries._MAX_PROBED_LEVELS" in self.draw.limits or self.draw.chance(0.3):
             query = query.but(lacks=("allow_sort",))
         own, theirs = (reference.fields, other.key_fields) if is_parent else (self.table.key_fields, reference.fields)
 

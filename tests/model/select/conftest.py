@@ -37,7 +37,7 @@ def items(db, new_prefix):
 @pytest.fixture
 def short_races(monkeypatch):
     """Let a few rows take several rounds of a race, and reach its limit of memory."""
-    for module in ("planning.optimizer", "running.index_scan", "running.trial"):
+    for module in ("planning.optimizer", "running.index_scan", "running.plan_race"):
         monkeypatch.setattr(f"pytikv.model.queries.{module}.FIRST_KEYS", 1)
     for module in ("semi_join", "index_scan", "trial"):
         monkeypatch.setattr(f"pytikv.model.queries.running.{module}.MAX_HELD", 6)

@@ -10,7 +10,7 @@ import pytikv
 from pytikv.client.txn.for_tables.access import ParallelReads
 from pytikv.model import Desc, Index, RowError, Table, columns
 from pytikv.model.queries.planning import planner
-from pytikv.model.queries.running import executor, trial
+from pytikv.model.queries.running import executor, plan_race
 from tests.support.rivals import as_rival
 
 
@@ -32,7 +32,7 @@ def tickets_at(prefix, cls=Ticket, index=("owner", "state")):
 
 @pytest.fixture
 def long_lease(monkeypatch):
-    """A query that renews the lease runs a trial, and a slow machine would need that in the middle of a test."""
+    """A query that renews the lease runs a plan race, and a slow machine would need that in the middle of a test."""
     monkeypatch.setattr("pytikv.model.schema.catalog.leases.LEASE_S", 600)
 
 
@@ -61,8 +61,8 @@ def ids(query, txn):
 
 @pytest.mark.usefixtures("long_lease")
 def test_a_shape_is_planned_once_and_tried_only_now_and_then(db, tickets, monkeypatch):
-    monkeypatch.setattr(trial, "_FULL_TRIAL_EVERY", 10)
-    choices, trials = counted(monkeypatch, planner, "PathChoice"), counted(monkeypatch, executor, "Trial")
+    monkeypatch.setattr(plan_race, "_FULL_TRIAL_EVERY", 10)
+    choices, trials = counted(monkeypatch, planner, "PathChoice"), counted(monkeypatch, executor, "PlanRace")
     for owner in range(3, 18):
         assert ids(tickets.select(owner=owner, state="open"), db) == [3 * owner, 3 * owner + 1, 3 * owner + 2]
     assert (len(choices), len(trials)) == (1, 2)
@@ -70,7 +70,7 @@ def test_a_shape_is_planned_once_and_tried_only_now_and_then(db, tickets, monkey
 
 @pytest.mark.usefixtures("long_lease")
 def test_a_winner_that_overflows_gives_way_and_leaves_no_page_behind(db, tickets, monkeypatch):
-    snapshot, trials = db.snapshot(), counted(monkeypatch, executor, "Trial")
+    snapshot, trials = db.snapshot(), counted(monkeypatch, executor, "PlanRace")
     assert ids(tickets.select(owner=1, state="open"), snapshot) == [3, 4, 5]
     assert ids(tickets.select(owner=20, state="closed"), snapshot) == [99]
     assert ids(tickets.select(owner=2, state="closed"), snapshot) == [7]

@@ -116,11 +116,11 @@ class Queries(Generic[R]):
 
         return next_results
 
-    def plan(self, query: Query, *, may_be_asked: bool = False) -> QueryPlan:
+    def plan(self, query: Query, *, may_be_probed: bool = False) -> QueryPlan:
         """Return the plan by which a query reads its rows. Raises RowError if it cannot run."""
         if query.is_distinct:
             return self.grouping.plan_of_distinct(query)
-        return self.optimizer.plan(query, may_be_asked=may_be_asked)
+        return self.optimizer.plan(query, may_be_probed=may_be_probed)
 
     def explain(self, txn: object, query: Query, finish: Finish = as_they_are) -> object:
         """Describe a query, and run it unless `txn` is None."""
@@ -145,7 +145,7 @@ class Queries(Generic[R]):
             return await self.grouping.distinct(reads.txn, query)
         query = query._replace(max_distinct=None)
         # Only within a plan race can another candidate probe the subquery instead of this read.
-        plan = self.optimizer.plan(query, may_be_asked=reads.meter is not None)
+        plan = self.optimizer.plan(query, may_be_probed=reads.meter is not None)
         pages = RowPages(reads.txn, self.rows, plan, query, reads_all=True, reads=reads)
         return await noted(pages, pages.rest())
 
@@ -202,7 +202,7 @@ class Queries(Generic[R]):
                 raise
         # The cursor may come from a release without an index for a `Has`, which could only probe the subquery.
         with contextlib.suppress(CursorError, RowError):
-            asking = query._replace(asks_subqueries=True)
+            asking = query._replace(probes_subqueries=True)
             return self._cursors.open(self.planner.plans_for_cursor(asking, self.optimizer.plan(asking)), cursor)
         # Earlier versions always read the subqueries first, and their results can lead to another plan.
         query = await with_subqueries_read(Reads(txn), query)

@@ -105,7 +105,7 @@ class Children(NamedTuple):
         """Return `query` restricted to the rows that have, in each of `child_fields`, one of that field's `values`."""
         subjects = [self.source.queries.types.of(field).subject for field in self.child_fields]
         own = map(one_of, subjects, values)
-        return query._replace(conditions=(*own, *query.conditions), anchor=self.child_fields)
+        return query._replace(conditions=(*own, *query.conditions), correlated=self.child_fields)
 
 
 Relative = Parent | Children

@@ -257,7 +257,7 @@ class SuspectConstant(NamedTuple):
     text: str
 
 
-class _Use(NamedTuple):
+class _LeafUse(NamedTuple):
     """A leaf of a condition, and whether it applies to the elements of a collection."""
 
     leaf: Leaf
@@ -282,12 +282,12 @@ def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
     return False
 
 
-def _uses(condition: Condition, *, is_on_element: bool) -> Iterator[_Use]:
+def _uses(condition: Condition, *, is_on_element: bool) -> Iterator[_LeafUse]:
     # `Nested` conditions are skipped, because their columns have already refused impossible values.
     if isinstance(condition, HasElement):
         yield from _uses(condition.inner, is_on_element=True)
     elif isinstance(condition, Leaf):
-        yield _Use(condition, is_on_element)
+        yield _LeafUse(condition, is_on_element)
     elif isinstance(condition, Negation):
         yield from _uses(condition.inner, is_on_element=is_on_element)
     elif isinstance(condition, (AllOf, AnyOf)):
@@ -295,14 +295,14 @@ def _uses(condition: Condition, *, is_on_element: bool) -> Iterator[_Use]:
             yield from _uses(part, is_on_element=is_on_element)
 
 
-def _about_values(types: FieldTypes[Any], use: _Use) -> str:
+def _about_values(types: FieldTypes[Any], use: _LeafUse) -> str:
     # A prefix and the bounds of a range need not be possible values.
     if not isinstance(use.leaf, OneOf):
         return ""
     return next(filter(None, map(_type_of(types, use).mismatch, use.leaf.values)), "")
 
 
-def _type_of(types: FieldTypes[Any], use: _Use) -> ValueType:
+def _type_of(types: FieldTypes[Any], use: _LeafUse) -> ValueType:
     if use.is_on_element:
         return types.of_element(use.leaf.subject.field)
     return types.of(use.leaf.subject.field)

@@ -50,7 +50,7 @@ class Leaf(Condition):
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Partial(Leaf):
+class TypedLeaf(Leaf):
     """A leaf that Python can evaluate only for values of some classes. Any other value is a *type mismatch*."""
 
     @abstractmethod
@@ -127,7 +127,7 @@ def _text(value: object) -> str:
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Between(Partial):
+class Between(TypedLeaf):
     """The value lies between `low` and `high`, where None is an open end. Without any bound, None matches too."""
 
     low: object
@@ -215,7 +215,7 @@ def _is_text_like(value: object, text: str | bytes) -> bool:
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class StartsWith(Partial):
+class StartsWith(TypedLeaf):
     """The value is a str or bytes that begins with `text`."""
 
     text: str | bytes
@@ -233,7 +233,7 @@ class StartsWith(Partial):
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class EndsWith(Partial):
+class EndsWith(TypedLeaf):
     """The value is a str or bytes that ends with `text`."""
 
     text: str | bytes
@@ -251,7 +251,7 @@ class EndsWith(Partial):
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class FoldedStartsWith(Partial):
+class FoldedStartsWith(TypedLeaf):
     """The value is a str whose `casefold()` begins with `text`."""
 
     text: str
@@ -267,7 +267,7 @@ class FoldedStartsWith(Partial):
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class FoldedContains(Partial):
+class FoldedContains(TypedLeaf):
     """The value is a str whose `casefold()` contains `text`."""
 
     text: str

@@ -38,7 +38,7 @@ class Query(NamedTuple):
     """Whether the rows must come in the stored order of the fixed plan, as `pytikv table query` prints them."""
     takes_any_rows: bool = False
     """Whether any matching rows may fill `limit` and `offset`, regardless of their order, as in a count."""
-    anchor: tuple[str, ...] = ()
+    correlated: tuple[str, ...] = ()
     """For a query that runs once for each of many outer rows: the fields that its access path must search.
 
     The first conditions of the query hold the values of these fields.
@@ -51,7 +51,7 @@ class Query(NamedTuple):
     """The most distinct rows that `distinct` may collect, or None if the query has no `distinct`."""
     has_results: bool = False
     """Whether subqueries in the conditions have been replaced by their results."""
-    asks_subqueries: bool = False
+    probes_subqueries: bool = False
     """Whether every subquery that can be probed must be probed, instead of being read whole."""
 
     @property

@@ -33,7 +33,7 @@ AS_LIST: Final = "in_(subquery.all(db)), but first take None out of the list, or
 """The advice in error messages for a method that cannot take a subquery."""
 MAX_LEVELS: Final = 100
 """How deeply subqueries may be nested in each other."""
-_MAX_ASKED_LEVELS: Final = 8
+_MAX_PROBED_LEVELS: Final = 8
 """Deeper subqueries are always read whole, because probing recurses into each inner subquery."""
 
 WITH_PARTS: Final = (AllOf, AnyOf)
@@ -83,7 +83,7 @@ class InQuery(Leaf):
     more: tuple[ValueType, ...] = ()
     """The types of the second and later fields, if the condition follows a reference with several fields."""
     can_read: bool = True
-    can_ask: bool = False
+    can_probe: bool = False
     is_relation: bool = False
     """Whether the condition was made from a `Has`."""
 
@@ -145,7 +145,7 @@ class RowIn(Condition):
 
 
 def in_query(
-    kinds: Sequence[ValueType], source: Subquery, *, is_nested: bool = False, may_only_ask: bool = False
+    kinds: Sequence[ValueType], source: Subquery, *, is_nested: bool = False, may_only_probe: bool = False
 ) -> InQuery:
     """Return the condition that the fields with the types `kinds` equal a row of the subquery `source`.
 
@@ -159,15 +159,15 @@ def in_query(
             f"subqueries can be nested at most {MAX_LEVELS} deep: read the values of the inner one, and pass them as a "
             f"list: {AS_LIST}"
         )
-    condition = InQuery(kinds[0].subject, kinds[0], source, levels, tuple(kinds[1:]), is_relation=may_only_ask)
-    can_ask = not is_nested and levels <= _MAX_ASKED_LEVELS and _can_ask(condition)
+    condition = InQuery(kinds[0].subject, kinds[0], source, levels, tuple(kinds[1:]), is_relation=may_only_probe)
+    can_probe = not is_nested and levels <= _MAX_PROBED_LEVELS and _can_probe(condition)
     try:
         source._check_plan(query)
     except RowError:
-        if not (may_only_ask and can_ask):
+        if not (may_only_probe and can_probe):
             raise
-        return dataclasses.replace(condition, can_read=False, can_ask=True)
-    return dataclasses.replace(condition, can_ask=can_ask)
+        return dataclasses.replace(condition, can_read=False, can_probe=True)
+    return dataclasses.replace(condition, can_probe=can_probe)
 
 
 def _refuse_correlation(query: Query) -> None:
@@ -180,7 +180,7 @@ def _refuse_correlation(query: Query) -> None:
             )
 
 
-def _can_ask(condition: InQuery) -> bool:
+def _can_probe(condition: InQuery) -> bool:
     """Return True if the subquery can be probed: its key or an index must search the fields that it returns."""
     source = condition.source
     if source._as_subquery().is_sliced:
@@ -190,16 +190,16 @@ def _can_ask(condition: InQuery) -> bool:
         # give the same rows only if the types are equal.
         if own.is_loose or other.is_loose or own.key_classes != other.key_classes:
             return False
-    use = Use(condition, is_negated=True)
-    question = use.question(use.query(), [(None,)] if use.may_have_none() else [])
+    use = SubqueryUse(condition, is_negated=True)
+    probe = use.probe(use.query(), [(None,)] if use.may_have_none() else [])
     try:
-        filters = source._check_plan(question)
+        filters = source._check_plan(probe)
     except RowError:
         return False
-    return not any(one in filters for one in question.conditions[: len(condition.kinds)])
+    return not any(one in filters for one in probe.conditions[: len(condition.kinds)])
 
 
-class Use(NamedTuple):
+class SubqueryUse(NamedTuple):
     """One occurrence of a subquery in a query. `is_negated`: it is inside an odd number of negations."""
 
     condition: InQuery
@@ -216,21 +216,21 @@ class Use(NamedTuple):
         """Return the subquery's `Query`, marked with whether it is negated."""
         return self.condition.source._as_subquery()._replace(is_negated=self.is_negated)
 
-    def inner(self) -> list[Use]:
+    def inner(self) -> list[SubqueryUse]:
         """Return the subqueries directly within this one that can be read whole."""
         return readable_in(self.query())
 
-    def prerequisites(self) -> list[Use]:
+    def prerequisites(self) -> list[SubqueryUse]:
         """Return the inner subqueries that cannot be probed, and so must be read before this one."""
-        return [use for use in self.inner() if not use.condition.can_ask]
+        return [use for use in self.inner() if not use.condition.can_probe]
 
-    def question(self, query: Query, rows: Collection[Row]) -> Query:
+    def probe(self, query: Query, rows: Collection[Row]) -> Query:
         """Return `query` restricted to the rows whose returned fields have one of the value tuples in `rows`."""
         subjects = tuple([kind.subject for kind in self.condition.source._value_types()])
         own: list[Condition] = [one_of(subject, [row[at] for row in rows]) for at, subject in enumerate(subjects)]
         if len(subjects) > 1 and len(rows) > 1:
             own.append(RowIn(subjects, frozenset(rows), self.condition))
-        return query._replace(conditions=(*own, *query.conditions), anchor=query.fields or (), max_distinct=None)
+        return query._replace(conditions=(*own, *query.conditions), correlated=query.fields or (), max_distinct=None)
 
     async def read(self, reads: object, query: Query) -> list[Row]:
         """Run `query` on the subquery's table, and convert its rows to the outer fields' types. Raises RowError."""
@@ -244,12 +244,12 @@ class Use(NamedTuple):
         """Raise RowError unless `query` can be planned on the subquery's table."""
         self.condition.source._check_plan(query)
 
-    def count_single_keys(self, question: Query) -> int:
+    def count_single_keys(self, probe: Query) -> int:
         """Return how many point lookups a probe makes, or 0 if it reads only ranges."""
-        return self.condition.source._count_single_keys(question)
+        return self.condition.source._count_single_keys(probe)
 
 
-Results = Mapping[Use, Collection[Row]]
+Results = Mapping[SubqueryUse, Collection[Row]]
 
 
 def leaves_of(conditions: Iterable[Condition], cls: type[C], is_negated: bool = False) -> list[tuple[C, bool]]:
@@ -269,28 +269,30 @@ def leaves_of(conditions: Iterable[Condition], cls: type[C], is_negated: bool = 
     return found
 
 
-def subqueries_of(conditions: Iterable[Condition], is_negated: bool = False) -> list[Use]:
+def subqueries_of(conditions: Iterable[Condition], is_negated: bool = False) -> list[SubqueryUse]:
     """Return each subquery in `conditions` once, without descending into the subqueries."""
     found = leaves_of(conditions, InQuery, is_negated)
-    return list(map(Use._make, dict.fromkeys(found))) if found else []
+    return list(map(SubqueryUse._make, dict.fromkeys(found))) if found else []
 
 
-def subqueries_in(query: Query) -> list[Use]:
+def subqueries_in(query: Query) -> list[SubqueryUse]:
     """Return the direct subqueries of `query`, taking into account whether `query` itself is negated."""
     if PLAIN.issuperset(map(type, query.conditions)):
         return []
     return subqueries_of(query.conditions, query.is_negated)
 
 
-def readable_in(query: Query) -> list[Use]:
+def readable_in(query: Query) -> list[SubqueryUse]:
     """Return the direct subqueries of `query` that may be read whole. The others must be probed."""
     readable = [use for use in subqueries_in(query) if use.condition.can_read]
-    return [use for use in readable if not (query.asks_subqueries and use.condition.can_ask)]
+    return [use for use in readable if not (query.probes_subqueries and use.condition.can_probe)]
 
 
-def innermost_first(uses: Iterable[Use], inner_of: Callable[[Use], list[Use]]) -> list[Use]:
+def innermost_first(
+    uses: Iterable[SubqueryUse], inner_of: Callable[[SubqueryUse], list[SubqueryUse]]
+) -> list[SubqueryUse]:
     """Return `uses` and all subqueries that `inner_of` finds within them, with inner ones before outer ones."""
-    ordered: dict[Use, None] = {}
+    ordered: dict[SubqueryUse, None] = {}
     waiting = list(uses)
     while waiting:
         missing = [use for use in inner_of(waiting[-1]) if use not in ordered]
@@ -305,7 +307,7 @@ def innermost_first(uses: Iterable[Use], inner_of: Callable[[Use], list[Use]]) -
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Bound(OneOf):
+class BoundSubquery(OneOf):
     """A subquery condition whose result is known, and which therefore works like `in_` with a list."""
 
     origin: InQuery
@@ -341,18 +343,18 @@ def with_lists_joined(query: Query) -> Query:
 def _joined_lists(condition: Condition) -> Condition:
     parts = condition.parts if isinstance(condition, AnyOf) else ()
     lists = [part for part in parts if isinstance(part, OneOf)]
-    origins = [part.origin for part in lists if isinstance(part, Bound)]
+    origins = [part.origin for part in lists if isinstance(part, BoundSubquery)]
     if not origins or len(lists) < len(parts) or len({one.subject for one in lists}) > 1:
         return condition
     joined = one_of(lists[0].subject, [value for one in lists for value in one.values])
-    return Bound(joined.subject, joined.values, origins[0])
+    return BoundSubquery(joined.subject, joined.values, origins[0])
 
 
 def bound(condition: Condition, results: Results, is_negated: bool) -> Condition:
     """Return a condition in which the subqueries in `results` are replaced by their values."""
 
     def with_values(node: Condition, is_negated: bool) -> Condition:
-        use = Use(cast("InQuery", node), is_negated)
+        use = SubqueryUse(cast("InQuery", node), is_negated)
         return _with_rows(use.condition, results[use]) if use in results else node
 
     return _replaced(condition, InQuery, with_values, is_negated)
@@ -360,7 +362,7 @@ def bound(condition: Condition, results: Results, is_negated: bool) -> Condition
 
 def _with_rows(condition: InQuery, rows: Collection[Row]) -> Condition:
     lists = [one_of(subject, [row[at] for row in rows]) for at, subject in enumerate(condition.subjects())]
-    parts = [Bound(one.subject, one.values, condition) for one in lists]
+    parts = [BoundSubquery(one.subject, one.values, condition) for one in lists]
     if len(parts) == 1:
         return parts[0]
     # The lists let the planner choose an index, which then searches only the combinations that occur.

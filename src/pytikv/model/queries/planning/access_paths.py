@@ -93,7 +93,7 @@ class Shape(NamedTuple):
     may_sort: bool = False
     has_function: bool = False
     """Whether the query filters by a function."""
-    anchor: tuple[str, ...] = ()
+    correlated: tuple[str, ...] = ()
     fields: tuple[str, ...] | None = None
     """The fields that the query returns. Only `candidate_paths` reads this, `has_limit` and `long_lists`."""
     has_limit: bool = False

@@ -55,7 +55,7 @@ class Request(NamedTuple):
 
     query: Query
     searches: Mapping[str, Search]
-    asks_subqueries: bool = False
+    probes_subqueries: bool = False
     left_out: frozenset[str] = frozenset()
     is_wide: bool = False
 
@@ -88,7 +88,7 @@ class PlanBuilder(Generic[R]):
 
     def along(self, request: Request, path: AccessPath) -> QueryPlan:
         """Return the plan that reads `path` for `request`. Raises RowError for too many ranges or a bad value."""
-        query, searches, asks_subqueries, _, _ = request
+        query, searches, probes_subqueries, _, _ = request
         layout, index = self._layout, path.index
         name = None if index is None else index.name
         served = list(map(searches.__getitem__, path.searched))
@@ -111,8 +111,8 @@ class PlanBuilder(Generic[R]):
             points,
             path.merged,
             ties,
-            asks_subqueries,
-            query.has_results or asks_subqueries,
+            probes_subqueries,
+            query.has_results or probes_subqueries,
         )
         if index is not None and index.each is not None:
             at = index.fields.index(index.each)

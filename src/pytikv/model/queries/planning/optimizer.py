@@ -20,9 +20,9 @@ from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, No
 from pytikv.model.queries.language.leaves import PLAIN
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import (
-    Bound,
+    BoundSubquery,
     Results,
-    Use,
+    SubqueryUse,
     leaves_of,
     readable_in,
     subqueries_of,
@@ -72,14 +72,14 @@ class Optimizer(Generic[R]):
         self._key_fields = frozenset(key_fields)
         self._prepared = PreparedPlans(planner.types, planner.partial_fields)
 
-    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_asked: bool = False) -> QueryPlan:
+    def plan(self, query: Query, left_out: frozenset[str] = _NOTHING, *, may_be_probed: bool = False) -> QueryPlan:
         """Return the fixed plan, with `choices` set if another candidate may be cheaper. Raises RowError.
 
         `left_out` are indexes to avoid. `may_be_probed` says that `query` is a subquery which its outer query may probe
         instead, so that a full scan of a partial index deserves no warning.
         """
         # Candidates are combined by ascending ranks, so a reversed query has only one plan. So has a correlated query.
-        if query.anchor or query.reverse:
+        if query.correlated or query.reverse:
             return self._planner.plan(query)
         if query.follows_path:
             # Without a fixed plan, a union may still find the rows.
@@ -113,7 +113,7 @@ class Optimizer(Generic[R]):
             plan.fallback = functools.partial(self._without, query, left_out, plan.index.name)
             is_whole_index = not plan.path.served and plan.index.condition is not None
             # Warn only about the query as the user wrote it, and not about a variant that planning has derived.
-            if is_whole_index and not (query.scan or may_be_asked or query.has_results or left_out):
+            if is_whole_index and not (query.scan or may_be_probed or query.has_results or left_out):
                 self._planner.warn_of_scan(query, plan.index.name, functools.partial(self._can_search, query))
         return plan
 
@@ -123,7 +123,7 @@ class Optimizer(Generic[R]):
     def _with_named_index(self, query: Query) -> QueryPlan:
         """Plan a query with `using`, whose only choice is between reading and probing its subqueries."""
         plan = self._planner.plan(query)
-        if plan.pending is not None and not _asking_changes_order(query, plan) and self._has_choices(query, plan):
+        if plan.pending is not None and not _probing_changes_order(query, plan) and self._has_choices(query, plan):
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
         return plan
 
@@ -145,8 +145,8 @@ class Optimizer(Generic[R]):
             return False
         if plan.pending is not None:
             # A subquery that cannot be probed must be read first, which leaves nothing to race.
-            can_ask = any(use.condition.can_ask for use in plan.pending.subqueries)
-            return can_ask and len(list(self._options(_Task(query, _NOTHING)))) > 1
+            can_probe = any(use.condition.can_probe for use in plan.pending.subqueries)
+            return can_probe and len(list(self._options(_Task(query, _NOTHING)))) > 1
         if _is_few_keys(plan):
             return False
         if query.has_results and with_lists_joined(query).conditions != query.conditions:
@@ -221,14 +221,14 @@ class Optimizer(Generic[R]):
     def _after_results(self, task: _Task, results: Results) -> list[Node]:
         return self._without_subqueries(task._replace(query=with_results(task.query, results)))
 
-    def _node_with(self, task: _Task, read: Sequence[Use], results: Results) -> Node | None:
+    def _node_with(self, task: _Task, read: Sequence[SubqueryUse], results: Results) -> Node | None:
         options = self._after_results(task, results)
         if options:
             return cheapest_of(options)
         if not all(use in results for use in read):
             return None
         # Like each plan in a tree, this one must probe the subqueries that were not read.
-        query = with_results(task.query, results)._replace(asks_subqueries=True)
+        query = with_results(task.query, results)._replace(probes_subqueries=True)
         return _whatever_the_values(self._planner.plan, query, task.left_out)
 
     def _without_subqueries(self, task: _Task) -> list[Node]:
@@ -318,7 +318,7 @@ def _whatever_the_values(
         return plan(query._replace(scan=True), left_out)
 
 
-def _asking_changes_order(query: Query, plan: QueryPlan) -> bool:
+def _probing_changes_order(query: Query, plan: QueryPlan) -> bool:
     """Return True if probing the subqueries, instead of reading them whole, may change the order of the rows.
 
     An index over elements has several entries for a row, and the row appears at the first one in the searched ranges. A
@@ -366,17 +366,19 @@ def _names_few_rows(plan: QueryPlan) -> bool:
     if plan.spans:
         return 0 < len(plan.points) <= FIRST_KEYS
     # An empty list may stand in for a subquery that is not read yet, and that can have any number of values.
-    from_subqueries = [one.subject.field for one, is_negated in leaves_of(plan.conditions, Bound) if not is_negated]
+    from_subqueries = [
+        one.subject.field for one, is_negated in leaves_of(plan.conditions, BoundSubquery) if not is_negated
+    ]
     return plan.path.finds_single_keys and set(plan.path.searched).isdisjoint(from_subqueries)
 
 
-def _sets_to_read(readable: Sequence[Use]) -> Iterator[list[Use]]:
+def _sets_to_read(readable: Sequence[SubqueryUse]) -> Iterator[list[SubqueryUse]]:
     """Yield the sets of subqueries to read whole: all, each alone, and none.
 
     A subquery that cannot be probed is in every set.
     """
-    needed = [use for use in readable if not use.condition.can_ask]
-    optional = [use for use in readable if use.condition.can_ask]
+    needed = [use for use in readable if not use.condition.can_probe]
+    optional = [use for use in readable if use.condition.can_probe]
     yield list(readable)
     if 1 < len(optional) <= _MAX_LEADING:
         yield from ([*needed, use] for use in optional)

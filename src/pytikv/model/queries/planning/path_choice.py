@@ -83,7 +83,7 @@ class PathChoice(Generic[R]):
 
     def paths(self) -> list[AccessPath]:
         """Return all access paths that can find every row of the query, regardless of their order."""
-        return list(filter(self._searches_anchor, map(self._path, self._candidates())))
+        return list(filter(self._searches_correlated, map(self._path, self._candidates())))
 
     def narrowest(self) -> AccessPath | None:
         """Return the path that searches most conditions, with its rows sorted in memory."""
@@ -94,8 +94,8 @@ class PathChoice(Generic[R]):
         """Return True if `path` searches a condition, or is a partial index whose condition the query implies."""
         return bool(path.served or _implied_condition(self._shape, path))
 
-    def _searches_anchor(self, path: AccessPath) -> bool:
-        return self._shape.named is not None or set(path.searched).issuperset(self._shape.anchor)
+    def _searches_correlated(self, path: AccessPath) -> bool:
+        return self._shape.named is not None or set(path.searched).issuperset(self._shape.correlated)
 
     def _best_of(self, paths: list[AccessPath]) -> AccessPath | None:
         best = max(paths, key=self.rank, default=None)

@@ -23,7 +23,7 @@ from pytikv.model.queries.language.columns import FieldTypes
 from pytikv.model.queries.language.conditions import Condition
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.subqueries import (
-    Bound,
+    BoundSubquery,
     Results,
     leaves_of,
     on_terms,
@@ -86,8 +86,8 @@ class Planner(Generic[R]):
         """Return the plan that checks every row of the table, and sorts if the query needs an order."""
         path = AccessPath(None, self._layout.schema.key, 0, False, needs_sort=query.needs_order)
 
-        def plan_of(query: Query, asks_subqueries: bool) -> QueryPlan:
-            request = self._request(query, asks_subqueries)
+        def plan_of(query: Query, probes_subqueries: bool) -> QueryPlan:
+            request = self._request(query, probes_subqueries)
             plan = self._builder.along(request, path)
             plan.shape = self._shape(request)
             return plan
@@ -112,10 +112,10 @@ class Planner(Generic[R]):
             plan.pending = Pending(readable, plan_with, query.changes_rows)
         return plan
 
-    def _request(self, query: Query, asks_subqueries: bool, left_out: frozenset[str] = _NOTHING) -> Request:
+    def _request(self, query: Query, probes_subqueries: bool, left_out: frozenset[str] = _NOTHING) -> Request:
         # With text keys, each field of a key has a single class.
         searches = searches_of(query.conditions, self.types, trusts_types=self._is_text)
-        return Request(query, searches, asks_subqueries, left_out)
+        return Request(query, searches, probes_subqueries, left_out)
 
     def candidates(self, query: Query, left_out: frozenset[str], one_of: frozenset[str] = _NOTHING) -> list[QueryPlan]:
         """Return a plan for each access path that may be the cheapest. The plans probe all remaining subqueries.
@@ -177,16 +177,16 @@ class Planner(Generic[R]):
         single = {field: search.values[0] for field, search in searches if search.kind in SINGLE}
         return {field: value for field, value in single.items() if field not in self.types.by_element}
 
-    def _best(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> QueryPlan:
-        plan = self._with_fewest_ranges(self._request(query, asks_subqueries, left_out))
+    def _best(self, left_out: frozenset[str], query: Query, probes_subqueries: bool) -> QueryPlan:
+        plan = self._with_fewest_ranges(self._request(query, probes_subqueries, left_out))
         if query.named is None and plan.index is not None:
-            plan.fallback = functools.partial(self._without, left_out | {plan.index.name}, query, asks_subqueries)
+            plan.fallback = functools.partial(self._without, left_out | {plan.index.name}, query, probes_subqueries)
         return plan
 
-    def _without(self, left_out: frozenset[str], query: Query, asks_subqueries: bool) -> QueryPlan | None:
+    def _without(self, left_out: frozenset[str], query: Query, probes_subqueries: bool) -> QueryPlan | None:
         """Return the best plan without the indexes `left_out`, or None if the query then cannot run."""
         try:
-            return self._best(left_out, query, asks_subqueries)
+            return self._best(left_out, query, probes_subqueries)
         except RowError:
             return None
 
@@ -224,7 +224,7 @@ class Planner(Generic[R]):
         """Yield the plan that an earlier page may have used, when the subqueries returned fewer values."""
         if best.has_subqueries and best.pending is None:
             query = query._replace(conditions=tuple(best.conditions), has_results=True)
-            request = self._request(query, best.asks_subqueries)
+            request = self._request(query, best.probes_subqueries)
             with contextlib.suppress(RowError):
                 yield self._within_limit(request._replace(is_wide=True))
 
@@ -258,7 +258,7 @@ class Planner(Generic[R]):
             query.breaks_ties,
             query.max_sorted is not None,
             query.where is not None,
-            query.anchor,
+            query.correlated,
             query.fields,
             query.limit is not None,
             long_lists,
@@ -294,4 +294,4 @@ class Planner(Generic[R]):
 
 
 def _has_subquery_values(query: Query) -> bool:
-    return any(condition.values for condition, _ in leaves_of(query.conditions, Bound))
+    return any(condition.values for condition, _ in leaves_of(query.conditions, BoundSubquery))

@@ -22,7 +22,7 @@ from pytikv.codec.tuples import encode
 from pytikv.errors import InvalidArgument
 from pytikv.model.errors import RowError
 from pytikv.model.queries.language.conditions import Condition
-from pytikv.model.queries.language.subqueries import Results, Use
+from pytikv.model.queries.language.subqueries import Results, SubqueryUse
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape, Ties
 from pytikv.model.queries.planning.searches import FILTER, SINGLE, Search
 from pytikv.model.storage.key_encoding import Range, path_name
@@ -46,7 +46,7 @@ class IndexFacts(NamedTuple):
 class Pending(NamedTuple):
     """The subqueries that a plan waits for, and the function that plans again with their results."""
 
-    subqueries: Sequence[Use]
+    subqueries: Sequence[SubqueryUse]
     plan_with: Callable[[Results], QueryPlan]
     changes_rows: bool
     """Whether the query that has the subqueries is an update or a delete."""
@@ -76,7 +76,7 @@ class QueryPlan:
     merged: int
     """The number of leading key parts that the merge of the ranges ignores."""
     ties: Ties | None
-    asks_subqueries: bool
+    probes_subqueries: bool
     """Whether some filters have subqueries, which are probed for each row."""
     has_subqueries: bool
     point_shards: int = 1
@@ -196,7 +196,7 @@ class QueryPlan:
         ranges = f"{count} range{'' if count == 1 else 's'}"
         if is_pending or self.pending is not None:
             ranges = "after a subquery, ranges"
-        if self.asks_subqueries:
+        if self.probes_subqueries:
             rest += ", asking a subquery about each row"
         if self.sort is not None:
             rest += ", sorted in memory"
@@ -365,7 +365,7 @@ class UnionOf(NamedTuple):
 class AfterSubqueries(NamedTuple):
     """A candidate that reads `subqueries` whole, and then plans the rest of the query with their results."""
 
-    subqueries: Sequence[Use]
+    subqueries: Sequence[SubqueryUse]
     node_with: Callable[[Results], Node | None]
     """Plans the query with the results. It returns None if a subquery that the plan needs could not be read."""
     preview: Node

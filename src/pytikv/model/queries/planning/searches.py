@@ -14,7 +14,7 @@ from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Ne
 from pytikv.model.queries.language.leaves import Between, HasElement, OneOf, StartsWith, one_of
 from pytikv.model.queries.language.query import Query
 from pytikv.model.queries.language.rules import expression_of
-from pytikv.model.queries.language.subqueries import Bound, on_terms
+from pytikv.model.queries.language.subqueries import BoundSubquery, on_terms
 from pytikv.model.queries.language.values import equal_numbers
 from pytikv.model.records.classes import Records
 from pytikv.model.records.terms import Term
@@ -208,9 +208,9 @@ def _allowed(listed: OneOf, conditions: Iterable[Condition]) -> list[object]:
 
 def _is_always_single(listed: OneOf, conditions: Collection[Condition]) -> bool:
     """Return True if `listed` has one value regardless of subquery results, on which a path must not depend."""
-    if Bound in map(type, conditions):
+    if BoundSubquery in map(type, conditions):
         return False
-    given = [one for one in conditions if Bound not in map(type, _nodes(one))]
+    given = [one for one in conditions if BoundSubquery not in map(type, _nodes(one))]
     return len(given) == len(conditions) or len(_allowed(listed, given)) == 1
 
 
@@ -286,7 +286,7 @@ class PartialIndexes:
 
     def implied_by(self, query: Query) -> frozenset[str]:
         """Return the names of the partial indexes whose condition follows from the conditions of `query`."""
-        stated = self._expressions(_whatever_the_anchor(query, self.fields), self.fields, is_given=True)
+        stated = self._expressions(_without_correlated_values(query, self.fields), self.fields, is_given=True)
         if not stated:
             return frozenset()
         given = all_of(stated.values())
@@ -321,17 +321,17 @@ class PartialIndexes:
         return found
 
 
-def _whatever_the_anchor(query: Query, fields: Set[str]) -> Sequence[Condition]:
+def _without_correlated_values(query: Query, fields: Set[str]) -> Sequence[Condition]:
     """Return the conditions of `query` that hold for any values of its correlated fields.
 
     A correlated query is accepted before these values are known. It is only known whether None is among them, so a
     condition `!= None` is kept for the correlated fields that are in `fields`.
     """
-    count = len(query.anchor)
+    count = len(query.correlated)
     lists = [one for one in query.conditions[:count] if isinstance(one, OneOf) and one.subject.field in fields]
     not_none = [~one_of(one.subject, [None]) for one in lists if None not in one.values]
     if not query.is_negated:
         # The result of a subquery has no None either, but a list that was joined with it may.
-        results = [one for one in query.conditions if isinstance(one, Bound) and None not in one.values]
+        results = [one for one in query.conditions if isinstance(one, BoundSubquery) and None not in one.values]
         not_none += [~one_of(one.subject, [None]) for one in results]
     return [*not_none, *query.conditions[count:]]

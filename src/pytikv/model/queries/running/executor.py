@@ -17,7 +17,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 from pytikv.client.txn.for_tables.access import Reader, ReadsAhead, can_read_ahead, is_serializable, reads_newest
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.query import ALL_ROWS, Query
-from pytikv.model.queries.language.subqueries import Results, Row, Use
+from pytikv.model.queries.language.subqueries import Results, Row, SubqueryUse
 from pytikv.model.queries.planning.plans import AfterSubqueries, CheapestOf, Node, QueryPlan, Tree, UnionOf
 from pytikv.model.queries.planning.positions import Mark, mark_at, mark_of_rank, plan_near, position_of, rank_of
 from pytikv.model.queries.planning.projection import projection_of
@@ -25,6 +25,7 @@ from pytikv.model.queries.running.index_scan import Demand, IndexScan, trusts_en
 from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.number_order import check_order
 from pytikv.model.queries.running.observing import MIN_WASTE, report_waste
+from pytikv.model.queries.running.plan_race import PlanRace, histories_of
 from pytikv.model.queries.running.reads import PausedCall, Reads, paused_reads
 from pytikv.model.queries.running.semi_join import check_with_none, read_whole
 from pytikv.model.queries.running.sorting import RereadingSort, Sort, Sorting, Union, after_rank, ranks_of
@@ -37,10 +38,9 @@ from pytikv.model.queries.running.steps import (
     QueryStep,
     RowErrors,
     all_rows,
-    call_in_trial,
+    call_in_race,
 )
-from pytikv.model.queries.running.trial import Trial, histories_of
-from pytikv.model.queries.running.usage import Usage
+from pytikv.model.queries.running.usage import ReadUsage
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.table_schema import IndexSchema
 from pytikv.model.storage.walk import Found
@@ -74,7 +74,7 @@ class RowPages(Generic[R]):
     rows_returned = 0
     _tree: Tree | None = None
     _step: QueryStep | None = None
-    _usage: Usage | None = None
+    _usage: ReadUsage | None = None
 
     def __init__(
         self,
@@ -398,7 +398,7 @@ class RowPages(Generic[R]):
         if function is None:
             return step
         if self.reads.meter is not None:
-            function = functools.partial(call_in_trial, function)
+            function = functools.partial(call_in_race, function)
         return Dropping(step, Matching(function, self._rows.records, fields, demand.rows, self._errors))
 
 
@@ -425,7 +425,7 @@ class _StepBuilder(Generic[R]):
     ) -> None:
         self.runs: list[IndexScan[R]] = []
         """The index scans that have been made so far."""
-        self.results: dict[Use, Collection[Row]] = {}
+        self.results: dict[SubqueryUse, Collection[Row]] = {}
         """The subqueries that were read whole."""
         self._rows = rows
         self._root = tree.root
@@ -451,7 +451,7 @@ class _StepBuilder(Generic[R]):
                     history = copy.deepcopy(history)
                 # The candidates give the same sequence of rows only if they all break ties by the key.
                 order = self._order if self._breaks_ties else None
-                return Trial(reads, node.options, functools.partial(self.step, is_arm=is_arm), order, history)
+                return PlanRace(reads, node.options, functools.partial(self.step, is_arm=is_arm), order, history)
             case UnionOf():
                 arms = [functools.partial(self.step, one, is_arm=True) for one in node.arms]
                 return Union(reads, arms, self._order, breaks_ties=self._breaks_ties)

@@ -23,7 +23,7 @@ from pytikv.errors import TikvError
 from pytikv.model.errors import RowError, shown
 from pytikv.model.queries.language.conditions import AllOf, AnyOf, Condition, Negation, Read, RowValues
 from pytikv.model.queries.language.field_comparisons import FieldComparison
-from pytikv.model.queries.language.leaves import Leaf, OneOf, Partial
+from pytikv.model.queries.language.leaves import Leaf, OneOf, TypedLeaf
 from pytikv.model.queries.language.nested import Nested
 from pytikv.model.queries.language.query import Query, QueryWarning
 from pytikv.model.queries.language.subqueries import subqueries_of
@@ -31,19 +31,19 @@ from pytikv.model.queries.planning.plans import FIRST_KEYS, QueryPlan
 from pytikv.model.queries.planning.projection import RECORDS, may_drop_rows, needed_groups, projection_of
 from pytikv.model.queries.running.loading import END, Loader, RowBatch, rereads_rows
 from pytikv.model.queries.running.ranges import FIRST_PAGE, KeysAlong, StoredPages, open_pages
-from pytikv.model.queries.running.reads import Meter, Reads
+from pytikv.model.queries.running.reads import CostMeter, Reads
 from pytikv.model.queries.running.semi_join import SemiJoin
 from pytikv.model.queries.running.steps import (
     MAX_HELD,
     Estimate,
     Fields,
     RowErrors,
-    fail_option,
+    fail_candidate,
     in_form,
     reader_of_fields,
 )
 from pytikv.model.queries.running.ties import TiesByKey
-from pytikv.model.queries.running.usage import Usage, followed
+from pytikv.model.queries.running.usage import ReadUsage, followed
 from pytikv.model.records.classes import Records
 from pytikv.model.records.values import Subject, comparable
 from pytikv.model.rows.by_key import Rows
@@ -56,7 +56,7 @@ MAX_FETCHED: Final = 512
 """The most rows that are fetched by key or decoded at once, since their size is not known in advance."""
 _FIRST_KEYS: Final = 4096
 """The largest first page of small pairs: bare keys, or entries without covered fields."""
-_TRIAL_GROWTH: Final = 128
+_RACE_GROWTH: Final = 128
 _CACHED_BYTES: Final = 1 << 20
 """The most bytes of scanned rows that a transaction caches. A long scan would otherwise fill its cache."""
 
@@ -79,7 +79,7 @@ class Demand(NamedTuple):
         return self.rows is None and self.reads_all
 
 
-def paging_for(plan: QueryPlan, demand: Demand, *, keys_only: bool, meter: Meter | None) -> tuple[Paging, int]:
+def paging_for(plan: QueryPlan, demand: Demand, *, keys_only: bool, meter: CostMeter | None) -> tuple[Paging, int]:
     """Return the page sizes for the scans of `plan`, and the number of pairs whose rows are fetched first.
 
     A caller that iterates may stop early, so its pages begin small and then double. A caller that takes every row gets
@@ -103,7 +103,7 @@ def paging_for(plan: QueryPlan, demand: Demand, *, keys_only: bool, meter: Meter
         if plan.index is None and not (meter.is_preferred and plan.path.served):
             # Rows are larger than entries, so their first page is shorter.
             page = min(first, FIRST_PAGE)
-        return Paging(page, growth=_TRIAL_GROWTH, long_after=None), min(first, FIRST_KEYS)
+        return Paging(page, growth=_RACE_GROWTH, long_after=None), min(first, FIRST_KEYS)
     if wanted is None:
         return Paging(first), min(first, MAX_FETCHED)
     return Paging(first, growth=max(1, MAX_FETCHED // first), wanted=wanted), min(first, MAX_FETCHED)
@@ -119,7 +119,7 @@ class IndexScan(Generic[R]):
     """The last pairs that `next_stored` has returned."""
     rows_found = 0
     projection = RECORDS
-    usage: Usage | None = None
+    usage: ReadUsage | None = None
     _keys_only = False
     _filter: Filter | ColumnFilter | None = None
     _loader: Loader[R] | None = None
@@ -164,7 +164,7 @@ class IndexScan(Generic[R]):
             else:
                 self._filter = Filter(reads, rows.records, plan, query, fields, errors)
         if reads.own is not None and reads.own.reads is not None:
-            self.usage = Usage(plan)
+            self.usage = ReadUsage(plan)
             reads = followed(reads, self.usage, rows, self.projection)
         self._reads = reads
 
@@ -182,7 +182,7 @@ class IndexScan(Generic[R]):
 
     async def is_short(self) -> bool:
         """Fetch the first page as a plan race would, and return True if it holds all pairs. The page is kept."""
-        meter, self._is_tried = Meter(None), True
+        meter, self._is_tried = CostMeter(None), True
         meter.is_preferred = is_serializable(self._txn)
         self._stored = self._open(self._after, self._demand, meter, keys_only=self._keys_only)
         return await self._stored.is_short()
@@ -218,7 +218,7 @@ class IndexScan(Generic[R]):
             self._wanted -= count
 
     def estimate(self) -> Estimate:
-        if self._stored is None or self.plan.asks_subqueries:
+        if self._stored is None or self.plan.probes_subqueries:
             return Estimate()
         left = self._in_work + len(self._ahead) if self._fetches_rows() else 0
         return Estimate(left if self._stored.is_done else None, left if self._demand.takes_all else 0)
@@ -233,7 +233,7 @@ class IndexScan(Generic[R]):
             # A validator may raise anything, also for a row that another candidate never reads.
             if not self._is_tried or isinstance(error, TikvError):
                 raise
-            fail_option(error)
+            fail_candidate(error)
         page.plan, page.usage = self.plan, self.usage
         if self._filter is not None:
             page = await self._filter.matching(page)
@@ -264,7 +264,7 @@ class IndexScan(Generic[R]):
             self._stored = self._open(self._after, self._demand, self._meter, keys_only=self._keys_only)
         most = self._pairs_wanted() or most
         if self._meter is not None:
-            pairs = await self._next_in_trial(self._stored, most)
+            pairs = await self._next_in_race(self._stored, most)
         else:
             pairs = await self._stored.next_page(most)
             self._count(pairs)
@@ -278,10 +278,10 @@ class IndexScan(Generic[R]):
             self.usage.took(pairs)
         return pairs
 
-    async def _next_in_trial(self, stored: StoredPages, most: int | None) -> Sequence[Found]:
+    async def _next_in_race(self, stored: StoredPages, most: int | None) -> Sequence[Found]:
         """Return the next pairs in a plan race. Entries are read ahead, because their number shows the cheaper path."""
         ahead = 1
-        if self._demand.takes_all and self.plan.asks_subqueries:
+        if self._demand.takes_all and self.plan.probes_subqueries:
             # Each row may take a request, and a whole batch shows that cost before the first one is sent.
             ahead = most = MAX_FETCHED
         elif self._demand.takes_all and self._fetches_rows():
@@ -316,7 +316,7 @@ class IndexScan(Generic[R]):
         if self.projection.keys_only or self.projection.from_entries:
             return None
         # Fetching rows or groups takes a request, which is wasted if the caller stops early.
-        fetches = self.plan.index is not None or bool(self._rows.schema.groups) or self.plan.asks_subqueries
+        fetches = self.plan.index is not None or bool(self._rows.schema.groups) or self.plan.probes_subqueries
         return self._size if fetches else None
 
     async def skip(self, count: int) -> int:
@@ -334,12 +334,12 @@ class IndexScan(Generic[R]):
             self._stored = self._open(position, self._demand._replace(rows=self._wanted), self._meter, keys_only=False)
         return self.rows_read
 
-    def _open(self, after: bytes | None, demand: Demand, meter: Meter | None, *, keys_only: bool) -> StoredPages:
+    def _open(self, after: bytes | None, demand: Demand, meter: CostMeter | None, *, keys_only: bool) -> StoredPages:
         plan = self.plan
-        if self._query.anchor and demand.rows is not None and not self._may_drop_rows():
+        if self._query.correlated and demand.rows is not None and not self._may_drop_rows():
             # This query runs for each of many values, and its limit says exactly what it needs.
             meter = None
-        elif meter is not None and demand.takes_all and not self._query.anchor:
+        elif meter is not None and demand.takes_all and not self._query.correlated:
             meter.expect(sum(map(len, plan.spans)) - len(plan.points))
         paging, self._size = paging_for(plan, demand, keys_only=keys_only, meter=meter)
         along = self._groups_along() if plan.points and not keys_only else None
@@ -377,15 +377,15 @@ class Filter:
     If a condition cannot be evaluated for a row, the row is kept unless another condition drops it; see `RowErrors`.
     """
 
-    __slots__ = ("_asking", "_errors", "_filters", "_plan", "_read", "_semi_join")
+    __slots__ = ("_errors", "_filters", "_plan", "_probing", "_read", "_semi_join")
 
     def __init__(
         self, reads: Reads, records: Records[Any], plan: QueryPlan, query: Query, fields: Fields, errors: RowErrors
     ) -> None:
         self._filters = watched(plan.filters, records, query)
-        self._asking: Sequence[Condition] = ()
-        if plan.asks_subqueries:
-            self._filters, self._asking = _before_and_after_asking(plan.filters, self._filters)
+        self._probing: Sequence[Condition] = ()
+        if plan.probes_subqueries:
+            self._filters, self._probing = _before_and_after_probing(plan.filters, self._filters)
             self._semi_join = SemiJoin(reads, query)
         self._plan = plan
         self._read = reader_of_fields(records, fields)
@@ -395,7 +395,7 @@ class Filter:
         """Return the rows that no filter drops."""
         errors: dict[bytes, RowError] = {}
         page = self._meeting(page, self._filters, errors)
-        for condition in self._asking:
+        for condition in self._probing:
             if page.rows:
                 bound = await self._semi_join.bound_for([condition], page.rows, self._read)
                 page = self._meeting(page, bound, errors)
@@ -458,7 +458,7 @@ def _without_frames(error: RowError) -> RowError:
     return error.with_traceback(None)
 
 
-def _before_and_after_asking(
+def _before_and_after_probing(
     given: Sequence[Condition], filters: Sequence[Condition]
 ) -> tuple[list[Condition], list[Condition]]:
     """Split `filters` into those to apply before any subquery is probed, and the rest, to keep probes few.
@@ -498,7 +498,7 @@ def _watched(condition: Condition, rules: _Rules, is_nested: bool) -> Condition:
             return condition
         return _WatchedComparison(condition, raises=raises)
     if isinstance(condition, Leaf):
-        if isinstance(condition, Partial) and (is_nested or rules.records.type_of(condition.subject.field).is_loose):
+        if isinstance(condition, TypedLeaf) and (is_nested or rules.records.type_of(condition.subject.field).is_loose):
             return _WatchedLeaf(condition, raises=raises)
     elif isinstance(condition, (AllOf, AnyOf)):
         parts = [_watched(part, rules, is_nested) for part in condition.parts]
@@ -534,7 +534,7 @@ class _Watched(Condition, Generic[C]):
         return self._inner.subjects()
 
 
-class _WatchedLeaf(_Watched[Partial]):
+class _WatchedLeaf(_Watched[TypedLeaf]):
     __slots__ = ()
 
     def matches(self, read: Read) -> bool:

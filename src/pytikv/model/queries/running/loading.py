@@ -23,7 +23,7 @@ from pytikv.model.errors import RowError
 from pytikv.model.queries.planning.plans import QueryPlan
 from pytikv.model.queries.planning.projection import Projection, needed_groups
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.running.usage import Usage
+from pytikv.model.queries.running.usage import ReadUsage
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import is_expired, time_of
 from pytikv.model.storage.entry_pages import EntryPage
@@ -46,7 +46,7 @@ class RowBatch:
     pairs: Sequence[Found]
     rows: Sequence[object]
     plan: QueryPlan | None = None
-    usage: Usage | None = None
+    usage: ReadUsage | None = None
     keys: Sequence[bytes] | None = None
     ranks: Sequence[bytes] | None = None
 

@@ -44,7 +44,7 @@ _REQUESTS_FOR_A_QUERY: Final = 4
 """The cost of planning and running a small query, as a number of requests."""
 
 
-class Meter:
+class CostMeter:
     """The cost of one candidate of a plan race, and whether the result depends on its reads (`counts`).
 
     `outer` is the meter of the enclosing candidate, if the race is nested in another one.
@@ -52,7 +52,7 @@ class Meter:
 
     __slots__ = ("_expected", "_free", "_outer", "_received", "counts", "is_preferred", "requests")
 
-    def __init__(self, outer: Meter | None, free_requests: int = 0) -> None:
+    def __init__(self, outer: CostMeter | None, free_requests: int = 0) -> None:
         self._outer = outer
         self._free = max(FREE_REQUESTS, free_requests)
         self._received = 0
@@ -97,7 +97,7 @@ class Reads:
         """The field groups that the last batch of point lookups has read with its rows. None is a missing key."""
         # A snapshot of the latest values must refuse every query, so its points are read as scans, which it rejects.
         self.has_points = not reads_single_keys(txn)
-        self.meter: Meter | None = None
+        self.meter: CostMeter | None = None
         """The cost meter of the current candidate within a plan race, and otherwise None."""
         self.rows_read: dict[str, int] | None = None
         """Set by `explain`: the rows or index entries that were looked at, by the names of their tables."""
@@ -157,7 +157,7 @@ class Reads:
         other.parallel = ahead
         return other
 
-    def as_jobs(self, run: Run, meter: Meter | None) -> Reads:
+    def as_jobs(self, run: Run, meter: CostMeter | None) -> Reads:
         """Like `through`, but point reads are jobs too, so that `meter` can be charged for each of them."""
         bind = functools.partial(_read_by_job, run, meter)
         other = self.through(run, bind(self.parallel))
@@ -173,7 +173,7 @@ def _direct_read(txn: Reader, parallel: ParallelReads) -> Read:
     return txn.batch_get
 
 
-def _read_by_job(run: Run, meter: Meter | None, parallel: ParallelReads) -> Read:
+def _read_by_job(run: Run, meter: CostMeter | None, parallel: ParallelReads) -> Read:
     async def read(keys: Sequence[bytes]) -> dict[bytes, bytes]:
         found: dict[bytes, bytes] = {}
 
@@ -255,7 +255,7 @@ async def _next_answers(reads: Reads, stops: Sequence[_Stop]) -> Mapping[int, ob
     return {at: {key: found[key] for key in keys if key in found} for at, keys in asking.items()}
 
 
-def paused_reads(reads: Reads, meter: Meter | None) -> Reads:
+def paused_reads(reads: Reads, meter: CostMeter | None) -> Reads:
     """Return `Reads` that pause their caller at each request, for a step that a `PausedCall` runs."""
     return reads.as_jobs(_run, meter)
 
@@ -266,10 +266,10 @@ class PausedCall(Generic[T]):
     The function must read through `paused_reads`. After `take`, it is called again for the next result.
     """
 
-    def __init__(self, function: Callable[[], Coroutine[Any, Any, T]], meter: Meter | None = None) -> None:
+    def __init__(self, function: Callable[[], Coroutine[Any, Any, T]], meter: CostMeter | None = None) -> None:
         self.took_s: float | None = None
         """The duration of the quickest timed request. It is None before any is timed, and infinite until a response."""
-        self._meter = meter or Meter(None)
+        self._meter = meter or CostMeter(None)
         self._function = function
         self._call: Coroutine[Any, Any, T] | None = None
         self._stop: _Stop | None = None

@@ -18,7 +18,7 @@ from pytikv.model.queries.planning.positions import rank_of, rank_of_value
 from pytikv.model.queries.running.index_scan import MAX_FETCHED, IndexScan
 from pytikv.model.queries.running.loading import END, RowBatch
 from pytikv.model.queries.running.number_order import refuse_mixed_numbers
-from pytikv.model.queries.running.reads import Meter, PausedCall, Reads, paused_reads, send_together
+from pytikv.model.queries.running.reads import CostMeter, PausedCall, Reads, paused_reads, send_together
 from pytikv.model.queries.running.steps import Estimate, Fields, QueryStep, in_form, reader_of_fields
 from pytikv.model.records.classes import Records
 from pytikv.model.storage.table_schema import Part
@@ -266,7 +266,7 @@ class RereadingSort:
     Beyond `_HELD_BYTES`, it keeps only ranks and keys, and reads those rows again. So the timestamp must be fixed.
     """
 
-    def __init__(self, path: IndexScan[Any], records: Records[Any], sorting: Sorting, meter: Meter) -> None:
+    def __init__(self, path: IndexScan[Any], records: Records[Any], sorting: Sorting, meter: CostMeter) -> None:
         self._path = path
         self._records = records
         self._sorting = sorting

@@ -101,15 +101,15 @@ class _FunctionFailed(RowError):
     """Wraps an exception of the application's code in a plan race, so that another candidate can take over."""
 
 
-def call_in_trial(function: Callable[[Any], object], record: object) -> object:
+def call_in_race(function: Callable[[Any], object], record: object) -> object:
     """Call the filter `function` on `record` within a plan race, where an exception only fails the candidate."""
     try:
         return function(record)
     except Exception as error:
-        fail_option(error)
+        fail_candidate(error)
 
 
-def fail_option(error: Exception) -> NoReturn:
+def fail_candidate(error: Exception) -> NoReturn:
     """Fail the current candidate of a plan race with `error` from the application. Call it in an `except` block."""
     pass_interrupt()
     raise _FunctionFailed("the code of the program has failed for a row") from error

@@ -49,7 +49,7 @@ class TiesByKey:
         """The key range of the current run of ties, for `QueryPlan.within`."""
         self._after = after
         """The cursor's position. The pairs of the first run up to it were returned by an earlier page."""
-        self._turned: StoredPages | None = None
+        self._in_key_order: StoredPages | None = None
         """The reader of a long run of ties, which reads the run again from its other end."""
         if after is not None:
             self._bounds, _ = _split(plan, ties, after)
@@ -64,7 +64,7 @@ class TiesByKey:
         return await self._pages.is_short()
 
     def _has_read_all(self) -> bool:
-        return not self._run and self._turned is None and self._pages.is_done
+        return not self._run and self._in_key_order is None and self._pages.is_done
 
     async def next_page(self, most: int | None) -> Sequence[Found]:
         while len(self._ready) < (most or 1) and not self._has_read_all():
@@ -74,12 +74,12 @@ class TiesByKey:
         return found
 
     async def _read(self, missing: int) -> None:
-        if self._turned is not None:
-            self._ready += await self._turned.next_page(missing)
-            if self._turned.is_done:
-                self._turned = None
+        if self._in_key_order is not None:
+            self._ready += await self._in_key_order.next_page(missing)
+            if self._in_key_order.is_done:
+                self._in_key_order = None
         elif len(self._run) >= self._long_run:
-            self._turn()
+            self._reread_run()
         else:
             self._add(await self._pages.next_page(missing + 1))
             if self._pages.is_done:
@@ -104,9 +104,11 @@ class TiesByKey:
         self._ready += [pair for _, pair in run]
         self._run, self._after = [], None
 
-    def _turn(self) -> None:
+    def _reread_run(self) -> None:
         """Read the current run of ties again in key order, and restart the main scan after that run."""
-        self._turned = self._open_pages(_turned(self._plan, self._ties, self._bounds), self._after, self._run_paging)
+        self._in_key_order = self._open_pages(
+            _in_key_order(self._plan, self._ties, self._bounds), self._after, self._run_paging
+        )
         self._pages = self._open_pages(_from_run(self._plan, self._bounds, includes_run=False), None, self._paging)
         self._run, self._after = [], None
         # A filter may drop the rows of many runs, and rereading each of them would cost several round trips.
@@ -116,7 +118,7 @@ class TiesByKey:
 def following_with_ties(plan: QueryPlan, ties: Ties, position: bytes) -> list[list[Span]]:
     """Return the ranges after `position` in tie order: the rest of its run of ties, and all later runs."""
     bounds, _ = _split(plan, ties, position)
-    return _turned(plan, ties, bounds).following(position) + _from_run(plan, bounds, includes_run=False).spans
+    return _in_key_order(plan, ties, bounds).following(position) + _from_run(plan, bounds, includes_run=False).spans
 
 
 def _split(plan: QueryPlan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
@@ -130,7 +132,7 @@ def _split(plan: QueryPlan, ties: Ties, position: bytes) -> tuple[Range, bytes]:
     return (shared, end), position if plan.index is None else rest
 
 
-def _turned(plan: QueryPlan, ties: Ties, bounds: Range) -> QueryPlan:
+def _in_key_order(plan: QueryPlan, ties: Ties, bounds: Range) -> QueryPlan:
     """Return a plan that reads the ties within `bounds` in the order of their rows' keys."""
     if ties.skipped:
         return _merged_classes(plan, ties, bounds[0])

@@ -24,7 +24,7 @@ from pytikv.model.storage.walk import Found
 T = TypeVar("T")
 
 
-def followed(reads: Reads, usage: Usage, rows: Rows[Any], projection: Projection) -> Reads:
+def followed(reads: Reads, usage: ReadUsage, rows: Rows[Any], projection: Projection) -> Reads:
     """Return `Reads` whose read set is trimmed by `usage`, and limited to the fields of `projection`."""
     # Related rows are read through `reads` too, and may lie in the same ranges.
     reads = reads.apart(usage.unused)
@@ -34,7 +34,7 @@ def followed(reads: Reads, usage: Usage, rows: Rows[Any], projection: Projection
     return reads if part is None else reads.for_part(part, scans_rows=usage.plan.index is None)
 
 
-class Usage:
+class ReadUsage:
     """Tracks the last row that one index scan has returned to its caller.
 
     The transaction keeps this object until its end, so it must not refer to the transaction.

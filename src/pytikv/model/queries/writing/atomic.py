@@ -74,7 +74,7 @@ class AtomicChange(Generic[R]):
         if not keys:
             return nothing
         if self._plan.has_subqueries and txn.is_pessimistic and reads_newest(txn):
-            await self._judge_again(txn, keys)
+            await self._recheck_subqueries(txn, keys)
         try:
             return await write(txn, keys)
         except TransactionTooLarge as error:
@@ -118,26 +118,26 @@ class AtomicChange(Generic[R]):
             await self._rows.renew_to_write(txn, named[:MAX_FETCHED])
             self._rows = await self._rows.on(txn)
             await self._rows.catalog.require_table(txn)
-            return await self._accepted(txn, Judge(self._rows, plan, query, txn), named, _no_more_keys)
+            return await self._accepted(txn, Recheck(self._rows, plan, query, txn), named, _no_more_keys)
 
         # A row may no longer match in its newest version. The search then needs rows beyond the limit to replace it.
-        judges_newer_rows = txn.is_pessimistic or reads_newest(txn)
-        search = query._replace(limit=None) if judges_newer_rows and query.limit else query
+        rechecks_newer_rows = txn.is_pessimistic or reads_newest(txn)
+        search = query._replace(limit=None) if rechecks_newer_rows and query.limit else query
         pages = RowPages(txn, self._rows, plan, search, reads_all=search.limit == query.limit)
         first = await noted(pages, pages.next_keys())
         # The search runs before this, because it renews the catalog lease together with its own requests.
         self._rows = await self._rows.on(txn)
-        judge = Judge(self._rows, pages.plan, query, txn, pages.results)
-        return await self._accepted(txn, judge, first, lambda: noted(pages, pages.next_keys()))
+        recheck = Recheck(self._rows, pages.plan, query, txn, pages.results)
+        return await self._accepted(txn, recheck, first, lambda: noted(pages, pages.next_keys()))
 
-    async def _judge_again(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> None:
+    async def _recheck_subqueries(self, txn: AsyncTransaction, keys: Sequence[bytes]) -> None:
         """Raise WriteConflict unless the locked rows with `keys` still match after the subqueries are read again."""
         plan = await with_subqueries(txn, self._plan)
-        judge = Judge(self._rows, plan, self._query, txn)
-        verdicts = await judge.verdicts(await self._rows.load(txn, keys, txn.batch_get_for_update))
+        recheck = Recheck(self._rows, plan, self._query, txn)
+        verdicts = await recheck.verdicts(await self._rows.load(txn, keys, txn.batch_get_for_update))
         for key, is_accepted in zip(keys, verdicts, strict=True):
             if not is_accepted:
-                raise judge.outdated(key)
+                raise recheck.outdated(key)
 
     def _named_keys(self, plan: QueryPlan) -> list[bytes] | None:
         """Return the encoded keys of the rows if `plan` consists only of lookups by key. Otherwise return None."""
@@ -146,7 +146,7 @@ class AtomicChange(Generic[R]):
         return [self._rows.layout.encoded_of_row(span.head + span.start) for group in plan.spans for span in group]
 
     async def _accepted(
-        self, txn: AsyncTransaction, judge: Judge[R], found: Sequence[bytes], next_keys: _NextKeys
+        self, txn: AsyncTransaction, recheck: Recheck[R], found: Sequence[bytes], next_keys: _NextKeys
     ) -> list[bytes]:
         """Recheck the rows `found` and those from `next_keys`, and return the matching keys, up to the limit.
 
@@ -157,7 +157,7 @@ class AtomicChange(Generic[R]):
         size_bytes = at = 0
         while found and len(chosen) != limit:
             count = MAX_FETCHED if limit is None else min(MAX_FETCHED, limit - len(chosen))
-            sizes = await judge.accepted(txn, found[at : at + count])
+            sizes = await recheck.accepted(txn, found[at : at + count])
             chosen.update(sizes)
             # The write holds the old values in memory, so they count even if the rows are deleted.
             size_bytes += sum(sizes.values())
@@ -191,7 +191,7 @@ async def _no_more_keys() -> Sequence[bytes]:
 # A subquery's result is as old as the snapshot, so it cannot decide about a newer version. That is a conflict.
 
 
-class Judge(Generic[R]):
+class Recheck(Generic[R]):
     """Evaluates the conditions of a query on the records that are about to be changed.
 
     A subquery that the plan has not read is probed for these records, unless `results` has its values.
@@ -206,7 +206,7 @@ class Judge(Generic[R]):
         self._conditions = watched(conditions, rows.records, query)
         self._where = query.where
         self._is_named = query.named is not None
-        asks = plan.pending is not None or plan.asks_subqueries
+        asks = plan.pending is not None or plan.probes_subqueries
         self._semi_join = SemiJoin(Reads(txn), query, results) if asks else None
         # If the key ranges alone select the rows, nothing is decoded, so even an unreadable row can be deleted.
         self._needs_records = asks or plan.index is not None or may_drop_rows(rows, plan, query)

@@ -33,14 +33,14 @@ from pytikv.model.queries.language.conditions import Condition, Negation
 from pytikv.model.queries.language.formulas import Assignments
 from pytikv.model.queries.language.leaves import one_of
 from pytikv.model.queries.language.query import Query
-from pytikv.model.queries.language.subqueries import InQuery, Use, subqueries_in, subqueries_of
+from pytikv.model.queries.language.subqueries import InQuery, SubqueryUse, subqueries_in, subqueries_of
 from pytikv.model.queries.per_table import Queries
 from pytikv.model.queries.planning.plans import QueryPlan, with_fallbacks
 from pytikv.model.queries.running.executor import prepared
 from pytikv.model.queries.running.loading import keys_of_rows
 from pytikv.model.queries.running.ranges import StoredPages, open_pages
 from pytikv.model.queries.running.reads import Reads
-from pytikv.model.queries.writing.atomic import Judge
+from pytikv.model.queries.writing.atomic import Recheck
 from pytikv.model.records.change_tracking import FieldSnapshot
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.plain_updates import PlainUpdates
@@ -201,14 +201,14 @@ class StepwiseChange(Generic[R]):
             return await self._delete_by_relations(txn, pairs)
         if self._walked.index is None:
             await note_scanned(txn, dict(pairs))
-        judge = Judge(rows, self._plan, self._query, txn)
+        recheck = Recheck(rows, self._plan, self._query, txn)
         keys = await self._due(self._lister(txn), pairs)
         if not keys:
             return 0
         if self._function is None:
-            return await rows.writer.delete_at(txn, rows.layout.row_keys(await judge.accepted(txn, keys)))
+            return await rows.writer.delete_at(txn, rows.layout.row_keys(await recheck.accepted(txn, keys)))
 
-        return await self._change(txn, keys, functools.partial(self._changes, judge, self._function))
+        return await self._change(txn, keys, functools.partial(self._changes, recheck, self._function))
 
     async def _change(
         self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
@@ -224,11 +224,11 @@ class StepwiseChange(Generic[R]):
     async def _delete_by_relations(self, txn: AsyncTransaction, pairs: Sequence[Found]) -> int:
         """Filter on a snapshot, then recheck and delete only the matches, so other rows stay out of the read set."""
         rows, snapshot = self._rows, self._lister(txn)
-        plan = dataclasses.replace(self._plan, conditions=self._query.conditions, asks_subqueries=True)
+        plan = dataclasses.replace(self._plan, conditions=self._query.conditions, probes_subqueries=True)
         keys = await self._due(snapshot, pairs)
         records = await rows.load(snapshot, keys, snapshot.batch_get)
-        verdicts = await Judge(rows, plan, self._query, snapshot).verdicts(records)
-        accepted = await Judge(rows, plan, self._query, txn).accepted(txn, list(itertools.compress(keys, verdicts)))
+        verdicts = await Recheck(rows, plan, self._query, snapshot).verdicts(records)
+        accepted = await Recheck(rows, plan, self._query, txn).accepted(txn, list(itertools.compress(keys, verdicts)))
         return await rows.writer.delete_at(txn, rows.layout.row_keys(accepted))
 
     async def _change_plainly(
@@ -282,8 +282,8 @@ class StepwiseChange(Generic[R]):
             for row, of_row in zip(found, held, strict=True)
         }
 
-    def _changes(self, judge: Judge[R], function: Callable[[R], object], record: R) -> Mapping[str, object]:
-        if not judge.accepts(record):
+    def _changes(self, recheck: Recheck[R], function: Callable[[R], object], record: R) -> Mapping[str, object]:
+        if not recheck.accepts(record):
             return {}
         before = FieldSnapshot(self._rows.records, record)
         try:
@@ -319,7 +319,7 @@ MAX_LISTED: Final = 10_000
 """If the subquery of a `Has` has at most this many rows, the walk searches an index for their values."""
 
 
-def all_subqueries(query: Query) -> list[Use]:
+def all_subqueries(query: Query) -> list[SubqueryUse]:
     """Return the subqueries of a query at any depth."""
     found = subqueries_in(query)
     for use in found:
@@ -387,7 +387,7 @@ async def fewer_candidates(reader: Reader, query: Query) -> Query:
         if not isinstance(condition, InQuery) or not condition.can_read:
             continue
         first_rows = condition.source._as_subquery().at_most(MAX_LISTED + 1)._replace(changes_rows=True)
-        # `Use.read` leaves out the rows with None, so its result would not show whether the limit was reached.
+        # `SubqueryUse.read` leaves out the rows with None, so its result would not show whether the limit was reached.
         try:
             rows = await condition.source._read_rows(Reads(reader), first_rows)
         except SchemaError:

@@ -42,12 +42,12 @@ from pytikv.client.txn.for_tables.access import ReadsAhead, backend_of, is_seria
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.queries.language.conditions import AllOf
 from pytikv.model.queries.language.leaves import Between, OneOf
-from pytikv.model.queries.language.subqueries import Use, innermost_first
+from pytikv.model.queries.language.subqueries import SubqueryUse, innermost_first
 from pytikv.model.queries.planning.access_paths import AccessPath, Shape
 from pytikv.model.queries.planning.plans import FIRST_KEYS, AfterSubqueries, CheapestOf, Node, QueryPlan, UnionOf
 from pytikv.model.queries.planning.searches import Search
 from pytikv.model.queries.running.loading import END, RowBatch
-from pytikv.model.queries.running.reads import Meter, PausedCall, Reads, paused_reads, send_cheapest
+from pytikv.model.queries.running.reads import CostMeter, PausedCall, Reads, paused_reads, send_cheapest
 from pytikv.model.queries.running.sorting import after_rank, ranks_of
 from pytikv.model.queries.running.steps import MAX_HELD, Estimate, QueryStep, raise_final
 from pytikv.model.rows.by_key import Rows
@@ -92,7 +92,7 @@ class Start(NamedTuple):
     """The requests that are not charged to the candidate, because it needed that many when it won last time."""
 
 
-class History:
+class RaceHistory:
     """What earlier plan races of one query shape have shown about its candidates, which it knows by their index.
 
     Threads may share it: a lost update only makes a later race less informed.
@@ -110,7 +110,7 @@ class History:
         self._losses = 0
         self._lags = [0] * options
         self._slow_in_a_row = [0] * options
-        self._until_full_trial = _FULL_TRIAL_EVERY
+        self._until_full_race = _FULL_TRIAL_EVERY
 
     def starts(self, options: Sequence[Node], *, is_serializable: bool, tries_all: bool) -> list[Start]:
         """Record a new race of `options`, and return when each starts, the most preferred one first.
@@ -124,9 +124,9 @@ class History:
         if self._was_serializable:
             self._losses = 0 if self._winner in (None, places[0]) else self._losses + 1
         self._was_serializable = is_serializable
-        self._until_full_trial -= 1
-        if tries_all or self._until_full_trial <= 0:
-            self._until_full_trial, self._losses = _FULL_TRIAL_EVERY, 0
+        self._until_full_race -= 1
+        if tries_all or self._until_full_race <= 0:
+            self._until_full_race, self._losses = _FULL_TRIAL_EVERY, 0
             self._free_requests = {}
             delays = [0] * len(options)
             if self._was_cheap and not tries_all:
@@ -149,7 +149,7 @@ class History:
     def short_winner(self, *, is_serializable: bool) -> int | None:
         """Return the index of the last winner if it was short and may run alone in the next query, or else None."""
         place = self._winner
-        if place is None or not self._was_short or self._lags[place] or self._until_full_trial <= 1:
+        if place is None or not self._was_short or self._lags[place] or self._until_full_race <= 1:
             return None
         # What a transaction conflicts with must not depend on the values of the last query.
         if is_serializable and place != self._preferred:
@@ -161,7 +161,7 @@ class History:
 
     def note_short_again(self, paths: Sequence[AccessPath | None], searches: Mapping[str, Search]) -> None:
         """Record a query that the `short_winner` has answered without a race. `paths` are those of `LastRace`."""
-        self._until_full_trial -= 1
+        self._until_full_race -= 1
         for place, path in enumerate(paths):
             seen = self._values[place]
             if len(seen) < _MAX_VALUES and path is not None and (values := _values_in(searches, path)):
@@ -214,25 +214,25 @@ class History:
             # One slow response may be an accident, so it is soon measured again. Repeats are trusted longer.
             trusted_for = 2 * 4 ** self._slow_in_a_row[place]
             if trusted_for < _FULL_TRIAL_EVERY:
-                self._until_full_trial = min(self._until_full_trial, trusted_for)
+                self._until_full_race = min(self._until_full_race, trusted_for)
                 self._slow_in_a_row[place] += 1
 
 
-class LastTrial(NamedTuple):
+class LastRace(NamedTuple):
     """The outermost race of a shape's last query: its history, and each candidate's path, or None for a union."""
 
-    history: History
+    history: RaceHistory
     paths: Sequence[AccessPath | None]
 
 
-class Histories:
+class RaceHistories:
     """The race histories of all query shapes of one table. Threads may share it."""
 
     def __init__(self) -> None:
-        self._by_form: dict[object, History] = {}
-        self.last: dict[Shape | None, LastTrial] = {}
+        self._by_form: dict[object, RaceHistory] = {}
+        self.last: dict[Shape | None, LastRace] = {}
 
-    def of(self, shape: Shape | None, options: Sequence[Node], *, is_outermost: bool) -> History:
+    def of(self, shape: Shape | None, options: Sequence[Node], *, is_outermost: bool) -> RaceHistory:
         """Return the history of the race between `options` in queries of `shape`, and create it if necessary."""
         form = (shape, *map(_name_of, options))
         history = self._by_form.get(form)
@@ -240,19 +240,19 @@ class Histories:
             if len(self._by_form) >= _MAX_HISTORIES:
                 self._by_form.clear()
                 self.last.clear()
-            history = self._by_form[form] = History(len(options))
+            history = self._by_form[form] = RaceHistory(len(options))
         if is_outermost:
             paths = [one.path if isinstance(one, QueryPlan) and one.shape == shape else None for one in options]
-            self.last[shape] = LastTrial(history, paths)
+            self.last[shape] = LastRace(history, paths)
         return history
 
 
-_histories: Final[weakref.WeakKeyDictionary[Rows[Any], Histories]] = weakref.WeakKeyDictionary()
+_histories: Final[weakref.WeakKeyDictionary[Rows[Any], RaceHistories]] = weakref.WeakKeyDictionary()
 
 
-def histories_of(rows: Rows[Any]) -> Histories:
+def histories_of(rows: Rows[Any]) -> RaceHistories:
     """Return the race histories of the table that `rows` belong to."""
-    return _histories.get(rows) or _histories.setdefault(rows, Histories())
+    return _histories.get(rows) or _histories.setdefault(rows, RaceHistories())
 
 
 def _name_of(option: Node) -> object:
@@ -265,7 +265,7 @@ def _searched_values(option: Node) -> list[object]:
         case CheapestOf(nodes) | UnionOf(nodes):
             return [value for node in nodes for value in _searched_values(node)]
         case AfterSubqueries():
-            queries = [use.query() for use in innermost_first(option.subqueries, Use.inner)]
+            queries = [use.query() for use in innermost_first(option.subqueries, SubqueryUse.inner)]
             lists = [one.values for query in queries for one in query.conditions if isinstance(one, OneOf)]
             return [value for values in lists for value in _sample_of(values)]
         case QueryPlan():
@@ -303,10 +303,10 @@ def _clock_of(rt: Runtime) -> Callable[[], float]:
     return rt.now
 
 
-class _Option:
+class _Candidate:
     """A candidate that has started: its step, the paused call of that step, and what it has cost and found."""
 
-    def __init__(self, place: int, step: QueryStep, meter: Meter) -> None:
+    def __init__(self, place: int, step: QueryStep, meter: CostMeter) -> None:
         self.place = place
         self.step = step
         self.meter = meter
@@ -316,7 +316,7 @@ class _Option:
         """Whether its first request has reached the end of its ranges."""
 
 
-class Trial:
+class PlanRace:
     """A step that races `nodes` and returns each row once. All nodes are sorted by `order`, unless that is None."""
 
     def __init__(
@@ -325,7 +325,7 @@ class Trial:
         nodes: Sequence[Node],
         make_step: Callable[[Node, Reads], QueryStep],
         order: Sequence[Part] | None,
-        history: History,
+        history: RaceHistory,
     ) -> None:
         self._reads = reads
         self._nodes = nodes
@@ -334,13 +334,13 @@ class Trial:
         self._is_serializable = is_serializable(reads.txn)
         self._waiting = history.starts(nodes, is_serializable=self._is_serializable, tries_all=reads.is_explained)
         self._preference = [start.place for start in self._waiting]
-        self._running: list[_Option] = []
-        self._meters: list[Meter] = []
+        self._running: list[_Candidate] = []
+        self._meters: list[CostMeter] = []
         self._given = _GivenRows(order)
         self._trips = 0
         self._errors: dict[int, RowError | SchemaError] = {}
         self._cost_limit: int | None = None
-        self._start_options(0)
+        self._start_candidates(0)
 
     @property
     def is_done(self) -> bool:
@@ -381,7 +381,7 @@ class Trial:
             if (page := self._new_rows(option, page)).rows:
                 return page
 
-    def _new_rows(self, option: _Option, page: RowBatch) -> RowBatch:
+    def _new_rows(self, option: _Candidate, page: RowBatch) -> RowBatch:
         """Return the rows of the candidate's `page` that no candidate has returned before."""
         option.rows_found += len(page.rows)
         if self._cost_limit is not None:
@@ -400,16 +400,16 @@ class Trial:
 
     # --- starting and sending -----------------------------------------------------------------------------------------
 
-    def _start_options(self, effort: int) -> bool:
+    def _start_candidates(self, effort: int) -> bool:
         """Start the candidates whose delay is at most `effort` bytes. Return True if there were any."""
         due = [start for start in self._waiting if start.delay <= effort]
         for start in due:
             self._waiting.remove(start)
-            meter = Meter(self._reads.meter, start.free_requests)
+            meter = CostMeter(self._reads.meter, start.free_requests)
             meter.is_preferred = self._is_serializable and start.place == self._preference[0]
             step = self._make_step(self._nodes[start.place], paused_reads(self._reads, meter))
             self._meters.append(meter)
-            self._running.append(_Option(start.place, step, meter))
+            self._running.append(_Candidate(start.place, step, meter))
         self._running.sort(key=lambda option: self._preference.index(option.place))
         return bool(due)
 
@@ -423,7 +423,7 @@ class Trial:
 
     async def _go_on(self) -> None:
         """Start further candidates if they are due. Otherwise send the next requests."""
-        if self._waiting and self._start_options(self._effort()):
+        if self._waiting and self._start_candidates(self._effort()):
             return
         if self._cost_limit is not None and min(option.call.cost for option in self._running) > self._cost_limit:
             self._give_up()
@@ -448,7 +448,7 @@ class Trial:
                 self._errors[option.place] = error.with_traceback(None)
                 self._replace_failed(option)
 
-    def _replace_failed(self, option: _Option) -> None:
+    def _replace_failed(self, option: _Candidate) -> None:
         """Remove a failed candidate. If it was the last one running, start those that have lost or not yet started."""
         # The first plan is the one that the query would take without a race, so its error probably concerns the result.
         is_first_plan = option.place == 0 and isinstance(self._nodes[0], QueryPlan)
@@ -459,7 +459,7 @@ class Trial:
         if self._running:
             return
         self._waiting = [Start(place, 0) for place in self._preference if place not in self._errors]
-        if self._given.is_full or not self._start_options(0):
+        if self._given.is_full or not self._start_candidates(0):
             self._give_up()
 
     def _give_up(self) -> NoReturn:
@@ -486,15 +486,15 @@ class Trial:
             option.is_short = option.meter.requests == 1
             self._declare_winner(option)
 
-    def _note_winner(self, option: _Option) -> None:
+    def _note_winner(self, option: _Candidate) -> None:
         self._history.note_winner(option.place, option.call.cost, option.meter.requests, is_short=option.is_short)
 
-    def _declare_winner(self, option: _Option) -> None:
+    def _declare_winner(self, option: _Candidate) -> None:
         self._note_winner(option)
         self._waiting = []
         self._keep([option])
 
-    def _keep(self, options: list[_Option]) -> None:
+    def _keep(self, options: list[_Candidate]) -> None:
         for option in self._running:
             if option not in options:
                 option.call.close()
@@ -502,7 +502,7 @@ class Trial:
         if len(options) == 1 and not self._waiting:
             options[0].meter.counts = True
 
-    def _rely_on_only(self, option: _Option) -> None:
+    def _rely_on_only(self, option: _Candidate) -> None:
         for meter in self._meters:
             meter.counts = meter is option.meter
 
