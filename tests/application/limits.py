@@ -1,6 +1,7 @@
 """The inner limits that a seed makes tiny, so that forty rows take the paths of a million.
 
 A limit is a plain constant. It is listed under a package or module, and stands for every constant of its name in there.
+`NAME:field` is a field of a constant that is a named tuple.
 `test_limits.py` fails if a number in `PACKAGES` is in neither `TINY` nor `FIXED`.
 """
 
@@ -90,21 +91,12 @@ TINY: dict[str, dict[str, tuple[int, ...]]] = {
         "_PARENTS_AT_ONCE": _COUNT,
         "_RACE_GROWTH": (1, 2),
         "_RATIO": _COUNT,
-        **dict.fromkeys(["FREE_REQUESTS", "MAX_LISTED", "_MANY_GAPS", "_MAX_ELEMENT_SEARCHES", "_SPARE_ROWS"], _COUNT),
-        **dict.fromkeys(
-            [
-                "_FULL_TRIAL_EVERY",
-                "_MAX_HISTORIES",
-                "_MAX_LOSSES",
-                "_REQUESTS_FOR_A_QUERY",
-                "_MAX_VALUES",
-                "_SLOW_FACTOR",
-            ],
-            _COUNT,
-        ),
-        **dict.fromkeys(
-            ["HEAD_START_BYTES", "_SHARED_RANGE_BYTES", "REQUEST_BYTES", "_ROW_BYTES", "_TRIP_BYTES"], _BYTES
-        ),
+        **dict.fromkeys(["FREE_REQUESTS", "MAX_LISTED", "_MANY_GAPS", "_MAX_ELEMENT_SEARCHES"], _COUNT),
+        "_REQUESTS_FOR_A_QUERY": _COUNT,
+        "REQUEST_BYTES": _BYTES,
+        **{f"TUNING:{name}": _COUNT for name in ("full_race_every", "max_histories", "max_losses", "max_values")},
+        **{f"TUNING:{name}": _COUNT for name in ("slow_factor", "spare_rows")},
+        **{f"TUNING:{name}_bytes": _BYTES for name in ("head_start", "shared_range", "row", "trip")},
     },
     "model.records": {"_WORTH_COMPRESSING": _BYTES, "_MAX_PARTS": _COUNT},
     "model.references": dict.fromkeys(
@@ -157,8 +149,7 @@ FIXED: dict[str, dict[str, str]] = {
         "client.txn": "MAX_KEY_BYTES MAX_SIDE_REQUESTS _MAX_CHECKS _MAX_FAILURES",
         "jobs": "MAX_JOBS _REVOKED_CALLS",
         "model": "_SHOWN _EXPLAINED _MAX_SPLIT KEPT_PROBLEMS",
-        "model.queries": "MAX_CURSOR_CHARS MAX_DEPTH MAX_LEVELS MAX_COMBINATIONS MAX_DIGITS _FALLBACK_BYTES "
-        "_MAX_ERRORS MAX_RULE_DEPTH",
+        "model.queries": "MAX_CURSOR_CHARS MAX_DEPTH MAX_LEVELS MAX_COMBINATIONS MAX_DIGITS _MAX_ERRORS MAX_RULE_DEPTH",
         "model.migrations.runner": "_KEPT_VERSIONS _SAMPLE_ROWS _SAMPLE_BYTES _PAGE_ROWS",
         "model.records": "MAX_VALUE_BYTES _MAX_VERSION _MAX_DIGITS",
         "model.references": "MAX_ROWS MAX_BYTES",
@@ -216,9 +207,10 @@ def applied(limits: dict[str, int]) -> Iterator[None]:
     modules = {limit: users_of(*limit.rsplit(".", 1)) for limit in (*listed, *limits)}
     with contextlib.ExitStack() as stack:
         for limit, value in limits.items():
-            name = limit.rpartition(".")[2]
+            name, _, field = limit.rpartition(".")[2].partition(":")
             for module in modules[limit]:
-                stack.enter_context(mock.patch.object(module, name, value))
+                whole = getattr(module, name)._replace(**{field: value}) if field else value
+                stack.enter_context(mock.patch.object(module, name, whole))
                 for derived, formula in _derived_from(module, name):
                     stack.enter_context(mock.patch.object(module, derived, eval(formula, vars(module))))
         yield
@@ -233,7 +225,9 @@ def _derived_from(module: ModuleType, name: str) -> list[tuple[str, str]]:
 @functools.cache
 def users_of(package: str, name: str) -> list[ModuleType]:
     """Return the modules of a package that define a constant, and the modules that import it from these."""
-    found = [module for module, constant in constants() if constant == name and is_within(module, package)]
+    name, _, field = name.partition(":")
+    defined = [(module, name) for module, source in _sources().items() if field and f"\n{name}: Final = " in source]
+    found = [module for module, constant in defined or constants() if constant == name and is_within(module, package)]
     if not found:
         raise LookupError(f"pytikv.{package} has no constant {name} any more: correct the list in {__file__}")
     # The list grows during the loop, because a module may pass the name on.

@@ -5,6 +5,7 @@ import fnmatch
 import pytest
 
 from pytikv.client.txn.batches import step_size
+from pytikv.model.queries.running import plan_race
 from pytikv.model.storage import walk
 from tests.application import limits
 
@@ -31,6 +32,12 @@ def test_a_limit_changes_where_it_is_imported_and_in_what_is_computed_from_it():
     with limits.applied({"client.txn.batches.STEP_BYTES": 400}):
         assert values() == (400, 400, 300)
     assert values() == before
+
+
+def test_fields_of_one_constant_change_together():
+    with limits.applied({"model.queries.TUNING:spare_rows": 1, "model.queries.TUNING:row_bytes": 2}):
+        assert plan_race.RaceTuning(spare_rows=1, row_bytes=2) == plan_race.TUNING
+    assert plan_race.RaceTuning() == plan_race.TUNING
 
 
 def test_a_limit_that_is_gone_fails_every_run(monkeypatch):

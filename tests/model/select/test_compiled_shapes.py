@@ -61,7 +61,7 @@ def ids(query, txn):
 
 @pytest.mark.usefixtures("long_lease")
 def test_a_shape_is_planned_once_and_tried_only_now_and_then(db, tickets, monkeypatch):
-    monkeypatch.setattr(plan_race, "_FULL_TRIAL_EVERY", 10)
+    monkeypatch.setattr(plan_race, "TUNING", plan_race.RaceTuning(full_race_every=10))
     choices, trials = counted(monkeypatch, planner, "PathChoice"), counted(monkeypatch, executor, "PlanRace")
     for owner in range(3, 18):
         assert ids(tickets.select(owner=owner, state="open"), db) == [3 * owner, 3 * owner + 1, 3 * owner + 2]

@@ -10,6 +10,7 @@ import pytest
 from pytikv import ReadConflict
 from pytikv.client.txn.serializable import read_log
 from pytikv.model import Desc, Has, Index, Max, Min, Ref, RowError, SchemaError, Table
+from pytikv.model.queries.running import plan_race
 from tests.model.select.chains import all_pages
 from tests.support.table_parts import layout_of, row_key_of
 
@@ -190,12 +191,12 @@ def test_another_path_takes_over_if_the_winner_meets_a_damaged_row(db, new_prefi
     query = orders.select(customer=7, status="paid").values("id")
     assert sorted(query.all(db)) == query.limit(2).all(db) == [7, 107]
     assert outcome(orders.select(customer=7, status="open").all, db) == "raises"
-    monkeypatch.setattr("pytikv.model.queries.running.plan_race._FALLBACK_BYTES", 100)
+    monkeypatch.setattr(plan_race, "TUNING", plan_race.RaceTuning(fallback_bytes=100))
     assert outcome(query.all, db) == "raises"
 
 
 def test_a_damaged_row_in_a_page_does_not_start_a_scan_of_the_table(db, orders, monkeypatch):
-    monkeypatch.setattr("pytikv.model.queries.running.plan_race._FALLBACK_BYTES", 100)
+    monkeypatch.setattr(plan_race, "TUNING", plan_race.RaceTuning(fallback_bytes=100))
     orders.put_many(db, [Order(id, id // 600, "paid") for id in range(720)])
     layout, seen = layout_of(orders), []
     db.run(lambda txn: txn.put(layout.row_key(layout.encoded(600)), b"damaged"))

@@ -54,33 +54,51 @@ from pytikv.model.rows.by_key import Rows
 from pytikv.model.storage.table_schema import Part
 from pytikv.rt.interface import Runtime
 
-HEAD_START_BYTES: Final = 16_384
-"""An option that starts late waits until the others have cost this much."""
-_SHARED_RANGE_BYTES: Final = 256 << 10
-"""A serializable transaction rather reads this much than depend on a range that many others use too."""
-_MAX_LOSSES: Final = 8
-"""If the preferred option has lost in so many of these transactions in a row, that effort is spared."""
-_FULL_TRIAL_EVERY: Final = 256
-"""Now and then all options start together, because the data changes."""
-_MAX_VALUES: Final = 64
-_MAX_HISTORIES: Final = 256
-_SLOW_FACTOR: Final = 4
-_LEAST_LAG_S: Final = 0.005
-_MOST_LAG_S: Final = 0.1
-_BYTES_PER_S: Final = 10_000_000
-"""About how fast the client decodes rows. It converts an option's lag into a cost."""
+
+class RaceTuning(NamedTuple):
+    """The thresholds of plan races. They change what a query costs, but not which rows match it.
+
+    All costs are in bytes of responses. Time, round trips and rows are converted to that unit.
+    """
+
+    head_start_bytes: int = 16_384
+    """A candidate that is less preferred than the last winner starts once the others have cost this much."""
+    trip_bytes: int = 4096
+    """What each round trip counts toward the start of a late candidate, except in a serializable transaction."""
+    row_bytes: int = 200
+    """What each row that must still be fetched counts toward the start of a late candidate."""
+    spare_rows: int = 16
+    """A more preferred candidate wins even if it must fetch this many more rows than the shortest one."""
+
+    shared_range_bytes: int = 256 << 10
+    """A serializable transaction reads up to this much more to avoid a range that many other transactions use."""
+    max_losses: int = 8
+    """That extra delay ends once the preferred candidate has lost this many serializable races in a row."""
+
+    slow_factor: int = 4
+    """A first response is slow if it takes more than this many times as long as the quickest one."""
+    least_lag_s: float = 0.005
+    """A response is never slow if it is at most this much later than the quickest one."""
+    most_lag_s: float = 0.1
+    """The most lag for which a slow candidate is delayed in later races."""
+    bytes_per_s: int = 10_000_000
+    """About how fast the client decodes rows. It converts a candidate's lag into a delay."""
+
+    full_race_every: int = 256
+    """After this many queries of a shape, all candidates start together again, because the data changes."""
+    max_values: int = 64
+    """The most different searched values that are counted for a candidate. A unique lookup counts as this many."""
+    max_histories: int = 256
+    """The most race histories that a table keeps. Beyond this number, all of them are forgotten."""
+
+    fallback_bytes: int = 8 << 20
+    """After an error that probably concerns the result, the other candidates may cost this much without finding a row.
+
+    The query then raises that error. Otherwise one unreadable row could make each query scan the whole table first.
+    """
 
 
-_TRIP_BYTES: Final = 4096
-_ROW_BYTES: Final = 200
-"""What a round trip, and a row that must still be fetched, count toward the start of a late option."""
-_SPARE_ROWS: Final = 16
-"""A preferred option wins although it must fetch up to so many more rows than another one."""
-_FALLBACK_BYTES: Final = 8 << 20
-"""After a failure that probably concerns the result, the other options may cost this much without finding a row.
-
-Otherwise one unreadable row could make each query scan the whole table before it raises.
-"""
+TUNING: Final = RaceTuning()
 
 
 class Start(NamedTuple):
@@ -110,7 +128,7 @@ class RaceHistory:
         self._losses = 0
         self._lags = [0] * options
         self._slow_in_a_row = [0] * options
-        self._until_full_race = _FULL_TRIAL_EVERY
+        self._until_full_race = TUNING.full_race_every
 
     def starts(self, options: Sequence[Node], *, is_serializable: bool, tries_all: bool) -> list[Start]:
         """Record a new race of `options`, and return when each starts, the most preferred one first.
@@ -126,7 +144,7 @@ class RaceHistory:
         self._was_serializable = is_serializable
         self._until_full_race -= 1
         if tries_all or self._until_full_race <= 0:
-            self._until_full_race, self._losses = _FULL_TRIAL_EVERY, 0
+            self._until_full_race, self._losses = TUNING.full_race_every, 0
             self._free_requests = {}
             delays = [0] * len(options)
             if self._was_cheap and not tries_all:
@@ -141,8 +159,8 @@ class RaceHistory:
             # What a transaction conflicts with must not depend on one slow response.
             delays[places[0]] = 0
             for place in places[1:]:
-                if 2 * max(1, varieties[place]) <= varieties[places[0]] and self._losses < _MAX_LOSSES:
-                    delays[place] += _SHARED_RANGE_BYTES
+                if 2 * max(1, varieties[place]) <= varieties[places[0]] and self._losses < TUNING.max_losses:
+                    delays[place] += TUNING.shared_range_bytes
         least = min(delays)
         return [Start(place, delays[place] - least, self._free_requests.get(place, 0)) for place in places]
 
@@ -164,7 +182,7 @@ class RaceHistory:
         self._until_full_race -= 1
         for place, path in enumerate(paths):
             seen = self._values[place]
-            if len(seen) < _MAX_VALUES and path is not None and (values := _values_in(searches, path)):
+            if len(seen) < TUNING.max_values and path is not None and (values := _values_in(searches, path)):
                 seen.add(hash(repr(values)))
             if len(seen) > len(self._values[self._preferred]):
                 self._preferred = place
@@ -173,16 +191,16 @@ class RaceHistory:
         """Record the values that each candidate searches, and return how many different ones each has had."""
         found = []
         for seen, option in zip(self._values, options, strict=True):
-            if len(seen) < _MAX_VALUES and (values := _searched_values(option)):
+            if len(seen) < TUNING.max_values and (values := _searched_values(option)):
                 seen.add(hash(repr(values)))
             is_unique = isinstance(option, QueryPlan) and option.has_one_row()
-            found.append(_MAX_VALUES if is_unique else len(seen))
+            found.append(TUNING.max_values if is_unique else len(seen))
         return found
 
     def _delays(self, places: Sequence[int]) -> list[int]:
         delays = list(self._lags)
         for place in self._behind_winner(places):
-            delays[place] += HEAD_START_BYTES
+            delays[place] += TUNING.head_start_bytes
         return delays
 
     def _behind_winner(self, places: Sequence[int]) -> Sequence[int]:
@@ -195,7 +213,7 @@ class RaceHistory:
         `is_short` says that its first request has reached the end of its ranges.
         """
         self._was_short = is_short
-        self._winner, self._was_cheap = place, cost <= HEAD_START_BYTES
+        self._winner, self._was_cheap = place, cost <= TUNING.head_start_bytes
         self._free_requests = {place: requests}
 
     def note_times(self, seconds: Mapping[int, float]) -> None:
@@ -207,13 +225,13 @@ class RaceHistory:
         if least == math.inf:
             return
         for place, took in seconds.items():
-            if took <= max(_SLOW_FACTOR * least, least + _LEAST_LAG_S):
+            if took <= max(TUNING.slow_factor * least, least + TUNING.least_lag_s):
                 self._lags[place] = self._slow_in_a_row[place] = 0
                 continue
-            self._lags[place] = int(min(took - least, _MOST_LAG_S) * _BYTES_PER_S)
+            self._lags[place] = int(min(took - least, TUNING.most_lag_s) * TUNING.bytes_per_s)
             # One slow response may be an accident, so it is soon measured again. Repeats are trusted longer.
             trusted_for = 2 * 4 ** self._slow_in_a_row[place]
-            if trusted_for < _FULL_TRIAL_EVERY:
+            if trusted_for < TUNING.full_race_every:
                 self._until_full_race = min(self._until_full_race, trusted_for)
                 self._slow_in_a_row[place] += 1
 
@@ -237,7 +255,7 @@ class RaceHistories:
         form = (shape, *map(_name_of, options))
         history = self._by_form.get(form)
         if history is None:
-            if len(self._by_form) >= _MAX_HISTORIES:
+            if len(self._by_form) >= TUNING.max_histories:
                 self._by_form.clear()
                 self.last.clear()
             history = self._by_form[form] = RaceHistory(len(options))
@@ -385,7 +403,7 @@ class PlanRace:
         """Return the rows of the candidate's `page` that no candidate has returned before."""
         option.rows_found += len(page.rows)
         if self._cost_limit is not None:
-            self._cost_limit = max(self._cost_limit, option.call.cost + _FALLBACK_BYTES)
+            self._cost_limit = max(self._cost_limit, option.call.cost + TUNING.fallback_bytes)
         page = self._given.add(option.meter, page)
         if not page.rows:
             return page
@@ -415,11 +433,11 @@ class PlanRace:
 
     def _effort(self) -> int:
         """Return the cost in bytes of the cheapest running candidate, including the rows that it must still fetch."""
-        costs = [option.call.cost + _ROW_BYTES * option.step.estimate().rows_at_least for option in self._running]
+        costs = [option.call.cost + TUNING.row_bytes * option.step.estimate().rows_at_least for option in self._running]
         if self._is_serializable:
             # A few round trips cost less than a conflict over a busy range.
             return min(costs)
-        return min(costs) + _TRIP_BYTES * self._trips
+        return min(costs) + TUNING.trip_bytes * self._trips
 
     async def _go_on(self) -> None:
         """Start further candidates if they are due. Otherwise send the next requests."""
@@ -454,7 +472,7 @@ class PlanRace:
         is_first_plan = option.place == 0 and isinstance(self._nodes[0], QueryPlan)
         is_short = option.step.estimate().rows_left is not None
         if isinstance(self._errors[option.place], RowError) and (is_first_plan or is_short):
-            self._cost_limit = option.call.cost + _FALLBACK_BYTES
+            self._cost_limit = option.call.cost + TUNING.fallback_bytes
         self._running.remove(option)
         if self._running:
             return
@@ -478,7 +496,7 @@ class PlanRace:
     def _drop_losers(self) -> None:
         estimates = self._estimates()
         # A conflict costs a transaction more than any short range does.
-        winner = early_winner(estimates, FIRST_KEYS if self._is_serializable else _SPARE_ROWS)
+        winner = early_winner(estimates, FIRST_KEYS if self._is_serializable else TUNING.spare_rows)
         if winner is None:
             self._keep([self._running[at] for at in still_running(estimates)])
         else:
