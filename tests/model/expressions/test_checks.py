@@ -94,7 +94,7 @@ def test_a_row_that_is_older_than_a_check_can_be_corrected_and_deleted(db):
         ([c.credit > 0], "must be a dict"),
         (c.credit > 0, "must be a dict"),
         ({"a b": c.credit > 0}, "not a valid name for a check"),
-        ({"a": lambda user: True}, "check 'a': it must compare a column"),
+        ({"a": lambda user: True}, "check 'a': the condition must compare a column"),
         ({"a": c.domain == "x"}, "check 'a' cannot use the property"),
     ],
 )

@@ -193,8 +193,8 @@ def test_each_kind_of_class(db, cls):
     [
         (Index(c.domain.lower()), "cannot use the property 'domain'"),
         (Index(c.address.label), "a property computes it"),
-        (Index(c.credit + 1), "a part must be a column"),
-        (Index(c.email.lower), "a part must be a column"),
+        (Index(c.credit + 1), "an indexed value must be a column"),
+        (Index(c.email.lower), "an indexed value must be a column"),
         (Index(columns(Address).city), r"use columns\(User\)"),
         (Index("id", where=c.deleted), "must compare a column"),
         (Index("id", where=c.deleted is None), "or a condition, not False"),
@@ -310,5 +310,5 @@ def test_by_computes_the_parts_of_a_unique_index(db):
 def test_by_prefers_the_field_itself_and_does_not_choose_between_computed_parts(db):
     assert filled(db, unique=[LOGIN, "email"]).by(db, email="ANN@x") == OLD_ANN
     twice = Table("twice", User, key="id", unique=[c.email.lower(), c.email.casefold()])
-    with pytest.raises(RowError, match=r"several unique indexes .* email\.lower\(\); email\.casefold\(\): use select"):
+    with pytest.raises(RowError, match=r"several unique indexes .*email\.lower\(\); email\.casefold\(\)\): use select"):
         twice.by(db, email="a")

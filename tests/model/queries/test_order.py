@@ -201,7 +201,7 @@ def test_the_index_for_an_order(query, plan):
         (lambda t: t.select().order_by(5), "order_by must be a field, Desc(field) or several of these, not 5"),
         (
             lambda t: t.select(t.c.shop.contains("a")),
-            "an index over elements): add another condition, or call allow_scan()",
+            "combined with reverse()): add another condition, or call allow_scan()",
         ),
         (lambda t: t.select(t.c.shop != 5), "cannot be 5"),
     ],

@@ -244,7 +244,7 @@ def test_a_union_needs_permission_to_sort_and_an_index_for_each_term(db, orders)
 
 
 def test_a_job_says_how_to_run_without_a_union(db, orders):
-    with pytest.raises(RowError, match="call delete_in_steps once for each term"):
+    with pytest.raises(RowError, match="call delete_in_steps once for each alternative"):
         orders.select((orders.c.customer == 7) | (orders.c.status == "open")).delete_in_steps(db)
 
 

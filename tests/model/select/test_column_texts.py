@@ -115,7 +115,7 @@ def test_a_method_of_a_column_is_no_value(db, posts):
 @pytest.mark.parametrize("spell", [str, format, "old-{}".format, "{:>9}".format, "old-%s".__mod__])
 def test_a_column_or_formula_cannot_be_formatted(posts, spell):
     for operand in (posts.c.text, posts.c.author, posts.c.author.name, posts.c.id + 1):
-        with pytest.raises(WrongType, match=r"join texts with \+"):
+        with pytest.raises(WrongType, match=r"join strings with \+"):
             spell(operand)
 
 

@@ -29,7 +29,7 @@ MISTAKES = [
     (lambda t, db: t.select(id=t.select().values("id")), RowError, r"write c.id.in_\(query\)"),
     (lambda t, db: t.select(id="1"), RowError, "contains int, so it cannot be '1'"),
     (lambda t, db: t.select(limit=1), RowError, "has no field 'limit'"),
-    (lambda t, db: t.select(db), WrongType, r"goes to the ending, as in select\(...\).all\(db\)"),
+    (lambda t, db: t.select(db), WrongType, r"to the method that runs the query, as in select\(...\).all\(db\)"),
     (lambda t, db: t.select(OTHER.c.id == 1), RowError, "condition on field 'id' of table 'other'"),
     (lambda t, db: t.c.id.in_(t.select()), WrongType, r'call values\("field"\)'),
     (lambda t, db: t.select(t.c.id.in_(t.select().values("note"))).all(db), RowError, "contains int"),

@@ -64,7 +64,7 @@ def open_cursor(key: bytes, query: str, cursor: str) -> bytes:
     try:
         data = base64.b64decode(cursor + "=" * (-len(cursor) % 4), altchars=b"-_", validate=True)
     except ValueError:
-        raise CursorError("the cursor is not valid: pass the text that a page returned, unchanged") from None
+        raise CursorError("the cursor is not valid: pass the string that a page returned, unchanged") from None
     mac, payload = data[:_MAC], data[_MAC:]
     if len(payload) < _DIGEST or not hmac.compare_digest(mac, _mac(key, payload)):
         raise CursorError("the cursor was changed or belongs to another table or secret: start again without a cursor")

@@ -105,7 +105,7 @@ def _as_parts(rows: Rows[R], types: FieldTypes[R], fields: Mapping[str, object])
         return fields
     if len({frozenset(one.fields) for one in computed}) > 1:
         names = "; ".join(" and ".join(one.fields) for one in computed)
-        raise rows.records.error(f"has several unique indexes that compute their parts, namely {names}: use select")
+        raise rows.records.error(f"has several unique indexes computed from these fields ({names}): use select")
     return {name: _part(types, Term.parse(name), fields) for name in computed[0].fields}
 
 

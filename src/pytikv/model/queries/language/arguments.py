@@ -33,7 +33,7 @@ R = TypeVar("R")
 _METHODS: Final = {"where": "where", "order_by": "order_by", "limit": "limit", "offset": "offset", "fields": "only"}
 """The methods of `Select` for the options that a caller may try to pass as keywords."""
 _FOR_BOOL: Final = "Write == None instead of `is None`"
-_FOR_OTHERS: Final = "A client or transaction goes to the ending, as in select(...).all(db)"
+_FOR_OTHERS: Final = "Pass a client or transaction to the method that runs the query, as in select(...).all(db)"
 
 
 def checked_conditions(records: Records[R], given: Condition) -> tuple[Condition, ...]:

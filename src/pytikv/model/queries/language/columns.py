@@ -306,7 +306,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         classes = self._type.classes
         if classes is None or not all(issubclass(cls, (Mapping, Set, type(None))) for cls in classes):
             return
-        text = f"cannot contain {shown(part)}, because a {type(part).__name__} is no key of a dict or element of a set"
+        text = f"cannot contain {shown(part)}, because a {type(part).__name__} cannot be a dict key or a set element"
         if isinstance(part, Mapping) and self._type.may_be(Mapping):
             raise self._type.subject.error(f"{text}: compare an item, as in {self!r}[key] == value")
         # Python looks for a set in a set as if it were frozen.

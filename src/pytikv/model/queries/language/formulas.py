@@ -51,7 +51,7 @@ class Operand:
     def __format__(self, spec: str) -> str:
         raise WrongType(
             f"{self!r} cannot be formatted, because Python would do that at once, without the value of a row: join "
-            "texts with +, or call backfill. For a label or a log, use repr() or !r"
+            "strings with +, or call backfill. For a label or a log, use repr() or !r"
         )
 
     def __str__(self) -> str:

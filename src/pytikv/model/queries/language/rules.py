@@ -69,7 +69,9 @@ def expression_of(condition: object) -> Expression:
     if isinstance(condition, Expression):
         return condition
     if not isinstance(condition, Condition):
-        raise SchemaError(f"it must compare a column, as in c.age >= 18 with c = columns(User), not {shown(condition)}")
+        raise SchemaError(
+            f"the condition must compare a column, as in c.age >= 18 with c = columns(User), not {shown(condition)}"
+        )
     if getattr(condition, "depth", 0) > MAX_RULE_DEPTH:
         raise SchemaError(f"a stored condition can be nested at most {MAX_RULE_DEPTH} deep")
     return _expression(condition.resolved())
@@ -146,7 +148,9 @@ def _part_as_data(part: Any) -> Any:
     if isinstance(part, Desc):
         return Desc(_part_as_data(part.value))
     if isinstance(part, (Formula, Condition)) or callable(part):
-        raise SchemaError(f"a part must be a column, or a call of its lower, casefold or length, not {shown(part)}")
+        raise SchemaError(
+            f"an indexed value must be a column, or a call of its lower, casefold or length, not {shown(part)}"
+        )
     return name_of(part)
 
 

@@ -39,10 +39,10 @@ R = TypeVar("R")
 
 _SCAN: Final = "call allow_scan()"
 _SORT: Final = "To sort the matching rows in memory, call allow_sort()"
-_STORED_ORDER: Final = "for the order of the stored texts, leave out order_by(), and call reverse() to begin at the end"
+_STORED_ORDER: Final = "for the order of the stored keys, leave out order_by(), and call reverse() to begin at the end"
 _FILTERS: Final = (
-    "functions, parts of texts, nested or computed values without an index, | with too many terms, with one that has "
-    "no index or with reverse(), contains without an index over elements"
+    "no index can search a function, a substring, an unindexed nested value or collection, or a | that is very long, "
+    "has an unindexed alternative or is combined with reverse()"
 )
 
 

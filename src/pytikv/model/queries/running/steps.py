@@ -112,7 +112,9 @@ def call_in_race(function: Callable[[Any], object], record: object) -> object:
 def fail_candidate(error: Exception) -> NoReturn:
     """Fail the current candidate of a plan race with `error` from the application. Call it in an `except` block."""
     pass_interrupt()
-    raise _FunctionFailed("the code of the program has failed for a row") from error
+    raise _FunctionFailed(
+        "a filter function or validator of the application has raised an exception for a row"
+    ) from error
 
 
 def raise_final(reads: Reads, error: Exception) -> NoReturn:

@@ -116,8 +116,8 @@ class Writes:
             )
         if self._optimizer.plan(self._query).is_stand_in:
             raise self._rows.records.error(
-                f"is walked along one index by {name}, which cannot search | across fields: call {name} once for each "
-                "term, or call allow_scan() to read the whole table"
+                f"cannot run {name} with | across fields, because the job reads one index: call {name} once for each "
+                "alternative, or call allow_scan() to read the whole table"
             )
         change = StepwiseChange(self._rows, self._planner.plan(candidates(self._query)), self._query, function)
         return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job, once, checks_restores=True)
