@@ -52,7 +52,7 @@ class Has(Relation):
 
         query = related._query._replace(fields=others, max_distinct=None)
         source = related._with_results(query, others[0])
-        return in_query([outer._queries.types.of(field) for field in own], source, may_only_ask=True)
+        return in_query([outer._queries.types.of(field) for field in own], source, may_only_probe=True)
 
     def matches(self, read: Read) -> bool:
         self._refuse()

@@ -39,7 +39,7 @@ def short_races(monkeypatch):
     """Let a few rows take several rounds of a race, and reach its limit of memory."""
     for module in ("planning.optimizer", "running.index_scan", "running.plan_race"):
         monkeypatch.setattr(f"pytikv.model.queries.{module}.FIRST_KEYS", 1)
-    for module in ("semi_join", "index_scan", "trial"):
+    for module in ("semi_join", "index_scan", "plan_race"):
         monkeypatch.setattr(f"pytikv.model.queries.running.{module}.MAX_HELD", 6)
     monkeypatch.setattr("pytikv.model.queries.running.sorting._HELD_BYTES", 100)
     monkeypatch.setattr("pytikv.model.queries.running.sorting.MAX_FETCHED", 2)

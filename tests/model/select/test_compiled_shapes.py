@@ -62,19 +62,19 @@ def ids(query, txn):
 @pytest.mark.usefixtures("long_lease")
 def test_a_shape_is_planned_once_and_tried_only_now_and_then(db, tickets, monkeypatch):
     monkeypatch.setattr(plan_race, "TUNING", plan_race.RaceTuning(full_race_every=10))
-    choices, trials = counted(monkeypatch, planner, "PathChoice"), counted(monkeypatch, executor, "PlanRace")
+    choices, races = counted(monkeypatch, planner, "PathChoice"), counted(monkeypatch, executor, "PlanRace")
     for owner in range(3, 18):
         assert ids(tickets.select(owner=owner, state="open"), db) == [3 * owner, 3 * owner + 1, 3 * owner + 2]
-    assert (len(choices), len(trials)) == (1, 2)
+    assert (len(choices), len(races)) == (1, 2)
 
 
 @pytest.mark.usefixtures("long_lease")
 def test_a_winner_that_overflows_gives_way_and_leaves_no_page_behind(db, tickets, monkeypatch):
-    snapshot, trials = db.snapshot(), counted(monkeypatch, executor, "PlanRace")
+    snapshot, races = db.snapshot(), counted(monkeypatch, executor, "PlanRace")
     assert ids(tickets.select(owner=1, state="open"), snapshot) == [3, 4, 5]
     assert ids(tickets.select(owner=20, state="closed"), snapshot) == [99]
     assert ids(tickets.select(owner=2, state="closed"), snapshot) == [7]
-    assert len(trials) == 2
+    assert len(races) == 2
     assert len(ids(tickets.select(owner=20, state="open"), snapshot)) == 139
     assert not snapshot._core._reader.scans_ahead
 

@@ -26,7 +26,7 @@ class Mail:
 @pytest.fixture(params=[("id", ["box", "sent"]), (("box", "id"), ["sent"])], ids=["by an index", "by the key"])
 def mails(request, db, new_prefix, monkeypatch, short_races):
     """A table in which the 60 mails of box 1 lie between many others in the order of `sent`."""
-    for module in ("index_scan", "trial"):
+    for module in ("index_scan", "plan_race"):
         monkeypatch.setattr(f"pytikv.model.queries.running.{module}.MAX_HELD", 1000)
     for module in ("index_scan", "sorting"):
         monkeypatch.setattr(f"pytikv.model.queries.running.{module}.MAX_FETCHED", 4)

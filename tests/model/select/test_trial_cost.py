@@ -1,4 +1,4 @@
-"""The requests, bytes and virtual time of trials, beside those of the best single path."""
+"""The requests, bytes and virtual time of plan races, beside those of the best single path."""
 
 import dataclasses
 from typing import NamedTuple
