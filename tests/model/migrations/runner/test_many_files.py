@@ -10,7 +10,7 @@ import pytest
 from pytikv.model import SchemaError
 from pytikv.model.migrations import AddField
 from pytikv.model.migrations.files import load
-from pytikv.model.migrations.runner import loop
+from pytikv.model.migrations.runner import dependence, loop
 from tests.model.migrations.runner.pull_requests import TABLES, Team
 from tests.model.migrations.runner.shop import rows
 
@@ -70,6 +70,17 @@ def test_a_long_plan_is_made_once(shop, db):
         with mock.patch.object(loop, "tasks_for", wraps=loop.tasks_for) as tasks_for:
             assert (len(shop.apply(db)), validate.call_count) == (6, 1)
         assert tasks_for.call_count < 6
+
+
+@pytest.mark.parametrize("drop", [2, 20, 41])
+def test_a_refusal_does_not_simulate_a_long_plan_once_for_each_migration(shop, db, drop):
+    for number in range(2, 42):
+        step = 'DropField("user", "credit")' if number == drop else f'AddCheck("user", "c{number}", c.id > -{number})'
+        shop.write(number, "", step)
+    shop.write(42, 'AddField("user", "credit", str | None)')
+    with mock.patch.object(dependence, "_Simulation", wraps=dependence._Simulation) as simulation:
+        assert f"0042_step cannot be applied, because {drop:04}_step has yet to drop" in refusal_of(shop, db)
+    assert simulation.call_count < 30
 
 
 def refusal_of(folder, db):

@@ -10,9 +10,10 @@ effects.
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import itertools
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.files import check_applied
@@ -167,12 +168,29 @@ def _blockers_in_schemas(
 ) -> Iterator[tuple[Task, int]]:
     """Yield the blocking tasks of the first migration whose simulated result depends on the order of steps."""
     steps = _steps_among(due)
-    if _Simulation(schemas, [steps]).is_as_good_as(_Simulation(schemas, _by_file(steps))):
+    if not _order_matters(schemas, steps):
         return
-    for file in sorted(opening):
-        if found := _needed_by(schemas, [task for task in steps if task.file <= file], file):
+
+    def up_to(file: int) -> list[Task]:
+        return [task for task in steps if task.file <= file]
+
+    for file in _from_first_failure(sorted(opening), lambda file: _order_matters(schemas, up_to(file))):
+        if found := _needed_by(schemas, up_to(file), file):
             yield from ((task, file) for task in found)
             return
+
+
+def _order_matters(schemas: Mapping[str, StoredSchema], steps: Sequence[Task]) -> bool:
+    return not _Simulation(schemas, [steps]).is_as_good_as(_Simulation(schemas, _by_file(steps)))
+
+
+def _from_first_failure(candidates: Sequence[int], fails: Callable[[int], bool]) -> list[int]:
+    """Return all `candidates`, beginning with the first that fails according to a binary search.
+
+    The others follow, because a later step can hide a failure from the search.
+    """
+    first = bisect.bisect_left(candidates, True, key=fails)
+    return [*candidates[first:], *candidates[:first]]
 
 
 def _needed_by(schemas: Mapping[str, StoredSchema], steps: Sequence[Task], file: int) -> list[Task]:
@@ -185,7 +203,7 @@ def _needed_by(schemas: Mapping[str, StoredSchema], steps: Sequence[Task], file:
     if not fails([], steps):
         return []
     waiting = [at for at, task in enumerate(steps) if task.is_after and task.file < file]
-    for at in reversed(waiting):
+    for at in _from_first_failure(waiting[::-1], lambda at: fails(steps[:at], steps[at:])):
         if fails(steps[:at], steps[at:]):
             drops = [task for task in steps[:at] if task.is_after and task.deleted_data]
             return [*(one for one in drops if fails((task for task in steps if task != one), [one])), steps[at]]
