@@ -121,7 +121,7 @@ class Select(Subquery, Generic[T]):
     if not TYPE_CHECKING:
 
         def __bool__(self) -> NoReturn:
-            raise WrongType("a query has no rows until it runs: call a method such as all(db) or iter(db)")
+            raise WrongType("a query has no rows until it runs: call exists(db), or a method such as all(db)")
 
         __iter__ = __aiter__ = __bool__
 

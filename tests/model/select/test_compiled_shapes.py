@@ -12,6 +12,7 @@ from pytikv.model import Desc, Index, RowError, Table, columns
 from pytikv.model.queries.planning import planner
 from pytikv.model.queries.running import executor, plan_race
 from tests.support.rivals import as_rival
+from tests.support.table_parts import layout_of
 
 
 @dataclasses.dataclass
@@ -244,7 +245,7 @@ def test_later_values_of_an_equality_query_are_bound_without_planning(db, ticket
 
 def test_an_update_of_unindexed_fields_encodes_no_entries(db, tickets, monkeypatch):
     tickets.update(db, 3, day=1)
-    encoded = counted(monkeypatch, type(tickets.rows.layout), "entries")
+    encoded = counted(monkeypatch, type(layout_of(tickets)), "entries")
     assert tickets.update(db, 3, day=c.day + 1).day == 2
     assert not encoded
     tickets.update(db, 3, owner=c.owner + 1)
