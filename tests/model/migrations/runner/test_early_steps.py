@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pytikv.model import CheckViolation, RowError, SchemaError, Table
+from pytikv.model import CheckViolation, RowError, SchemaError, Table, columns
 from pytikv.model.migrations.files import load, replay
 from tests.model.migrations.runner.commits import at_commits, store_with
 from tests.model.migrations.runner.pull_requests import TABLES, Team
@@ -134,7 +134,8 @@ def admin(db):
 def test_a_function_before_an_early_step_finds_the_earlier_migrations_announced(shop, db):
     write(shop, ("", 'DropField("user", "email", fill="none")')).write(3, 'Run(admin, "user")', "", ADMIN)
     shop.write(4, JOB, "", CODE).write(5, "", 'AlterField("job", "size", int | None)').apply(db)
-    assert (column(db, "email")[-1], waiting(shop, db)) == ("none", ["drop the field user.email"])
+    insert(db, "user", id=10)
+    assert (column(db, "email")[-2:], waiting(shop, db)) == (["none"] * 2, ["drop the field user.email"])
     expect_final_schemas(shop, db)
 
 
@@ -174,6 +175,17 @@ def test_a_release_that_is_deployed_after_an_interrupted_apply_keeps_its_field(s
     insert(db, "user", id=9, email="", role="a")
     shop.apply(db)
     assert (column(db, "role"), waiting(shop, db)) == (["a"] * 6, ["drop the field user.role"])
+
+
+def test_a_release_that_is_deployed_after_a_failed_apply_finds_its_steps_announced(shop, db):
+    insert(db, "user", id=8, email="0@shop")
+    unique = 'AddIndex("user", "email", unique=True)'
+    write(shop, ("", 'DropField("user", "credit")'), (ROLE, 'AddCheck("user", "a", c.id > -1)'), (unique, WIDEN))
+    with pytest.raises(SchemaError, match="failed to build the unique index"):
+        shop.apply(db)
+    shop.release(3).apply(db)
+    cls = dataclasses.make_dataclass("User", [("id", int), ("email", str)])
+    Table("user", cls, key="id", checks={"a": columns(cls).id > -1}).insert(db, cls(9, ""))
 
 
 # --- a new field behind a backfill ------------------------------------------------------------------------------------

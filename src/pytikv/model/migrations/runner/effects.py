@@ -73,7 +73,8 @@ def step_for(schema: StoredSchema, task: Task) -> MigrationStep:
 
 def begun(folder: Folder, state: State, task: Task, now: int) -> State:
     """Return the state in which `task` has run since the timestamp `now`, and its rule is enforced for writes."""
-    state = _advanced(folder, state, task.file)
+    # The saved schema, from which the step later completes or is withdrawn, must have the earlier announcements.
+    state = announced(folder, _advanced(folder, state, task.file))
     for place in task.places:
         schema, record = state.schemas[place], state.records[place]
         running = Running(task.key, now, stored_form.encode(schema).decode())
