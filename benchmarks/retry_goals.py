@@ -7,7 +7,7 @@ The real client and server run in the simulation, where a round trip takes 1 ms,
 machine. The earlier versions come from git. Rates are means over the seeds, and waits are the longest of any seed.
 
 The exit code is 1 if a workload commits less than 85 % of what the better of those versions does, or if a call of
-`run` waits more than 2 s, or if a writer of another kind commits nothing.
+`run` fails or waits more than 2 s, or if a writer of another kind commits nothing.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def summary(runs: Runs, name: str) -> dict[str, float]:
     """Combine the seeds of one workload."""
     own = [run for run in runs if run["name"] == name]
     means = {key: statistics.mean(run[key] for run in own) for key in ("rate", "outsider_rate")}
-    longest = {key: max(run[key] for run in own) for key in ("longest_s", "outsider_longest_s")}
+    longest = {key: max(run[key] for run in own) for key in ("longest_s", "outsider_longest_s", "failures")}
     return means | longest | {"least_outsider_rate": min(run["outsider_rate"] for run in own)}
 
 
@@ -61,6 +61,8 @@ def missed_goals(name: str, by_version: Mapping[str, Mapping[str, float]]) -> li
     outsider_s = 0.0 if name.startswith("begin") else today["outsider_longest_s"]
     if max(today["longest_s"], outsider_s) > _LONGEST_WAIT_S:
         faults.append(f"{name}: a call of run has waited more than {_LONGEST_WAIT_S:.0f} s")
+    if today["failures"]:
+        faults.append(f"{name}: a call has failed")
     if today["outsider_longest_s"] and not today["least_outsider_rate"]:
         faults.append(f"{name}: the further writer has committed nothing")
     return faults

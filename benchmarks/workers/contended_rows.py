@@ -42,10 +42,15 @@ class Workload:
     outsider: str = ""
     """The name of a method of `Race`."""
     lag_s: float = 0.0
-    """If given, the callers pause between their calls, and the requests of the outsiders take so much longer."""
+    """How much longer the requests of distant outsiders take."""
+    is_shop: bool = False
+    """Whether the callers pause between their calls, and their own requests take 4 ms longer."""
     in_groups: bool = False
+    deadline_s: float = 0.0
+    """If given, each call of the callers has this deadline."""
 
 
+_SHOP = Workload(1, 3, seconds=12, outsider="distant", lag_s=0.03, is_shop=True)
 WORKLOADS = {
     "2 clients, 2 rows": Workload(2, rows=2, written=2),
     "8 clients, 2 of 4 rows": Workload(8, rows=4, written=2),
@@ -62,8 +67,12 @@ WORKLOADS = {
     "begin beside 32 clients, varying work": Workload(32, work_s=0.017, spread=0.5, seconds=6, outsider="begin"),
     "inner run beside 2 clients": Workload(2, 8, seconds=6, outsider="inner_run"),
     "reader beside 2 clients": Workload(2, work_s=0.005, seconds=6, outsider="reader"),
-    "distant process": Workload(1, 3, seconds=12, outsider="distant", lag_s=0.03),
-    "distant process, GroupCommit": Workload(1, 3, seconds=12, outsider="distant", lag_s=0.03, in_groups=True),
+    "distant process": _SHOP,
+    "distant process, GroupCommit": dataclasses.replace(_SHOP, in_groups=True),
+    "process 2 ms farther, 8 callers each": Workload(1, 8, work_s=0.002, seconds=4, outsider="distant", lag_s=0.002),
+    "process 2 ms farther, 32 callers each": Workload(1, 32, work_s=0.002, seconds=4, outsider="distant", lag_s=0.002),
+    "job beside 20 callers with a deadline": Workload(1, 20, work_s=0.02, seconds=6, outsider="job", deadline_s=1),
+    "deadlines of 0.25 s beside 4 jobs": Workload(4, work_s=0.005, spread=0.2, seconds=4, outsider="requests"),
 }
 
 
@@ -76,6 +85,7 @@ class Race:
         self.numbers = itertools.count()
         self.clients: list[Any] = []
         self.end = 0.0
+        self.failures = 0
 
     async def connect(self, lag_s: float = 0.0) -> Any:
         async def delay(rpc: Any, proceed: Any) -> Any:
@@ -98,19 +108,27 @@ class Race:
             await self.rt.sleep(self.workload.work_s * (1 + spread))
         await txn.batch_put({row: b"%d" % (count + 1) for row, count in counts.items()})
 
-    async def repeat(self, call: Callable[[], Awaitable[object]]) -> list[tuple[float, bool]]:
+    async def repeat(self, call: Callable[[], Awaitable[object]], rest_s: float) -> list[tuple[float, bool]]:
         """Call until the end. Return the duration of each call, and whether it has committed in time."""
         calls = []
         while (began := self.rt.now()) < self.end:
-            await call()
-            calls.append((self.rt.now() - began, self.rt.now() < self.end))
-            if self.workload.lag_s:
-                await self.rt.sleep(0.1 * self.rng.random())
+            try:
+                await call()
+                calls.append((self.rt.now() - began, self.rt.now() < self.end))
+            except pytikv.TikvError:
+                calls.append((self.rt.now() - began, False))
+                self.failures += 1
+            if rest_s:
+                await self.rt.sleep(rest_s * self.rng.random())
         return calls
 
-    def caller(self, db: Any) -> Callable[[], Awaitable[object]]:
+    def caller(self, db: Any, deadline_s: float = 0.0) -> Callable[[], Awaitable[object]]:
+        async def call() -> None:
+            with pytikv.deadline(deadline_s) if deadline_s else contextlib.nullcontext():
+                await run(self.write, self.rng.sample(self.rows, self.workload.written))
+
         run = GroupCommit(db).run if self.workload.in_groups else db.run
-        return lambda: run(self.write, self.rng.sample(self.rows, self.workload.written))
+        return call
 
     async def begin(self) -> list[Callable[[], Awaitable[object]]]:
         """Return a writer with its own retry loop, which is also what other client libraries send."""
@@ -149,20 +167,31 @@ class Race:
         """Return the callers of a client with slower requests."""
         return [self.caller(await self.connect(self.workload.lag_s))] * self.workload.callers
 
+    async def job(self) -> list[Callable[[], Awaitable[object]]]:
+        """Return a caller without a deadline, in the first client."""
+        return [self.caller(self.clients[0])]
+
+    async def requests(self) -> list[Callable[[], Awaitable[object]]]:
+        """Return a caller with a short deadline for each client. They make about five calls a second."""
+        return [self.caller(db, 0.25) for db in self.clients]
+
     async def figures(self) -> dict[str, float]:
         workload = self.workload
-        callers = [self.caller(await self.connect(0.004 if workload.lag_s else 0)) for _ in range(workload.clients)]
+        lag_s, rest_s = (0.004, 0.1) if workload.is_shop else (0.0, 0.0)
+        callers = [self.caller(await self.connect(lag_s), workload.deadline_s) for _ in range(workload.clients)]
         callers *= max(1, workload.callers // workload.clients)
         outsiders = await getattr(self, workload.outsider)() if workload.outsider else []
         if workload.is_split:
             await self.clients[0].split(self.rows[1:])
         self.end = self.rt.now() + workload.seconds
-        results = await self.rt.gather(*map(self.repeat, [*callers, *outsiders]))
+        rests_s = [rest_s] * len(callers) + [0.4 if workload.outsider == "requests" else rest_s] * len(outsiders)
+        results = await self.rt.gather(*map(self.repeat, [*callers, *outsiders], rests_s))
         await self.rt.gather(*(db.close() for db in self.clients))
         inside, outside = (list(itertools.chain(*part)) for part in (results[: len(callers)], results[len(callers) :]))
         return {
             "rate": sum(is_in_time for _, is_in_time in inside + outside) / workload.seconds,
             "longest_s": max(inside)[0],
+            "failures": self.failures,
             "outsider_rate": sum(is_in_time for _, is_in_time in outside) / workload.seconds,
             "outsider_longest_s": max(outside, default=[0.0])[0],
         }

@@ -76,11 +76,12 @@ def test_a_workload_of_the_retry_goals_is_simulated(benchmark_module) -> None:
         ({}, None),
         ({"rate": 84}, "only 84% of the better release's commits"),
         ({"outsider_longest_s": 2.1}, "a call of run has waited more than 2 s"),
+        ({"failures": 1}, "a call has failed"),
         ({"least_outsider_rate": 0}, "the further writer has committed nothing"),
     ],
 )
 def test_a_missed_retry_goal_is_reported(benchmark_module, changes, fault) -> None:
-    today = {"rate": 85, "longest_s": 2, "outsider_longest_s": 2, "least_outsider_rate": 1} | changes
+    today = {"rate": 85, "longest_s": 2, "outsider_longest_s": 2, "least_outsider_rate": 1, "failures": 0} | changes
     figures = {"0.5.0": {"rate": 50}, "0.6.0": {"rate": 100}, "today": today}
     assert benchmark_module("retry_goals").missed_goals("row", figures) == ([f"row: {fault}"] if fault else [])
 

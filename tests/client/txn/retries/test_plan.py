@@ -19,6 +19,7 @@ RANGE = b"seat/lock"
 RANGES = {RANGE: (b"seat/", b"seat0")}
 ALONE, IN_TURN = Situation(), Situation(had_turn=True)
 URGENT = IN_TURN._replace(is_urgent=True)
+PRESSED = IN_TURN._replace(waiters=1, has_urgent_waiter=True)
 
 
 def conflict(key, written=(b"a", b"b"), read=(b"r", b"s"), attempt_s=0.01, **more):
@@ -52,6 +53,11 @@ CASES = {
     "quick attempts": (QUICK, IN_TURN, "pause, keep b"),
     "slow attempts": (SLOW, IN_TURN, "keep b, lock b a, in the window"),
     "quick attempts and long pauses": (PAUSED, IN_TURN, "keep b, lock b a, in the window"),
+    "quick attempts ahead of 3 waiters": (QUICK, IN_TURN._replace(waiters=3), "pause, keep b"),
+    "quick attempts ahead of 5 waiters": (QUICK, IN_TURN._replace(waiters=5), "keep b, lock b a, in the window"),
+    "ahead of an urgent waiter": (QUICK, PRESSED, "pause, queue b"),
+    "slow attempts ahead of an urgent waiter": (SLOW, PRESSED, "queue b, lock b a, in the window"),
+    "urgent ahead of an urgent waiter": (QUICK, PRESSED._replace(is_urgent=True), "keep b, lock b a"),
     "urgent": (QUICK, URGENT, "keep b, lock b a"),
     "locks have not helped": (SLOW, IN_TURN._replace(had_locks=True), "pause, queue b, lock b a, in the window"),
     "locks are ruled out": (SLOW, URGENT._replace(may_lock=False), "pause, queue b"),
@@ -59,6 +65,7 @@ CASES = {
     "range": (BOOKING, IN_TURN, "keep seat/lock, lock seat/lock"),
     "urgent at a range": (BOOKING, URGENT, "keep seat/lock, lock seat/lock a seat/1"),
     "reader": (READER, IN_TURN, "pause, queue r"),
+    "reader ahead of many waiters": (READER, IN_TURN._replace(waiters=100), "pause, queue r"),
     "starving reader": (STARVING_READER, ALONE, "keep r, lock r a b, in the window"),
     "urgent reader": (READER, Situation(is_urgent=True), "keep r, lock r a b"),
     "inner transaction": (SLOW, Situation(is_inner=True, is_urgent=True), "pause"),
@@ -81,9 +88,10 @@ def test_the_plan_after_a_conflict(conflicts, situation, steps):
     assert steps_of(plan_retry(history_of(*conflicts), situation)) == steps
 
 
-def test_a_pause_ends_when_the_call_may_lock():
-    plan = plan_retry(history_of(conflict(b"a", attempt_s=0.01, pause_s=STARVING_S - 0.05)), IN_TURN)
-    assert plan.longest_pause_s == pytest.approx(0.04)
+@pytest.mark.parametrize("waiters", [0, 3])
+def test_a_pause_ends_when_the_call_may_lock(waiters):
+    history = history_of(conflict(b"a", attempt_s=0.01, pause_s=STARVING_S / (1 + waiters) - 0.05))
+    assert plan_retry(history, IN_TURN._replace(waiters=waiters)).longest_pause_s == pytest.approx(0.04)
 
 
 def test_a_reader_stays_twice_as_long_after_every_second_conflict():
@@ -107,9 +115,10 @@ conflicts = st.builds(
     ranges=st.sampled_from([{}, RANGES]),
     pause_s=st.floats(0, 0.5),
 )
+situations = st.builds(Situation, *[st.booleans()] * 6, st.integers(0, 100), st.booleans())
 
 
-@given(st.lists(conflicts, min_size=1, max_size=5), st.builds(Situation, *[st.booleans()] * 6))
+@given(st.lists(conflicts, min_size=1, max_size=5), situations)
 def test_a_plan_locks_only_recurring_keys_and_leaves_gaps_at_rows_unless_it_is_urgent(conflicts, situation):
     history = history_of(*conflicts)
     plan = plan_retry(history, situation)

@@ -15,6 +15,9 @@ Retry locks are the last resort, because they cost two or three round trips and 
     came although the call had asked for locks             pass the turn on, pause, and queue again
     came in an inner transaction, which must not queue     pause
         and the call has retried for `STARVING_S`          pause, and lock in the lock window
+
+A call that keeps its turn delays its waiters too, so it shares `LOCK_AFTER_S` and `STARVING_S` with them. It does not
+keep its turn ahead of an urgent waiter, unless it is urgent itself.
 """
 
 from __future__ import annotations
@@ -47,6 +50,9 @@ class Situation(NamedTuple):
     are_queues_full: bool = False
     is_inner: bool = False
     """Whether the call runs inside the block of another transaction, which may hold the queues that it needs."""
+    waiters: int = 0
+    """How many calls wait behind this one, in the longest queue that it holds."""
+    has_urgent_waiter: bool = False
 
 
 class Plan(NamedTuple):
@@ -83,11 +89,13 @@ def plan_retry(history: History, situation: Situation) -> Plan:
     lockable = _lockable_keys(history, situation)
     # Only calls that take turns check a range lock key, so its lock cannot starve other writers.
     obeys_window = not situation.is_urgent and key not in history.ranges
-    locks_now = not obeys_window or history.failed_s >= LOCK_AFTER_S or _is_starving(history)
-    to_lock = sorted(lockable, key=lambda one: one != queue_key) if locks_now else []
     # If locks are impossible or have not helped, the waiters go first.
-    keeps_queue = bool(lockable) and not situation.had_locks
-    longest_pause_s = 0.0 if keeps_queue and to_lock else _longest_pause_s(history)
+    may_keep_queue = bool(lockable) and not situation.had_locks
+    delayed = 1 + situation.waiters if may_keep_queue else 1
+    locks_now = not obeys_window or delayed * history.failed_s >= LOCK_AFTER_S or _is_starving(history, delayed)
+    to_lock = sorted(lockable, key=lambda one: one != queue_key) if locks_now else []
+    longest_pause_s = 0.0 if may_keep_queue and to_lock else _longest_pause_s(history, delayed)
+    keeps_queue = may_keep_queue and (situation.is_urgent or not situation.has_urgent_waiter)
     return Plan(longest_pause_s, queue_key, keeps_queue, needed, to_lock, obeys_window, _unused_turns(history))
 
 
@@ -99,13 +107,14 @@ def _plan_without_queues(history: History, situation: Situation, contended: byte
     return Plan(queue_key=contended, to_lock=sorted(lockable, key=lambda one: one != contended), obeys_window=True)
 
 
-def _is_starving(history: History) -> bool:
-    return history.failed_s + history.paused_s >= STARVING_S
+def _is_starving(history: History, delayed: int = 1) -> bool:
+    """`delayed`: the number of calls that share `STARVING_S`."""
+    return history.failed_s + history.paused_s >= STARVING_S / delayed
 
 
-def _longest_pause_s(history: History) -> float:
+def _longest_pause_s(history: History, delayed: int = 1) -> float:
     """Return the limit that keeps a pause from delaying the call's locks."""
-    return math.inf if _is_starving(history) else STARVING_S - (history.failed_s + history.paused_s)
+    return math.inf if _is_starving(history, delayed) else STARVING_S / delayed - (history.failed_s + history.paused_s)
 
 
 def _would_turn_help(history: History, situation: Situation) -> bool:

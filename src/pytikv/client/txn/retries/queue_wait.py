@@ -31,7 +31,7 @@ class QueueWait:
     waiter: Waiter
     until: float
     urgent_at: float
-    """When the waiter moves ahead of those that have more time."""
+    """When the waiter may overtake those that have more time."""
     has_waited: bool = False
     """Whether another call was ahead in one of the queues."""
 
@@ -72,7 +72,7 @@ class QueueWait:
             waiter.wakeup = wakeup = SharedFuture[None]()
             with queues.mutex:
                 if now >= self.urgent_at:
-                    queues.promote(waiter, self.until)
+                    queues.promote(waiter, self.until, now)
                 check_at = self._watch_holder(key, began)
                 if waiter.waits_at is None or queues.holds(waiter, key):
                     break
@@ -81,9 +81,9 @@ class QueueWait:
         return queues.holds(waiter, key)
 
     def _watch_holder(self, key: bytes, began: float) -> float:
-        """If this call is the first waiter, revoke the turn of a stuck holder. Return when to check again."""
+        """If this call may be the next holder, revoke the turn of a stuck one. Return when to check again."""
         queue, now = self.queues.by_key.get(key), self.rt.now()
-        if queue is None or queue.waiters[:1] != [self.waiter]:
+        if queue is None or self.waiter not in (*queue.waiters[:1], *queue.urgent[:1]):
             return self.until
         # A quick call waits for a much slower one only for some seconds, and never for all of its time.
         attempt_s = min(queue.holder.attempt_s, self.waiter.attempt_s + 2 * PATIENCE_S)

@@ -74,8 +74,14 @@ class RetryingCall:
         waiter = self._waiter
         # An attempt outside the lock window has not shown whether locks would help.
         had_locks = self._state is State.LOCKED or (self.locks_first and not waiter.plan.obeys_window)
-        situation = Situation(self.has_turn, had_locks, may_lock, is_urgent, self._scheduler.is_full, is_inner)
         self._history = self._history.after(conflict)
+        # This comes first, so that a waiter on another thread either shows in the plan or finds the call pausing.
+        waiter.may_be_displaced = not is_urgent
+        waiters, has_urgent_waiter = self._scheduler.queues.behind(waiter)
+        is_full = self._scheduler.is_full
+        situation = Situation(
+            self.has_turn, had_locks, may_lock, is_urgent, is_full, is_inner, waiters, has_urgent_waiter
+        )
         waiter.attempt_s = conflict.attempt_s
         waiter.may_be_released |= self._history.is_blocked_reader
         return self._back_off(plan_retry(self._history, situation))
@@ -104,7 +110,7 @@ class RetryingCall:
 
     async def wait(self, options: TxnOptions, until: float, urgent_at: float, *, is_last: bool) -> bool:
         """Wait for the planned turn and the first retry lock. Return False if `until` comes first."""
-        self.delays_others = False
+        self.delays_others = self._waiter.may_be_displaced = False
         key = self._waiter.plan.queue_key
         if key is None:
             self._handle(Event.QUEUE_SKIPPED)

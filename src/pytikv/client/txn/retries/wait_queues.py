@@ -4,7 +4,11 @@
     b"stock":   holder A, waiters []
 
 A call waits in one queue at a time, and holds only smaller keys meanwhile, so the queues cannot deadlock. Only the
-first waiter of a queue watches the holder while the others sleep, so a long queue does not make a step slower.
+first waiter and the most urgent one watch the holder while the others sleep, so a long queue does not make a step
+slower.
+
+Waiters get their turns in the order of arrival. Urgent ones may overtake, but only for as long as the preceding turn in
+that order has lasted. So quick calls can all pass a slow one, and yet no wait becomes more than about twice as long.
 
 Any number of threads and tasks may share the queues.
 """
@@ -15,26 +19,31 @@ import itertools
 import math
 import operator
 from bisect import bisect_left, insort
-from collections.abc import Collection
-from typing import Final
+from collections.abc import Callable, Collection
+from typing import Any, Final
 
 from pytikv.client.txn.retries.plan import Plan
 from pytikv.rt.locks import mutex
 from pytikv.rt.shared import SharedFuture
 
-_priority_of: Final = operator.attrgetter("priority")
+_by_arrival: Final = operator.attrgetter("arrival")
+_by_deadline: Final = operator.attrgetter("deadline", "arrival")
 
 
 class Waiter:
     """The entry of one call in the wait queues. Class attributes hold the defaults, because most commits never wait."""
 
-    priority: tuple[float, int] = (math.inf, 0)
-    """The call's deadline if it is urgent, and its number in the order of arrival. The smallest goes first."""
+    arrival = 0
+    """Its number in the order of arrival, which it keeps when it queues again."""
+    deadline = math.inf
+    """When its wait ends, if the call is urgent."""
     plan = Plan()
     attempt_s = 0.0
     """The duration of the call's last attempt."""
     may_be_released = True
     """Whether the call may leave a queue without a turn when the contention seems to be over."""
+    may_be_displaced = False
+    """Whether the call only pauses between attempts, so that an urgent waiter may take its turn."""
     is_committing = False
     has_met_others = False
     """Whether another call has wanted one of its keys at the same time."""
@@ -42,7 +51,7 @@ class Waiter:
     """The keys that it may be holding. They are ordered, so that a simulation can be replayed."""
     waits_at: bytes | None = None
     wakeup: SharedFuture[None] | None = None
-    """Set when it has become the first waiter of its queue, or its wait is over."""
+    """Set when it has become the first or the most urgent waiter of its queue, or its wait is over."""
 
     def wake(self) -> None:
         """Let the call check its queue again."""
@@ -53,13 +62,29 @@ class Waiter:
 class WaitQueue:
     """The calls that want one key."""
 
-    __slots__ = ("held_since", "holder", "unused_turns", "waiters")
+    has_overtaken = False
+    """Whether the holder has got its turn ahead of an earlier waiter."""
+    spare_s = 0.0
+    """How much longer urgent waiters may overtake. It is negative if they have taken too long."""
+    unused_turns = 0
 
     def __init__(self, holder: Waiter, now: float) -> None:
         self.holder = holder
+        self.granted_at = now
         self.held_since = now
+        """Like `granted_at`, but renewed for each attempt of the holder."""
         self.waiters: list[Waiter] = []
-        self.unused_turns = 0
+        """In the order of arrival."""
+        self.urgent: list[Waiter] = []
+        """Those of `waiters` that are urgent, in the order of their deadlines."""
+
+    def choose_next(self, now: float) -> Waiter:
+        """Account for the holder's time, and return the waiter that follows it."""
+        held_s = now - self.granted_at
+        self.spare_s = self.spare_s - held_s if self.has_overtaken else min(self.spare_s, 0.0) + held_s
+        chosen = self.urgent[0] if self.urgent and self.spare_s > 0 else self.waiters[0]
+        self.has_overtaken, self.granted_at = chosen is not self.waiters[0], now
+        return chosen
 
 
 class WaitQueues:
@@ -94,8 +119,7 @@ class WaitQueues:
     def join(self, waiter: Waiter, key: bytes, now: float) -> None:
         """Hold a key if it is free. Otherwise enter its queue, and stay there until `waits_at` is None again."""
         with self.mutex:
-            deadline, arrival = waiter.priority
-            waiter.priority = deadline, arrival or next(self._arrivals)
+            waiter.arrival = waiter.arrival or next(self._arrivals)
             waiter.held = dict.fromkeys([*waiter.held, key])
             queue = self.by_key.setdefault(key, WaitQueue(waiter, now))
             if queue.holder is waiter:
@@ -103,14 +127,23 @@ class WaitQueues:
             else:
                 self._enqueue(waiter, key)
 
-    def promote(self, waiter: Waiter, deadline: float) -> None:
-        """Move an urgent waiter ahead of the waiters that are not urgent or have a later deadline."""
+    def promote(self, waiter: Waiter, deadline: float, now: float) -> None:
+        """Let an urgent waiter overtake others, and displace a holder that only pauses."""
         with self.mutex:
-            key = waiter.waits_at
-            if key is not None and waiter.priority[0] == math.inf:
-                self._dequeue(waiter, key)
-                waiter.priority = deadline, waiter.priority[1]
-                self._enqueue(waiter, key)
+            if waiter.waits_at is None:
+                return
+            queue = self.by_key[waiter.waits_at]
+            if waiter.deadline == math.inf:
+                waiter.deadline = deadline
+                insort(queue.urgent, waiter, key=_by_deadline)
+            if queue.holder.may_be_displaced:
+                self.leave(queue.holder, now)
+
+    def behind(self, holder: Waiter) -> tuple[int, bool]:
+        """Return the length of the longest queue that a call holds, and whether any of its waiters is urgent."""
+        with self.mutex:
+            queues = [self.by_key[key] for key in holder.held if self.holds(holder, key)]
+            return max((len(queue.waiters) for queue in queues), default=0), any(queue.urgent for queue in queues)
 
     def holds(self, waiter: Waiter, key: bytes) -> bool:
         """Return True if a call is the holder of a key."""
@@ -143,17 +176,14 @@ class WaitQueues:
 
     def _enqueue(self, waiter: Waiter, key: bytes) -> None:
         waiter.waits_at = key
-        insort(self.by_key[key].waiters, waiter, key=_priority_of)
+        insort(self.by_key[key].waiters, waiter, key=_by_arrival)
+        if waiter.deadline < math.inf:
+            insort(self.by_key[key].urgent, waiter, key=_by_deadline)
 
     def _dequeue(self, waiter: Waiter, key: bytes) -> None:
-        queue = self.by_key.get(key)
-        waiters = [] if queue is None else queue.waiters
-        at = bisect_left(waiters, waiter.priority, key=_priority_of)
-        # Ctrl-C may have come before the waiter was in the queue.
-        if waiters[at : at + 1] == [waiter]:
-            del waiters[at]
-        if waiters and not at:
-            waiters[0].wake()
+        if (queue := self.by_key.get(key)) is not None:
+            _remove(waiter, queue.urgent, _by_deadline)
+            _remove(waiter, queue.waiters, _by_arrival)
         waiter.waits_at = None
 
     def _pass_on(self, key: bytes, now: float) -> None:
@@ -161,11 +191,20 @@ class WaitQueues:
         if not queue.waiters:
             del self.by_key[key]
             return
-        # The first waiter is woken early, because nobody else would notice if Ctrl-C came in between.
-        first = queue.waiters[0]
-        first.wake()
-        queue.holder, queue.held_since = first, now
-        self._dequeue(first, key)
+        # The next holder is woken early, because nobody else would notice if Ctrl-C came in between.
+        chosen = queue.choose_next(now)
+        chosen.wake()
+        queue.holder, queue.held_since = chosen, now
+        self._dequeue(chosen, key)
+
+
+def _remove(waiter: Waiter, waiters: list[Waiter], order: Callable[[Waiter], Any]) -> None:
+    at = bisect_left(waiters, order(waiter), key=order)
+    # The waiter may not be urgent, or Ctrl-C may have come before it was in the queue.
+    if waiters[at : at + 1] == [waiter]:
+        del waiters[at]
+    if waiters and not at:
+        waiters[0].wake()
 
 
 def _release_waiters_if_unused(queue: WaitQueue, used: Collection[bytes]) -> None:
@@ -184,4 +223,5 @@ def _release_waiters_if_unused(queue: WaitQueue, used: Collection[bytes]) -> Non
     for waiter in released:
         waiter.wake()
         waiter.waits_at = None
+    queue.urgent = [waiter for waiter in queue.urgent if not waiter.may_be_released]
     queue.waiters = [waiter for waiter in queue.waiters if not waiter.may_be_released]

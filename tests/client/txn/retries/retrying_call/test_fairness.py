@@ -115,6 +115,47 @@ async def test_an_urgent_call_overtakes_the_slow_calls_of_its_client(sim):
     assert await db.snapshot().get(b"row") == b"9"
 
 
+@in_simulation
+async def test_calls_with_a_deadline_do_not_starve_a_call_without_one(sim):
+    async def request():
+        while sim.rt.now() < end:
+            with pytikv.deadline(1):
+                await db.run(add_slowly, sim, 0.1)
+
+    db, end = await sim.connect(), sim.rt.now() + 3
+    job = sim.after(1, sim.seconds_of(db.run(add_slowly, sim, 0.1)))
+    job_s, *_ = await sim.rt.gather(job, *(request() for _ in range(6)))
+    assert job_s < 1.5
+
+
+@in_simulation
+async def test_the_delays_of_a_slower_client_do_not_add_up_along_its_queue(sim):
+    async def burst():
+        await sim.rt.gather(*(db.run(add_slowly, sim, 0.03) for _ in range(12)))
+
+    db = await sim.connect()
+    assert max(await waits_beside(sim, [await sim.connect()], 0.02, burst, 3)) < 2
+
+
+@pytest.mark.parametrize("work_s", [0, 0.05], ids=["holder pauses", "holder retries outside the window"])
+@in_simulation
+async def test_an_urgent_call_does_not_wait_for_a_holder_that_keeps_conflicting(sim, work_s):
+    async def conflict(txn):
+        await add_slowly(txn, sim, work_s)
+        if sim.rt.now() < end:
+            raise pytikv.WriteConflict("planted", key=b"row")
+
+    db, end = await sim.connect(), sim.rt.now() + 2
+    job = Call(sim.rt, db.run(conflict))
+    while sim.rt.now() < end:
+        with pytikv.deadline(0.2):
+            await db.run(add_one)
+        await sim.rt.sleep(0.03)
+    await sim.rt.sleep(1)
+    assert job.ended
+    assert job.outcome is None
+
+
 @pytest.mark.parametrize("isolation", ["serializable", "SI"])
 @pytest.mark.parametrize("deadline_s", [4, 60], ids=["deadline", "timeout"])
 @in_simulation

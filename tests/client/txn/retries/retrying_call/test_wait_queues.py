@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import random
 
 import pytest
@@ -30,10 +31,10 @@ def test_each_queue_is_in_order_and_its_first_waiter_is_awake(rng):
         waiter, firsts = rng.choice(waiters), {queue.waiters[0] for queue in queues.by_key.values() if queue.waiters}
         waiting = {one for one in waiters if one.waits_at is not None}
         for one in waiters:
-            one.wakeup = SharedFuture()
+            one.wakeup, one.may_be_displaced = SharedFuture(), one.waits_at is None and rng.random() < 0.2
 
         if waiter.waits_at is not None and rng.random() < 0.5:
-            queues.promote(waiter, rng.randrange(3))
+            queues.promote(waiter, rng.randrange(3), now)
         elif waiter.held:
             queues.leave(waiter, now, used=rng.choice([None, (), KEYS]))
         elif rng.random() < 0.3:
@@ -45,14 +46,27 @@ def test_each_queue_is_in_order_and_its_first_waiter_is_awake(rng):
         for key, queue in queues.by_key.items():
             assert key in queue.holder.held
             assert queue.holder.waits_at is None
-            assert queue.waiters == sorted(
-                (one for one in waiters if one.waits_at == key), key=lambda one: one.priority
-            )
+            assert queue.waiters == sorted((one for one in waiters if one.waits_at == key), key=lambda one: one.arrival)
+            urgent = [one for one in queue.waiters if one.deadline < math.inf]
+            assert queue.urgent == sorted(urgent, key=lambda one: one.deadline)
             assert all(first in {waiter, *firsts} or first.wakeup.done() for first in queue.waiters[:1])
         assert all(one.wakeup.done() for one in waiting - {waiter} if one.waits_at is None)
     for waiter in waiters:
         queues.leave(waiter, 60)
     assert not queues.by_key
+
+
+@given(st.lists(st.integers(1, 20), min_size=1, max_size=8), st.integers(1, 20))
+def test_endless_urgent_waiters_get_half_of_the_time(turns_s, urgent_s):
+    queues, patient, now = WaitQueues(), {Waiter(): turn_s for turn_s in turns_s}, 0
+    for waiter in patient:
+        queues.join(waiter, b"a", now)
+    while (holder := queues.by_key[b"a"].holder) is not list(patient)[-1]:
+        queues.join(urgent := Waiter(), b"a", now)
+        queues.promote(urgent, now + 1, now)
+        now += patient.get(holder, urgent_s)
+        queues.leave(holder, now)
+    assert 0 <= now - 2 * sum(turns_s[:-1]) < urgent_s
 
 
 @pytest.mark.long(after=1)
