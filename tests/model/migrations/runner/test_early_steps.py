@@ -116,6 +116,14 @@ def test_the_new_release_can_write_its_values(shop, db):
         insert(db, "job", id=2, owner=9, slug="x", size=-1, end=None)
 
 
+def test_a_field_of_an_old_record_is_not_dropped_early_because_it_may_be_an_extra_member(shop, db):
+    address = ('AddField("user", "address", Record("Address", Field("city", str)) | None)', "")
+    write(shop, address).apply(db)
+    write(shop, address, ('AddField("user", "address.zip", str | None)', ""), ("", 'DropField("user", "address.zip")'))
+    shop.apply(db)
+    assert waiting(shop, db) == ["drop the field user.address.zip"]
+
+
 def test_a_drop_waits_behind_a_function(shop, db):
     table = 'CreateTable("job", [Field("id", int), Field("size", int | None)], key="id")'
     write(shop, (table, 'Backfill("job", look), DropField("job", "size")')).apply(db)
