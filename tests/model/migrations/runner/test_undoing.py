@@ -7,7 +7,7 @@ import pytest
 
 from pytikv.model import Index, Ref, SchemaError, Table, columns
 from tests.model.migrations.make.folders import record
-from tests.model.migrations.runner.shop import BACKFILL, RAISE, Folder, column, fill, users
+from tests.model.migrations.runner.shop import BACKFILL, RAISE, Folder, Order, column, fill, orders, rows, users
 
 PAST, FUTURE = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2001, 9000))
 Time = datetime.datetime
@@ -125,3 +125,28 @@ def test_the_rule_of_a_reference_is_replaced_if_a_step_needs_that_meanwhile(shop
     shop.write(3, "", f'AddReference("post", "user", "user", on_delete="cascade"), {between}', "def purge(db): pass")
     shop.write(4, "", last).apply(db, stopped=True)
     assert {step.state for step in shop.status(db)[2].steps} == {"done"}
+
+
+CASCADE = 'AddReference("order", "user", "user", on_delete="cascade")'
+PURGE = """
+from tests.model.migrations.runner.shop import users
+def purge(db):
+    users().delete(db, 1)
+"""
+
+
+@pytest.mark.parametrize("to", [None, "0002_step"])
+@pytest.mark.parametrize("undo", ['DropReference("order", "user")', 'AddReference("order", "user", "user")'])
+def test_a_cascade_is_not_skipped_before_a_function_that_deletes_parents(shop, db, undo, to):
+    orders().put_many(db, [Order(1, 1), Order(2, 2)])
+    shop.write(2, "", f'{CASCADE}, Run(purge, "user")', PURGE).write(3, "", undo).apply(db, stopped=True, to=to)
+    assert [row["id"] for row in rows(db, "order")] == [2]
+
+
+def test_a_cascade_that_has_failed_can_be_undone_after_a_function_that_did_not_help(shop, db):
+    orders().put(db, Order(1, 99))
+    with pytest.raises(SchemaError, match="failed to add the reference"):
+        shop.write(2, "", CASCADE).deploy(db)
+    shop.write(3, 'Run(look, "order")', "", "def look(db): pass")
+    shop.write(4, "", 'DropReference("order", "user")').deploy(db)
+    assert (len(rows(db, "order")), set(shop.states(db))) == (1, {"finished"})

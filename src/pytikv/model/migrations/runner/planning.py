@@ -22,7 +22,7 @@ from pytikv.model.migrations.runner.history import check_history, is_ahead, is_l
 from pytikv.model.migrations.runner.records import file_of
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.stopped_runs import ended_runs, refuse_plain_apply
-from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
+from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, needs_cascade, skip_name
 from pytikv.model.migrations.steps.tables import CreateTable
 
 Command = Literal["apply", "stopped", "finish"]
@@ -138,13 +138,18 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
     if not (task.is_after or task.is_data or state.error_of(task)):
         return False
     canceller = folder.canceller_of(task)
-    if canceller is not None and canceller.file >= len(folder.names):
+    if canceller is None:
+        return False
+    functions = [one for one in folder.between(task, canceller) if needs_cascade(one, task)]
+    if any(state.is_pending(one) and not folder.canceller_of(one) for one in functions):
+        return False
+    if canceller.file >= len(folder.names):
         # The canceller comes after the target of `apply --to`. A new database has no rows to protect, and gets exactly
         # the target's schema.
         return task.is_data or task.file >= state.folder.initial
     # Skip a removal even if its canceller is not applied yet, because it could not be undone in time.
     removes = bool(task.deleted_data or (task.step and task.step.frees))
-    return canceller is not None and (canceller.file < files or removes)
+    return canceller.file < files or removes
 
 
 def _creation(folder: Folder, state: State, task: Task) -> list[Task]:

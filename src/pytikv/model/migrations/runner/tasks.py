@@ -12,6 +12,7 @@ from pytikv.model.migrations.runner.records import END_OF_ADOPTION, file_of, fol
 from pytikv.model.migrations.steps.base import MigrationStep
 from pytikv.model.migrations.steps.data import Backfill, DataStep, Run
 from pytikv.model.migrations.steps.fields import AddField, DropField, FieldStep
+from pytikv.model.migrations.steps.references import AddReference
 from pytikv.model.migrations.steps.rules import AddIndex, DropIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
 from pytikv.model.schema.definition.stored_description import checksum
@@ -132,10 +133,14 @@ class Folder:
         if found is not None and isinstance(found.step, DropField) and self.canceller_of(found):
             return None
         if found is not None and task.step is not None and (task.step.frees or task.step.supersedes):
-            between = self._all_tasks[self._positions[task.key] + 1 : self._positions[found.key]]
+            between = self.between(task, found)
             if any(needs_rule_gone(one, task) and not self.canceller_of(one) for one in between):
                 return None
         return found
+
+    def between(self, first: Task, last: Task) -> list[Task]:
+        """Return the tasks that follow `first` and precede `last`."""
+        return self._all_tasks[self._positions[first.key] + 1 : self._positions[last.key]]
 
     def _first_opposite(self, task: Task) -> Task | None:
         for one, later, step in self._later_steps(task):
@@ -191,6 +196,14 @@ def needs_rule_gone(later: Task, removal: Task) -> bool:
         return False
     # Other rules on the same fields only read them.
     return any(isinstance(step, FieldStep) or one.kind != "field" for one in step.touches & subjects)
+
+
+def needs_cascade(later: Task, addition: Task) -> bool:
+    """Return True if the deletes of the task `later` may rely on a `cascade` or `set_null` that `addition` adds."""
+    step = addition.step
+    if not isinstance(later.step, Run) or not isinstance(step, AddReference) or step.reference.on_delete == "restrict":
+        return False
+    return step.table in later.step.tables or step.reference.parent in later.step.tables
 
 
 def _tasks_of(migrations: Sequence[Migration]) -> Iterator[Task]:
