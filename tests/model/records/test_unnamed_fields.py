@@ -168,3 +168,19 @@ def test_a_change_of_a_computed_field_is_refused(db, decorate):
     with pytest.raises(RowError, match=r"field 'total'.*is computed by __post_init__"):
         table.update(db, 1, total=1)
     assert table.update(db, 1, price=7, total=14, state="NEW") == Order(1, 7)
+
+
+def test_an_update_does_not_apply_a_handwritten_init_twice(db):
+    @dataclasses.dataclass(init=False)
+    class Priced:
+        id: int
+        cents: int
+        sold: int
+
+        def __init__(self, id, cents, sold=0):
+            self.id, self.cents, self.sold = id, cents * 100, sold
+
+    table = Table("priced", Priced, key="id")
+    table.insert(db, Priced(1, 3))
+    table.update(db, 1, sold=1)
+    assert vars(table.get(db, 1)) == {"id": 1, "cents": 300, "sold": 1}

@@ -45,9 +45,7 @@ class ReconstructedRecords(Records[R]):
             if not changes:
                 return self._read_again(record)
             new = self._reconstructed(record, changes, changes.keys())
-            # Only a validator or the code of the class can change a field that `changes` does not name.
-            may_derive = self.runs_code or self.checks_itself
-            if may_derive and (others := _differing(record, new, self.fields.keys() - changes.keys())):
+            if others := _differing(record, new, self.fields.keys() - changes.keys()):
                 new = self._assigned(new, self._underived(record, others, changes.keys()))
         except REJECTIONS as error:
             raise self.error(f"rejects the change: {explained(error)}", self.field_of(error)) from error
