@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 import pytikv
@@ -112,3 +114,16 @@ def test_a_later_write_of_a_key_that_was_read_gets_a_later_timestamp(db):
     reader.commit()
     writer.commit()
     assert reader.commit_ts < writer.commit_ts
+
+
+def test_a_commit_with_reads_is_refused_after_the_client_has_closed():
+    async def commit_late():
+        db = await pytikv.connect_async("embedded://:memory:")
+        txn = await db.begin()
+        await txn.get(b"read")
+        await txn.put(b"written", b"1")
+        await db.close()
+        with pytest.raises(pytikv.ClientClosed):
+            await txn.commit()
+
+    asyncio.run(commit_late())

@@ -478,7 +478,7 @@ class Commands:
     def disable(self, message: str) -> None:
         """Let all commands raise ClientClosed."""
 
-        def refuse(*_: object) -> Any:
+        def refuse(*_: object, **__: object) -> Any:
             raise ClientClosed(message)
 
         self.commit = self.execute = self.get = self.get_all = self.safe_ts = self.scan = refuse
