@@ -105,3 +105,18 @@ def test_workers_run_each_test_once_even_if_one_crashes(tmp_path, arguments, imp
     # The replacement of the crashed worker imports as many files as each of the two others.
     assert len(list(tmp_path.glob("import-*"))) == imports + imports // 2
     assert len(list(tmp_path.glob("example-*"))) == 4 * examples
+
+
+@pytest.mark.long
+@pytest.mark.process
+@pytest.mark.parametrize(
+    "fault", ["import pytest\npytestmark = pytest.mark.own_server", "import os\nos._exit(1)"], ids=["usage", "import"]
+)
+def test_the_quick_run_fails_if_a_worker_ends_before_its_tests(tmp_path, fault):
+    (tmp_path / "pytest.ini").write_text(f"[pytest]\ntestpaths = sample\npythonpath = '{ROOT}'\n")
+    (tmp_path / "sample").mkdir()
+    for name, head in (("a", ""), ("b", fault)):
+        (tmp_path / "sample" / f"test_{name}.py").write_text(f"{head}\ndef test_nothing(): pass\n")
+    plugins = ["-ptests.support.selection", "-ptests.support.worker_shares"]
+    command = [sys.executable, "-m", "pytest", *plugins, "-n2", "--max-worker-restart=1"]
+    assert subprocess.run(command, cwd=tmp_path, capture_output=True, check=False).returncode

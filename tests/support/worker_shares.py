@@ -50,6 +50,7 @@ def pytest_xdist_make_scheduler(config: pytest.Config) -> EachScheduling | None:
     patch, status_line = pytest.MonkeyPatch(), dsession.get_workers_status_line
     config.add_cleanup(patch.undo)
     patch.setattr(dsession, "get_workers_status_line", lambda workers: status_line(_with_total(workers)))
+    config.pluginmanager.register(_Completeness())
     return _Shares(config)
 
 
@@ -66,3 +67,19 @@ class _Shares(EachScheduling):
         session = self.config.pluginmanager.get_plugin("session")
         session.testscollected = sum(map(len, self.node2collection.values()))
         super().schedule()
+
+
+class _Completeness:
+    """Fails a run that has lost a share. xdist ignores a worker that ends early, since others usually take over."""
+
+    def __init__(self) -> None:
+        self._finished = 0
+
+    def pytest_runtest_logfinish(self) -> None:
+        self._finished += 1
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if session.exitstatus == pytest.ExitCode.OK and self._finished < session.testscollected:
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+            message = "error: a worker has ended before it ran its tests; `make test WORKERS=0` shows why"
+            session.config.get_terminal_writer().line(f"\n{message}", red=True)
