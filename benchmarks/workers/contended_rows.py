@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import itertools
 import json
 import random
@@ -67,6 +68,7 @@ WORKLOADS = {
     "begin beside 32 clients, varying work": Workload(32, work_s=0.017, spread=0.5, seconds=6, outsider="begin"),
     "inner run beside 2 clients": Workload(2, 8, seconds=6, outsider="inner_run"),
     "reader beside 2 clients": Workload(2, work_s=0.005, seconds=6, outsider="reader"),
+    "8 readers beside 2 clients": Workload(2, work_s=0.005, seconds=6, outsider="readers"),
     "distant process": _SHOP,
     "distant process, GroupCommit": dataclasses.replace(_SHOP, in_groups=True),
     "process 2 ms farther, 8 callers each": Workload(1, 8, work_s=0.002, seconds=4, outsider="distant", lag_s=0.002),
@@ -154,14 +156,18 @@ class Race:
 
     async def reader(self) -> list[Callable[[], Awaitable[object]]]:
         """Return a caller that only reads the busy row, and writes another one."""
+        return await self.readers(1)
 
-        async def copy(txn: Any) -> None:
+    async def readers(self, count: int = 8) -> list[Callable[[], Awaitable[object]]]:
+        """Return several such callers in one client."""
+
+        async def copy(txn: Any, key: bytes) -> None:
             value = await txn.get(self.rows[0])
             await self.rt.sleep(0.02)
-            await txn.put(b"copy", value or b"")
+            await txn.put(key, value or b"")
 
         db = await self.connect()
-        return [lambda: db.run(copy)]
+        return [functools.partial(db.run, copy, b"copy/%d" % number) for number in range(count)]
 
     async def distant(self) -> list[Callable[[], Awaitable[object]]]:
         """Return the callers of a client with slower requests."""

@@ -16,7 +16,7 @@ Retry locks are the last resort, because they cost two or three round trips and 
     came in an inner transaction, which must not queue     pause
         and the call has retried for `STARVING_S`          pause, and lock in the lock window
 
-A call that keeps its turn delays its waiters too, so it shares `LOCK_AFTER_S` and `STARVING_S` with them. It does not
+A call in its turn delays its waiters too, so it shares `LOCK_AFTER_S` and `STARVING_S` with them. It does not
 keep its turn ahead of an urgent waiter, unless it is urgent itself.
 """
 
@@ -72,6 +72,8 @@ class Plan(NamedTuple):
     """Whether the attempt runs without these locks if the lock window is closed."""
     unused_turns: int = 0
     """How many holders may end without writing the needed keys before this call is released from the queue."""
+    only_reads: bool = False
+    """Whether the call only reads `queue_key`, so that it can run while another such call has locked that key."""
 
 
 def plan_retry(history: History, situation: Situation) -> Plan:
@@ -86,21 +88,23 @@ def plan_retry(history: History, situation: Situation) -> Plan:
     if not situation.had_turn and not history.is_blocked_reader:
         return Plan(0.0, queue_key, needed=needed)
 
-    lockable = _lockable_keys(history, situation)
+    delayed = 1 + situation.waiters
+    is_starving = _is_starving(history, delayed)
+    lockable = _lockable_keys(history, situation, is_starving=is_starving)
     # Only calls that take turns check a range lock key, so its lock cannot starve other writers.
     obeys_window = not situation.is_urgent and key not in history.ranges
     # If locks are impossible or have not helped, the waiters go first.
     may_keep_queue = bool(lockable) and not situation.had_locks
-    delayed = 1 + situation.waiters if may_keep_queue else 1
-    locks_now = not obeys_window or delayed * history.failed_s >= LOCK_AFTER_S or _is_starving(history, delayed)
+    locks_now = not obeys_window or delayed * history.failed_s >= LOCK_AFTER_S or is_starving
     to_lock = sorted(lockable, key=lambda one: one != queue_key) if locks_now else []
     longest_pause_s = 0.0 if may_keep_queue and to_lock else _longest_pause_s(history, delayed)
     keeps_queue = may_keep_queue and (situation.is_urgent or not situation.has_urgent_waiter)
-    return Plan(longest_pause_s, queue_key, keeps_queue, needed, to_lock, obeys_window, _unused_turns(history))
+    unused_turns, only_reads = _unused_turns(history), history.is_blocked_reader
+    return Plan(longest_pause_s, queue_key, keeps_queue, needed, to_lock, obeys_window, unused_turns, only_reads)
 
 
 def _plan_without_queues(history: History, situation: Situation, contended: bytes) -> Plan:
-    lockable = _lockable_keys(history, situation) if _is_starving(history) else []
+    lockable = _lockable_keys(history, situation, is_starving=True) if _is_starving(history) else []
     if not lockable:
         return Plan(_longest_pause_s(history))
     # Only pauses keep such calls apart. The window also ends a wait for a lock that the outer transaction holds.
@@ -126,14 +130,14 @@ def _would_turn_help(history: History, situation: Situation) -> bool:
     return situation.had_locks and history.key in history.read_conflicts
 
 
-def _lockable_keys(history: History, situation: Situation) -> Sequence[bytes]:
+def _lockable_keys(history: History, situation: Situation, *, is_starving: bool) -> Sequence[bytes]:
     if not situation.may_lock or history.attempt_s >= LONGEST_LOCKING_S:
         return []
     if situation.is_urgent:
         return history.recurring
     if history.key in history.ranges:
         return [key for key in history.recurring if key in history.ranges]
-    if _is_starving(history):
+    if is_starving:
         return history.recurring
     if history.key in history.written:
         return [key for key in history.recurring if key in history.written]

@@ -160,6 +160,8 @@ class RetryingCall:
         )
         if not self._scheduler.is_closed and await self._locks.queue(plan.to_lock[0]):
             self._handle(Event.LOCK_GRANTED)
+            if plan.only_reads:
+                self._scheduler.queues.release_readers(self._waiter, plan.to_lock[0])
         elif self._backend.rt.now() < until:
             self._locks = None
             self._handle(Event.LOCK_MISSED)

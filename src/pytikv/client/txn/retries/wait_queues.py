@@ -145,6 +145,12 @@ class WaitQueues:
             queues = [self.by_key[key] for key in holder.held if self.holds(holder, key)]
             return max((len(queue.waiters) for queue in queues), default=0), any(queue.urgent for queue in queues)
 
+    def release_readers(self, holder: Waiter, key: bytes) -> None:
+        """Let the waiters that only read a key retry at once, while the holder's lock keeps its writers out."""
+        with self.mutex:
+            if self.holds(holder, key):
+                _release_waiters(self.by_key[key], lambda plan: plan.only_reads and plan.queue_key == key)
+
     def holds(self, waiter: Waiter, key: bytes) -> bool:
         """Return True if a call is the holder of a key."""
         queue = self.by_key.get(key)
@@ -219,9 +225,15 @@ def _release_waiters_if_unused(queue: WaitQueue, used: Collection[bytes]) -> Non
     if queue.unused_turns <= first.plan.unused_turns:
         return
     queue.unused_turns = 0
-    released = [waiter for waiter in queue.waiters if waiter.may_be_released]
-    for waiter in released:
+    _release_waiters(queue, lambda _: True)
+
+
+def _release_waiters(queue: WaitQueue, is_chosen: Callable[[Plan], bool]) -> None:
+    for waiter in queue.waiters:
+        if waiter.may_be_released and is_chosen(waiter.plan):
+            waiter.wake()
+            waiter.waits_at = None
+    queue.urgent = [waiter for waiter in queue.urgent if waiter.waits_at is not None]
+    queue.waiters = [waiter for waiter in queue.waiters if waiter.waits_at is not None]
+    for waiter in *queue.waiters[:1], *queue.urgent[:1]:
         waiter.wake()
-        waiter.waits_at = None
-    queue.urgent = [waiter for waiter in queue.urgent if not waiter.may_be_released]
-    queue.waiters = [waiter for waiter in queue.waiters if not waiter.may_be_released]

@@ -15,7 +15,7 @@ conflict. So if the call only reads some of its keys, the primary is a *stand-in
 older writers to wait for these locks, instead of giving up (`prewrite.settle_locks`).
 
 The locks of many clients would follow each other without a gap, and starve the writers that take none. So most retries
-ask and wait for locks only in the *lock window*, which is the first half of each second of PD's clock.
+ask for locks only in the *lock window*, which is the first half of each second of PD's clock.
 
 The locks have no heartbeat, so those of a dead or stuck client expire after `TTL_MS`.
 """
@@ -54,6 +54,8 @@ _POLLING_S: Final = 0.1
 PERIOD_MS: Final = 1000
 WINDOW_MS: Final = 500
 """The lock window is this first part of each period. All releases that share a cluster must use the same values."""
+GRACE_MS: Final = 250
+"""A request may stay in a store's queue for this long after the window. Otherwise the last ones lose a whole period."""
 _CLOCK_STEP_MS: Final = 60
 """PD advances its clock about every 50 ms, so its timestamps can lag by that much."""
 
@@ -108,7 +110,7 @@ class RetryLocks:
                 locks.primary = backend.codec.encode_key(stand_in_for(first))
             left_s = window_left_s(own_id) if self._obeys_window else math.inf
             if left_s and not self._is_released:
-                await self._wait_for(locks, first, left_s)
+                await self._wait_for(locks, first, left_s + GRACE_MS / 1000)
                 return True
         except TikvError as error:
             logger.debug("a retry goes on without its locks: %s", error.code)
@@ -122,7 +124,7 @@ class RetryLocks:
             await rt.sleep(closed_s)
 
     async def _wait_for(self, locks: HeldKeys, key: bytes, window_s: float) -> None:
-        """Wait for the lock on `key` for as long as its owner keeps changing, and the lock window is open."""
+        """Wait for the lock on `key` for as long as its owner keeps changing, or once for `window_s`."""
         owner = 0
         while True:
             try:

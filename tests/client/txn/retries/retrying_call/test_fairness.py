@@ -85,6 +85,31 @@ async def test_a_call_that_only_reads_the_row_commits_long_before_it_is_urgent(s
     assert max(await waits_beside(sim, [await sim.connect()], 0.02, lambda: db.run(copy), 4)) < 2
 
 
+@in_simulation
+async def test_many_calls_that_only_read_the_row_share_a_lock(sim):
+    async def copy(txn, number):
+        await sim.after(0.1, txn.put(b"copy/%d" % number, await txn.get(b"row") or b""))
+
+    async def burst():
+        await sim.rt.gather(*(db.run(copy, number) for number in range(16)))
+
+    db = await sim.connect()
+    assert max(await waits_beside(sim, [await sim.connect()], 0.05, burst, 2.5)) < 2
+
+
+@pytest.mark.long
+@in_simulation
+async def test_no_run_waits_long_if_one_round_of_the_clients_outlasts_the_lock_window(sim):
+    async def keep_writing(db):
+        while sim.rt.now() < end:
+            waits.append(await sim.seconds_of(db.run(add_slowly, sim, sim.rt.rng.uniform(0.04, 0.07))))
+
+    clients, waits = [await sim.connect() for _ in range(12)], []
+    end = sim.rt.now() + 6
+    await sim.rt.gather(*map(keep_writing, clients))
+    assert max(waits) < 2
+
+
 @pytest.mark.parametrize("writes_row", [False, True], ids=["reader", "quick writer"])
 @in_simulation
 async def test_a_few_quick_conflicts_take_no_locks(sim, writes_row):

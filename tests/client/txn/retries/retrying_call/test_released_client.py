@@ -1,4 +1,4 @@
-"""A process of a release races on one rule with this version. It runs from the history. They share no turns."""
+"""A process of a release races on one rule with this version. It runs from the history."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def played(commit):
     )
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0"])
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0", "0.6.0"])
 def test_the_common_history_is_serializable(new_place, tmp_path, recorder, release):
     place, old, new = new_place("served"), [], []
 

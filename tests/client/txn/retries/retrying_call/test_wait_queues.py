@@ -35,13 +35,16 @@ def test_each_queue_is_in_order_and_its_first_waiter_is_awake(rng):
 
         if waiter.waits_at is not None and rng.random() < 0.5:
             queues.promote(waiter, rng.randrange(3), now)
+        elif waiter.held and rng.random() < 0.3:
+            queues.release_readers(waiter, rng.choice(KEYS))
         elif waiter.held:
             queues.leave(waiter, now, used=rng.choice([None, (), KEYS]))
         elif rng.random() < 0.3:
             queues.acquire(waiter, rng.sample(KEYS, 2), now, partially=rng.random() < 0.5)
         else:
-            waiter.plan, waiter.may_be_released = Plan(needed=[rng.choice(KEYS)]), rng.random() < 0.5
-            queues.join(waiter, waiter.plan.needed[0], now)
+            key, waiter.may_be_released = rng.choice(KEYS), rng.random() < 0.5
+            waiter.plan = Plan(queue_key=key, needed=[key], only_reads=rng.random() < 0.5)
+            queues.join(waiter, key, now)
 
         for key, queue in queues.by_key.items():
             assert key in queue.holder.held
