@@ -299,3 +299,15 @@ def test_a_corrected_conversion_still_needs_its_second_release(shop, db):
     shop.write(2, "", BACKFILL, RAISE.replace("+ 1", "+ 10")).apply(db, skip=["0002_step.add_one"])
     with pytest.raises(SchemaError, match="First deploy the release with 0003"):
         shop.write(3).write(4, "", 'DropField("user", "credit")').apply(db)
+
+
+def test_the_correction_of_a_failed_reference_can_be_run_again(shop, db):
+    orders().put(db, Order(1, 99))
+    with pytest.raises(SchemaError, match="failed to add the reference"):
+        shop.write(2, "", 'AddReference("order", "user", "user")').deploy(db)
+    steps = 'AddField("order", "note", str | None), Run(correct, "order")'
+    with pytest.raises(ZeroDivisionError):
+        shop.write(3, steps, "", "def correct(db): 1 / 0").apply(db)
+    code = "from tests.model.migrations.runner.shop import orders\ndef correct(db): orders().delete(db, 1)"
+    shop.write(3, steps, "", code).deploy(db)
+    assert shop.states(db) == ["finished"] * 3

@@ -108,7 +108,8 @@ def withdrawn(state: State, task: Task) -> State:
 
 def failed(state: State, task: Task, error: str) -> State:
     """Like `withdrawn`, and record `error` as the reason why `task` has failed."""
-    return withdrawn(state, task).with_record(task.place, failed={task.key: error})
+    errors = {**_lasting_errors(state.records[task.place], task), task.key: error}
+    return withdrawn(state, task).with_record(task.place, failed=errors)
 
 
 def without_backfill(state: State, task: Task) -> State:
@@ -201,10 +202,15 @@ def _recorded(state: State, task: Task, attribute: str) -> State:
         assert record is not None
         steps = {attribute: {**getattr(record, attribute), task.key: str(task.step)}}
         if place in state.records:
-            state = state.with_record(place, **steps, running=None, failed={})
+            state = state.with_record(place, **steps, running=None, failed=_lasting_errors(record, task))
         else:
             state = state.with_folder(dropped={**state.folder.dropped, place.name: record.replace(**steps)})
     return state
+
+
+def _lasting_errors(record: TableRecord, ended: Task) -> dict[str, str]:
+    """Return the errors of the other steps that still wait for `finish`. Later plans depend on these errors."""
+    return {key: error for key, error in record.failed.items() if key in record.waiting and key != ended.key}
 
 
 def _created(folder: Folder, state: State, task: Task) -> State:

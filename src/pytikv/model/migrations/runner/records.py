@@ -81,7 +81,7 @@ class TableRecord:
         done: The descriptions of the finished steps, by key.
         skipped: Likewise, the steps that were cancelled.
         waiting: Likewise, the steps that wait for `finish`, and that the schema announces.
-        failed: The error of the last step that has failed, by its key.
+        failed: The errors, by key, of the last step that has failed and of the failed steps that wait for `finish`.
         backfills: The jobs of unfinished backfills that may have changed rows.
         adoption: The migration that has adopted the table, until its `finish` has checked the rows.
         withdrawn: The last migration whose rule is still announced, although its step was corrected or cancelled.
