@@ -179,7 +179,7 @@ def test_name_one_kind_to_compare_with_api_v1(data, folder):
 
 
 def test_pass_the_open_client_of_a_private_store(folder):
-    with pytest.raises(pytikv.InvalidArgument, match="pass its open client"):
+    with pytest.raises(pytikv.InvalidArgument, match="pass the open client"):
         backup("embedded://:memory:", folder)
     with pytikv.TransactionClient.connect("embedded://:memory:") as db:
         db.run(lambda txn: txn.put(b"k", b"v"))

@@ -52,7 +52,7 @@ def test_a_follower_keeps_trying(data, folder, unreadable, no_waits, caplog, nam
         data.put(source, {b"dock": b"south"})
         # A follower that stops reads its log.
         follower.follow.stop()
-        until(lambda: caplog.text.count("again after an error") > 1 or follower._future.done())
+        until(lambda: caplog.text.count("after an error") > 1 or follower._future.done())
         unreadable.clear()
         follower.result()
     assert "is damaged" not in caplog.text

@@ -367,7 +367,7 @@ def test_without_pipelined_transactions_each_portion_is_applied_at_once(store, m
     for key in (b"a", b"b"):
         mirror.write(FollowStep([(20, key, b"v")], 10, is_whole=False))
         assert store.txn.snapshot().get(key) == b"v"
-    assert caplog.text.count("has no pipelined transactions") == 1
+    assert caplog.text.count("does not support pipelined transactions") == 1
 
 
 @pytest.fixture

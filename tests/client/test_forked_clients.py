@@ -251,7 +251,7 @@ def test_connecting_outlasts_a_short_deadline_and_a_further_fork(served):
 
     def child():
         slow_in.append(os.getpid())
-        with pytest.raises(pytikv.DeadlineExceeded, match="still connecting"), pytikv.deadline(0.01):
+        with pytest.raises(pytikv.DeadlineExceeded, match="not finished reconnecting"), pytikv.deadline(0.01):
             kv.get(b"k")
         is_asked.wait()
         assert forked(lambda: kv.get(b"absent")) is None

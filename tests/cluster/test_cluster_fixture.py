@@ -54,7 +54,7 @@ def test_stores_learn_their_faults_when_they_run_again(tikv_cluster):
     other.isolate()
     one.resume()
     assert simulated(one) == {"isolate": [ids[other.name]], "latency_ms": 0, "disk_full": True}
-    with pytest.raises(ClusterError, match="this needs PD, but pd is killed"):
+    with pytest.raises(ClusterError, match="needs a running PD, but pd is killed"):
         third.restart()
     assert third.state == "running"
     tikv_cluster.pd.restart()

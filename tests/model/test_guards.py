@@ -323,7 +323,7 @@ def test_a_keyword_with_one_element_is_refused_for_an_untyped_field_with_an_inde
     cls = dataclasses.make_dataclass("Post", [("id", int), ("tags", typing.Any)])
     table = Table("post", cls, key="id", index=[Index("tags", each="tags")])
     table.put_many(db, [cls(1, [given]), cls(2, None)])
-    with pytest.raises(RowError, match=r"A keyword means ==: for an element, write c\.tags\.contains"):
+    with pytest.raises(RowError, match=r"A keyword argument tests equality: for an element, write c\.tags\.contains"):
         table.select(id=1, tags=given)
     assert table.select(tags=[given]).allow_scan().values("id").all(db) == [1]
     assert table.select(tags=None).allow_scan().values("id").all(db) == [2]
@@ -389,7 +389,7 @@ def test_an_order_over_shards_takes_any_number_of_values(count):
 
 @pytest.mark.parametrize("pair", [{"email": ("a", "c")}, {"token": (uuid.UUID(int=1), uuid.UUID(int=2))}])
 def test_a_pair_of_names_is_refused(pair):
-    with pytest.raises(RowError, match=r"A keyword means ==: write c\.\w+\.in_"):
+    with pytest.raises(RowError, match=r"A keyword argument tests equality: write c\.\w+\.in_"):
         users.select(**pair)
 
 

@@ -211,7 +211,7 @@ def test_leased_transport_cannot_be_leased_again(caller: CallerRuntime, echo_por
     seen: list[str] = []
 
     async def other() -> None:
-        with pytest.raises(RuntimeError, match="another call uses"):
+        with pytest.raises(RuntimeError, match="in use by another call"):
             caller.attach(collector.transport)
         # This has no effect, because the transport has another owner.
         caller.detach(collector.transport)

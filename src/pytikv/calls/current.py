@@ -115,7 +115,7 @@ class _Surrounding:
 
     def __enter__(self: _Block) -> _Block:
         if self._token is not None:
-            raise InvalidArgument(f"this {type(self).__name__} is already in use: make a new one for each block")
+            raise InvalidArgument(f"this {type(self).__name__} is already in use: create a new one for each with block")
         outer = _ambient.get()
         try:
             self._token = _ambient.set(self._inside(outer or _NOTHING))

@@ -128,7 +128,9 @@ def range_to_delete(prefix: bytes) -> tuple[bytes, bytes]:
     """Return the range for `delete_prefix`. Raises WrongType, and InvalidArgument if the prefix is empty."""
     check_bytes("prefix", prefix)
     if not prefix:
-        raise InvalidArgument("the empty prefix would delete everything: use delete_range(None, None) for that")
+        raise InvalidArgument(
+            "an empty prefix would delete all keys: if that is intended, call delete_range(None, None)"
+        )
     return prefix, prefix_end(prefix)
 
 

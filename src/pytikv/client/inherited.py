@@ -93,7 +93,7 @@ def _successor(inherited: Connection, core: AsyncBase[Any]) -> Connection:
     more_s = _REPORT_S if core.config.timeout >= config.timeout else 0.0
     now = inherited.rt.now()
     if not attempt.is_over.wait(max(0.0, end_of_call(now, core.config, more_s) - now)):
-        raise DeadlineExceeded(f"the client is still connecting to {inherited.target} again after a fork")
+        raise DeadlineExceeded(f"after a fork, the client has not finished reconnecting to {inherited.target}")
     if attempt.error is not None:
         # Each caller needs its own exception object.
         raise copy.copy(attempt.error) from attempt.error.__cause__

@@ -73,7 +73,7 @@ def _line(connection: socket.socket) -> bytes:
     with connection.makefile("rb") as reader:
         line = reader.readline(_MAX_LINE)
     if not line.endswith(b"\n"):
-        raise ConnectionError("the connection ended early")
+        raise ConnectionError("the connection to the cluster's launcher was closed before its response")
     return line
 
 

@@ -228,7 +228,7 @@ class Launcher:
         """Raise ClusterError if no PD runs, because waiting for stores and regions would then be useless."""
         pds = self.description.pds
         if not any(pd.state == "running" for pd in pds):
-            raise ClusterError(f"this needs PD, but {pds[0].name} is {pds[0].state}")
+            raise ClusterError(f"this command needs a running PD, but {pds[0].name} is {pds[0].state}")
 
     def _replicas(self, stores: Mapping[str, Any]) -> int:
         wanted: int = self.pd("config/replicate")["max-replicas"]

@@ -67,7 +67,7 @@ def _time_key(value: datetime.time) -> bytes:
 def _time_of_key(body: bytes) -> datetime.time:
     since_midnight = int.from_bytes(body) * MICROSECOND
     if since_midnight.days:
-        raise ValueError("a time of day is beyond midnight")
+        raise ValueError("a time of day is later than 24:00")
     return (_EPOCH + since_midnight).time()
 
 

@@ -172,7 +172,8 @@ class HeaderMatcher:
         names += [""] * (len(self._in_order) - len(names))
         if sorted(names) != sorted(self._in_order):
             raise InvalidArgument(
-                f"line {line} is a header with other columns: if files were concatenated, load them one by one"
+                f"line {line} looks like a second header, with different columns: if files were concatenated, load "
+                f"them one by one"
             )
         places = {name: iter([at for at, one in enumerate(names) if one == name]) for name in names}
         return [next(places[name]) for name in self._in_order]

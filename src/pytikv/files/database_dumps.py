@@ -49,7 +49,7 @@ def _with_commas(lines: Iterator[str]) -> Iterator[str]:
     if (found := guess_delimiter(sample)) != ",":
         name = "tab" if found == "\t" else found
         raise InvalidArgument(
-            f"a stream with escapes is split at commas, but seems to have another separator: pass delimiter={name!r}"
+            f"the input is read as comma-separated, but seems to have another separator: pass delimiter={name!r}"
         )
     yield from itertools.chain(sample, lines)
 

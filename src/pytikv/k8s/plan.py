@@ -124,7 +124,7 @@ def volume_bytes(size: str, what: str) -> int:
         hint = " ('m' means thousandths of a byte, 'M' megabytes)" if size.endswith("m") else ""
         raise InvalidArgument(f"{what} {size!r} is too small{hint}: a volume needs at least 100M")
     if found >= 1 << 63:
-        raise InvalidArgument(f"{what} {size!r} is too large: Kubernetes counts bytes with 63 bits")
+        raise InvalidArgument(f"{what} {size!r} is too large: Kubernetes allows less than 2**63 bytes")
     return found
 
 

@@ -345,7 +345,9 @@ def _load_files(db: Any, shared: LoadContext, name: str, reading: FileOptions, c
 
 def _load_in_parallel(db: Any, shared: LoadContext, rows: Any, reading: FileOptions, control: _RunControl) -> Any:
     if not isinstance(rows, (str, Path)) or str(rows) == "-" or (os.path.exists(rows) and not _is_stored(rows)):
-        raise InvalidArgument("workers read the rows themselves, so their load needs a file or a folder")
+        raise InvalidArgument(
+            "a load with an executor needs a file or a folder, because the workers read the rows themselves"
+        )
     refuse_order_dependence(shared)
     files, found = find_files(str(rows), reading, shared.field_mapping)
     new, label = PartReader(files, shared.field_mapping).parts(found), load_label(shared.table.schema.place, files.top)

@@ -127,7 +127,7 @@ def export(
     name = str(target)
     chosen = output_format(name, format)
     if types and chosen != "parquet":
-        raise InvalidArgument(f"only Parquet has types of columns: leave out types for {chosen}")
+        raise InvalidArgument(f"only Parquet files store column types: leave out types= for the format {chosen}")
     if executor is not None and name == "-":
         raise InvalidArgument("workers cannot write to standard output: name a file, or leave out executor")
     form = FileFormat(chosen, types, delimiter_for(name, delimiter), null, spreadsheet, name.lower().endswith(".gz"))

@@ -39,7 +39,9 @@ class Has(Relation):
         self._via = via
         self._is_parent = is_parent
         if self._related._query.is_sliced:
-            raise InvalidArgument("Has asks whether there is any row, so its query cannot have a limit or an offset")
+            raise InvalidArgument(
+                "Has tests whether any related row exists, so its query cannot have a limit or an offset"
+            )
 
     def _on_rows_of(self, outer: Select[Any]) -> Condition:
         related = self._related

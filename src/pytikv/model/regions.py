@@ -147,7 +147,8 @@ def part_plan(table: Table[Any], part: TablePart) -> QueryPlan:
     """Return the query plan that reads `part`. Raises InvalidArgument if it belongs to another declaration."""
     if (part.table, part.fingerprint) != (table.name, table.schema.fingerprint):
         raise InvalidArgument(
-            f"the part belongs to table {part.table!r}, which is not declared like table {table.name!r} here"
+            f"this part was made for table {part.table!r}, whose declaration differs from that of table "
+            f"{table.name!r} in this process"
         )
     # Without a shape, a filter that drops most rows is not logged as a query that lacks an index.
     whole = table.queries.planner.plan(Query())

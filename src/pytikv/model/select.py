@@ -594,7 +594,7 @@ class Select(Subquery, Generic[T]):
 
     def _as_subquery(self) -> Query:
         if self._value is None:
-            raise WrongType('a query in in_ must give one field: call values("field") on it')
+            raise WrongType('a subquery in in_() must return exactly one field: call values("field") on it')
         return self._query.in_any_order()
 
     def _check_plan(self, query: Query) -> Sequence[Condition]:

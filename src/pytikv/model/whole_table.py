@@ -159,7 +159,7 @@ class TableUpkeep(Generic[R]):
         pace = Pace(batch, jobs, rate, executor)
         check_name(name)
         if name is not None and after:
-            raise InvalidArgument("a check with a name stores its own positions: leave out after")
+            raise InvalidArgument("a check with name= stores its own position, so it cannot take after=")
 
         def run(core: AsyncTransactionClient) -> Awaitable[CheckReport]:
             if name is None:

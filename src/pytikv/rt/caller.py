@@ -415,7 +415,7 @@ class CallerRuntime:
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, tls: TlsContext | None = None
     ) -> NoReturn:
         """See `Runtime.listen`: raises NotImplementedError."""
-        raise NotImplementedError("the blocking runtime does not listen")
+        raise NotImplementedError("the blocking runtime cannot accept connections")
 
     def attach(self, transport: Any) -> None:
         """Lease `transport` to the current call.
@@ -428,7 +428,7 @@ class CallerRuntime:
             if transport.owner is loop and transport not in self._housekeeper.loop.parked:
                 return
             if not self._housekeeper.take(transport) and not transport.closed:
-                raise RuntimeError("another call uses the connection")
+                raise RuntimeError("the connection is in use by another call")
         if transport.closed:
             return
         transport.owner = loop

@@ -218,7 +218,7 @@ def test_pessimistic_locks_are_listed_or_a_warning_says_why_not(db, tikv_has, ca
     is_listed = tikv_has(Feature.LISTED_PESSIMISTIC_LOCKS)
     assert [lock.key for lock in db.list_locks()] == ([b"a", b"b"] if is_listed else [])
     assert db.resolve_locks().items == (2 if is_listed else 0)
-    assert len(warnings_in(caplog, "pessimistic locks are left out")) == (0 if is_listed else 2)
+    assert len(warnings_in(caplog, "cannot see pessimistic locks")) == (0 if is_listed else 2)
 
 
 @pytest.mark.long(after=1, on_tikv=True)

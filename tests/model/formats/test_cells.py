@@ -232,7 +232,7 @@ def test_json_objects():
         (number, '{"other":1,"value":[NaN]}', Refused("'value' of table 'row' has NaN or Infinity")),
         (number, "[NaN]", Refused("cannot read the row")),
         (number, "{", Refused("cannot read the row")),
-        (number, '{"other":1}', Refused("no member is a field")),
+        (number, '{"other":1}', Refused("no member that is a field")),
         (of_struct(int | None, 5), '{"VALUE":null}', None),
         (of_struct(Any, 5), '{"VALUE":null}', None),
         (of_struct(int | str), '{"VALUE":"5"}', "5"),

@@ -137,7 +137,7 @@ def test_parts_contain_every_row_once(remote: Any) -> None:
         assert pickle.loads(pickle.dumps(parts)) == parts
         found = [row.number for part in parts for row in scan_part(remote, table, part)]
         assert sorted(found) == list(range(count))
-    with pytest.raises(InvalidArgument, match="not declared like"):
+    with pytest.raises(InvalidArgument, match="whose declaration differs"):
         next(scan_part(remote, flights, parts[0]))
     part = regions(remote, flights)[0]
     assert all(row.delay for row in scan_part(remote, flights, part, where=lambda row: bool(row.delay)))

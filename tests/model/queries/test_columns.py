@@ -153,7 +153,7 @@ def test_pydantic_models_and_protobuf_messages_have_nested_fields(db, new_prefix
         (lambda: c.stock["tea"] == "a", RowError, "contains int"),
         (lambda: c.id.icontains("a"), RowError, "contains int"),
         (lambda: c.data.istartswith(b"a"), RowError, "only in a str"),
-        (lambda: c.id.between(None, 3), RowError, "neither less nor greater"),
+        (lambda: c.id.between(None, 3), RowError, "cannot be compared with None"),
     ],
 )
 def test_a_mistake_is_named(mistake, error, text):

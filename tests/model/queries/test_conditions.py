@@ -131,7 +131,7 @@ def test_wrong_operands_and_options_are_named():
         (lambda: c.name.startswith(b"a"), RowError, "contains str, so it cannot be b'a'"),
         (lambda: c.data.startswith("a"), RowError, "contains bytes, so it cannot be 'a'"),
         (lambda: c.items.contains_range(1, "a"), RowError, "bounds of different types"),
-        (lambda: c.tags.contains_range(None, None), RowError, "needs a bound"),
+        (lambda: c.tags.contains_range(None, None), RowError, "needs at least one bound"),
         (lambda: c.tags.contains_range(1, None), RowError, "cannot be 1"),
         (lambda: c.name.contains_prefix("a"), RowError, "not declared as a collection.*use startswith"),
         (

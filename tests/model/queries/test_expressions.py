@@ -118,7 +118,7 @@ others = Table("other", User, key="id", prefix=b"expressions/")
         (lambda: c.age == "18", RowError, "contains int or None, so it cannot be '18'"),
         (lambda: c.age > 17.5, RowError, "cannot be 17.5"),
         (lambda: c.age == True, RowError, "cannot be True"),  # noqa: E712
-        (lambda: c.age < None, RowError, "neither less nor greater than None"),
+        (lambda: c.age < None, RowError, "cannot be compared with None"),
         (lambda: c.age == c.id + 1, RowError, "must be compared with a value"),
         (lambda: c.age.startswith("1"), RowError, "cannot be '1'"),
         (lambda: c.tags == "a", RowError, "contains list, so it cannot be 'a'"),

@@ -306,7 +306,7 @@ def test_the_default_of_the_field_is_never_given_as_an_id(db):
 
 def test_a_damaged_sequence_is_named(db):
     write_pairs(db, {sequence_key("order", b""): encode(("seven",))})
-    with pytest.raises(StorageError, match="sequence 'order' holds something other than a number"):
+    with pytest.raises(StorageError, match="sequence 'order' has a stored value that is not a number"):
         Sequence("order").next(db)
 
 

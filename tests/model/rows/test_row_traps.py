@@ -191,7 +191,7 @@ def test_an_index_that_reads_the_clock_is_refused(db):
 
     partial = Index("due", where=lambda bill: bill.due < dt.datetime.now(dt.UTC).date())
     for number, index in enumerate(["is_due", partial]):
-        with pytest.raises(SchemaError, match="no schema can express"):
+        with pytest.raises(SchemaError, match="cannot be stored as a schema"):
             Table(f"trap_bill_{number}", Bill, key="id", index=[index]).put(db, Bill(1, dt.date(2020, 1, 1)))
     assert Table("trap_bill", Bill, key="id", index=["due"]).get(db, 1) is None
 

@@ -151,5 +151,5 @@ def test_a_wrong_name_or_a_position_beside_it_is_refused(db, table):
         table.check(db, name=1)
     with pytest.raises(InvalidArgument, match="is not a valid name"):
         table.check(db, name="a b")
-    with pytest.raises(InvalidArgument, match="leave out after"):
+    with pytest.raises(InvalidArgument, match="cannot take after="):
         table.check(db, name="nightly", after=b"x")

@@ -29,6 +29,6 @@ def test_the_database_of_another_program_is_refused_unchanged(tmp_path):
     rocksdict = pytest.importorskip("rocksdict")
     rocksdict.Rdict(str(tmp_path), rocksdict.Options(raw_mode=True)).close()
     before = {path: path.read_bytes() for path in tmp_path.iterdir()}
-    with pytest.raises(pytikv.StorageError, match="is no store"):
+    with pytest.raises(pytikv.StorageError, match="is not a pytikv store"):
         pytikv.connect(f"embedded://{tmp_path}")
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before

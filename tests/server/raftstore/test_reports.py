@@ -58,7 +58,7 @@ def test_logs_tell_of_lost_stores_and_elections(tmp_path, caplog):
         old.transport.faults.cut = None
         await until_async(lambda: logged(f"region {peer.region_id}: this store was elected leader in term"))
         await until_async(
-            lambda: logged(f"lost store {old.store_id}: no message for") and logged("is the leader in term")
+            lambda: logged(f"store {old.store_id} is unreachable: no message for") and logged("is the leader in term")
         )
         assert not logged("is back")
         old.transport.faults.cut = frozenset()

@@ -194,7 +194,7 @@ class Follower:
                     target.flush()
             if not _is_temporary(error) or self._should_give_up():
                 raise
-            logger.warning("following from %s again after an error: %s", show(target.position), error)
+            logger.warning("the follower resumes from %s after an error: %s", show(target.position), error)
             return False
         return True
 

@@ -122,7 +122,9 @@ class LogWriter:
             size = len(key) + len(value or b"")
             if size > MAX_PAIR_BYTES:
                 self.save("a pair was too large")
-                raise ChangesLost(f"the pair of {format_key(key)} has more than 32 MiB, which no backup can hold")
+                raise ChangesLost(
+                    f"the key and value of {format_key(key)} take more than 32 MiB, which is the limit of a backup"
+                )
             self._pending.append(change)
             self._size += size + _CHANGE_BYTES
         self._reached = max(self._reached, step.position)
@@ -264,7 +266,9 @@ class Merger:
                 if monotonic() >= end:
                     return
         except BackupError as error:
-            logger.warning("merging the log has failed, and will be tried again: %s", error)
+            logger.warning(
+                "the small segments of a backup's log could not be merged; the follower will try again: %s", error
+            )
         self._requests = None
 
     def _merge_all(self, log: Log, open_run: str) -> Iterator[None]:
@@ -330,10 +334,10 @@ class Merger:
         except Unreadable as error:
             self._damaged.add(file)
             self._unreadable.add(file)
-            logger.warning("%s; merging it will be tried again", error.as_outage())
+            logger.warning("%s; the follower will try again to merge the segments of this log", error.as_outage())
             return None
         except BackupDamaged as error:
             self._damaged.add(file)
-            logger.warning("%s; `pytikv verify` tells whether the log is still whole", error)
+            logger.warning("%s; `pytikv verify` reports whether the backup's log is still complete", error)
             return None
         return data

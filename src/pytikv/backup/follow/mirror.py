@@ -107,7 +107,8 @@ class Mirror:
             self._roll_back()
             self._is_pipelined = False
             logger.warning(
-                "%s has no pipelined transactions, so large ones are applied in parts, first after %s",
+                "%s does not support pipelined transactions, so the copy applies large transactions in parts, "
+                "beginning after %s",
                 self._store,
                 show(self.position),
             )

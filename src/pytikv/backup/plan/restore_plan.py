@@ -87,7 +87,7 @@ def selected(folder: str, plan: BackupPlan, scope: Scope) -> list[Span]:
     spans = [part for span in plan.spans if scope.kind in (None, span.kind) and (part := span.within(*scope.keys))]
     if not spans:
         held = " and ".join(map(str, plan.spans))
-        raise BackupError(f"the backup in {folder} holds none of the selected keys, only {held}")
+        raise BackupError(f"the backup in {folder} holds none of the selected keys; it covers only {held}")
     return spans
 
 

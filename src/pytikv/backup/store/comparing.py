@@ -38,10 +38,12 @@ def both_sides(
             if state_of(marker) is not State.FOLLOWING or not marker.identity.startswith(source.origin.identity + " "):
                 raise BackupError(f"{copy} holds {marker}: {marker.advice}")
             if position is not None:
-                raise BackupError(f"several copies follow into {copy}: choose the range of one")
+                raise BackupError(
+                    f"{copy} is the target of several copies with --follow: pass the key range of one of them"
+                )
             position, followed = marker.position, marker.spans[0]
             if any(map(source.has_data, of_kind("raw", spans))):
-                logger.warning("raw data is not compared while the copy in %s follows", copy)
+                logger.warning("raw data is not compared, because the copy in %s is still following its source", copy)
             spans = list(filter(None, map(followed.overlap, spans)))
         with reading(source, spans, "verify", position, job) as theirs:
             job.report.ts = theirs.ts

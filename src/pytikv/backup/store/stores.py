@@ -311,7 +311,7 @@ def open_store(target: ConnectTarget, *, must_exist: bool) -> Iterator[Store]:
     if isinstance(target, str):
         place = parse_target(target)
         if place.is_private:
-            raise InvalidArgument(f"{_PRIVATE} is a new store that nobody else can open: pass its open client instead")
+            raise InvalidArgument(f"{_PRIVATE} would open a new, empty store: pass the open client instead of this URL")
         if must_exist and is_missing(target):
             raise InvalidArgument(f"there is no store at {place.path}")
     with contextlib.ExitStack() as stack:

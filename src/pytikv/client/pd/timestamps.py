@@ -211,7 +211,8 @@ class TsoClient:
         first = last - before_last
         if first <= self._latest[0]:
             raise ServerError(
-                f"PD's timestamps went back (from {int(self._latest[0])} to {first}): check its clock and its storage"
+                f"PD's timestamps went back (from {int(self._latest[0])} to {first}): check the clock and the disk "
+                f"of PD's leader"
             )
         self._latest = (last, self._rt.now())
         return [last] if count == 2 else list(map(Timestamp, range(first + step, last + 1, 2 * step)))

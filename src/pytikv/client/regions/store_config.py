@@ -165,7 +165,7 @@ class StoreConfigs:
         if declared:
             return
         if declared is False or (self._known.get(store_id) or await self._of(store_id, deadline)) is Storage.V1:
-            raise UnsupportedByServer("the store has no TTL (storage.enable-ttl is off)")
+            raise UnsupportedByServer("the store does not support TTLs (storage.enable-ttl is off)")
 
     async def _of(self, store_id: int, deadline: float) -> Storage:
         try:

@@ -500,7 +500,10 @@ class AsyncTransaction(AsyncScans, HasNoSet):
             if self._options.assertions == "off":
                 raise InvalidArgument("assertions are off: begin the transaction with assertions='fast' or 'strict'")
             if self._buffer.written(key) is None:
-                raise InvalidArgument(f"key {format_key(key)} was not written: assert after the write")
+                raise InvalidArgument(
+                    f"key {format_key(key)} has not been written in this transaction: write it before you assert its "
+                    f"existence"
+                )
             self._buffer.mark(key, add=flag, drop=other)
 
     # --- locking ------------------------------------------------------------------------------------------------------

@@ -157,7 +157,7 @@ class Matcher:
         """Process a COMMIT or a ROLLBACK."""
         if self.is_initialized:
             if not self._match(row, found) and self._is_wanted(row[0]):
-                raise Rescan("a commit came without its prewrite")
+                raise Rescan("the change feed sent a commit without its prewrite")
         elif row[1] < self.ceiling:
             self._early.append(row)
             self.size += row[6]
@@ -173,7 +173,9 @@ class Matcher:
             # A COMMIT row has only short values.
             if value == b"":
                 if is_in_doubt or written is None:
-                    raise Rescan("the prewrites of a key do not tell which value was committed")
+                    raise Rescan(
+                        "the change feed sent several prewrites of a key, and it is unknown which was committed"
+                    )
                 value = written
             found.append((commit_ts, start_ts, key, value, old, source, size))
         return True

@@ -53,7 +53,7 @@ def _arm_hint(arm: Type, refine: Refine) -> Any:
         return type(None)
     inner = [hint_of(one, refine) for one in inner_types(arm)]
     if not inner:
-        raise TypeError("a record that contains itself has no hint")
+        raise TypeError("no type hint can be generated for a record that contains itself")
     if arm.get("x-tuple"):
         inner.append(...)
     return types.GenericAlias(_container_of(arm), tuple(inner))

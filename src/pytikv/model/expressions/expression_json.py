@@ -117,7 +117,7 @@ def _decoded(node: Any) -> Expression:
         case ["or", *parts]:
             return any_of(map(_decoded, parts))
         case _:
-            raise ValueError(f"{shown(node)} is no condition")
+            raise ValueError(f"{shown(node)} is not a condition")
 
 
 def _encoded_constant(value: object) -> object:

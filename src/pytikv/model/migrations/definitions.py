@@ -115,7 +115,7 @@ def checked_type(hint: object) -> Type:
         return hint
     found = type_of(hint)
     if found == ANY and hint not in (Any, object, Any | None):
-        raise SchemaError(f"{hint!r} is not a type that a table knows: write Any to allow all values")
+        raise SchemaError(f"{hint!r} is not a supported field type: write Any to allow all values")
     return found
 
 

@@ -187,7 +187,9 @@ def _places(migration: Migration) -> list[TableLocation]:
 
 def _read(path: Path, source: ModuleSource, *, again: bool = False) -> Migration:
     if not FILE_NAME.fullmatch(path.stem):
-        raise SchemaError(f"{path} is not named like 0002_add_cents.py. If it is no migration, begin its name with _")
+        raise SchemaError(
+            f"{path} is not named like 0002_add_cents.py. If it is not a migration, begin its name with _"
+        )
     try:
         names = vars(source.load(again=again))
     except Exception as error:  # the file may raise anything

@@ -109,7 +109,7 @@ def _check(new: Migration, schemas: Mapping[str, StoredSchema], later: Sequence[
     written = replay([new])
     for name, schema in schemas.items():
         if written.get(name) != schema:
-            raise SchemaError(f"one step cannot give table {name!r} the same schema")
+            raise SchemaError(f"no single CreateTable step can reproduce the schema of table {name!r}")
     try:
         replay(later, written)
     except SchemaError as error:

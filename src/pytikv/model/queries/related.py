@@ -153,7 +153,9 @@ def children_of(parents: Queries[Any], relations: Relations | None, source: Sour
 def check_relative(relative: Relative, query: Query, *, gives_values: bool) -> None:
     """Raise InvalidArgument unless the rows of `query` include the fields by which `relative` is looked up."""
     if gives_values:
-        raise InvalidArgument("related rows need records or dicts: call only() instead of values()")
+        raise InvalidArgument(
+            "with_related and with_children need records or dicts, not tuples: call only() instead of values()"
+        )
     if query.fields is not None and not set(query.fields).issuperset(relative.fields):
         raise InvalidArgument(f"related rows are found by {' and '.join(relative.fields)}: add that to only()")
 

@@ -212,7 +212,7 @@ class _MapBody(Body[R]):
         except self._msgspec_error as error:
             raise ValueError(str(error)) from error
         except AttributeError as error:
-            raise ValueError(f"a field is missing: {error}") from error
+            raise ValueError(f"a required field is missing: {error}") from error
 
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> R:
         # Try with all stored members first, because a validator may convert a member that is no longer a field.

@@ -107,7 +107,7 @@ class IdBlocks:
             value = await txn.get(self._key)
             stored = 0 if value is None else decode(value)[0]
             if not isinstance(stored, int):
-                raise StorageError(f"sequence {self.name!r} holds something other than a number")
+                raise StorageError(f"sequence {self.name!r} has a stored value that is not a number")
             begin = max(stored, lowest)
             if begin + size != stored:
                 await txn.put(self._key, encode((begin + size,)))

@@ -212,7 +212,7 @@ class WritePipeline:
         phases = self._phases_for(write.write_plan)
         _decode_records(write, [one for one in phases.hooks if one.sees_unread_records])
         if not all(one.may_skip_read(write) for one in phases.hooks):
-            raise KeyExists("a record of the batch needs a look at the stored rows")
+            raise KeyExists("a record of the batch cannot be written without reading the stored rows")
         revise(write, phases.revise)
         if any(index.is_unique for index in write.write_plan.layout.schema.indexes.values()):
             # There are no old rows, so `RowChange.compare` would only set these claims.

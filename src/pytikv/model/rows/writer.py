@@ -180,7 +180,9 @@ class Writer(Generic[R]):
         taken: set[bytes] = set()
         for row, (key, changes, compute) in zip(rows, updates, strict=True):
             if row.row_key in taken:
-                raise self.encoder.records.error(f"got the key {shown(key)} twice: give each row one dict of changes")
+                raise self.encoder.records.error(
+                    f"was given the key {shown(key)} twice: give each row one dict of changes"
+                )
             taken.add(row.row_key)
             row.fields, row.compute = changes, compute
         updated = {new.row_key: new.record for new in await self.pipeline.run(txn, write)}

@@ -430,7 +430,7 @@ class Layout:
                 parts = decode(key[len(self.index_heads[index.name]) + self._shard_bytes :])
                 row_key = without_desc(parts[len(index.parts) :])
             if not isinstance(row_key, tuple) or len(row_key) != len(self.schema.key):
-                raise InvalidArgument("it contains no key of a row")
+                raise InvalidArgument("it does not contain a primary key")
             covered = held[1] if len(held) > 1 else None
             if not isinstance(covered, (bytes, type(None))):
                 raise InvalidArgument("its covered fields are not bytes")

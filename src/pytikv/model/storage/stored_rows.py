@@ -226,7 +226,7 @@ class StoredRows(Generic[R]):
         for name in layout.schema.indexes if names is None else names:
             try:
                 if not is_whole and not self.is_in_main(layout.schema.indexes[name]):
-                    raise AttributeError("the index may need a group")
+                    raise AttributeError("the index may read a field group that this row was read without")
                 entries += layout.entries(loose, row.encoded_key, row.key, (name,))
             except _NO_ENTRIES:
                 unknown.append(name)

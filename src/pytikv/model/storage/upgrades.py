@@ -105,7 +105,9 @@ class Upgrades:
         if not isinstance(row, kind):
             raise self._records.error(f"needs a {kind.__name__} from upgrade[{version}], not {shown(row)}")
         if self._key(row) != key:
-            raise self._records.error(f"has a stored row whose key upgrade[{version}] changed")
+            raise self._records.error(
+                f"cannot upgrade a stored row, because upgrade[{version}] changes its primary key"
+            )
         return row
 
     def _called_with_all_names(self, version: int, function: UpgradeFunction, stored: dict[str, Any]) -> Any:

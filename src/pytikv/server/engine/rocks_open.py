@@ -141,8 +141,10 @@ def refuse_foreign_files(directory: str) -> None:
         return
     for name in filter(_NAMES_OF_ROCKSDB.fullmatch, names):
         raise StorageError(
-            f"{directory} is no store, and a new one would replace or delete its file {name}. Nothing was changed. "
-            f"Give the store a directory of its own. If a store has only lost its file {LOCK_FILE}, create it empty"
+            f"{directory} is not a pytikv store, and a new store there would replace or delete the file {name}. "
+            f"Nothing was changed. "
+            f"Give the store a directory of its own. If a store has only lost its file {LOCK_FILE}, create that file "
+            f"empty"
         )
 
 

@@ -136,7 +136,9 @@ class Serving:
 
 
 def _unknown_outcome() -> StorageError:
-    return StorageError("the replica is gone, and cannot tell whether the write was committed")
+    return StorageError(
+        "the replica was removed, so the outcome of the write is unknown whether the write was committed"
+    )
 
 
 # --- region engine ----------------------------------------------------------------------------------------------------

@@ -368,7 +368,9 @@ class Journal:
         """Log which stores with replicas of the same regions were lost or have returned."""
         silent = self._neighbours.silent(now)
         for store_id in sorted(silent - self._silent):
-            _log.warning("lost store %d: no message for %.1f s", store_id, now - self._neighbours.last_heard(store_id))
+            _log.warning(
+                "store %d is unreachable: no message for %.1f s", store_id, now - self._neighbours.last_heard(store_id)
+            )
         for store_id in sorted(self._silent - silent):
             if self._neighbours.is_alive(store_id, now):
                 _log.info("store %d is back", store_id)

@@ -212,7 +212,7 @@ def _parse(words: Iterable[str]) -> list[_Operation]:
     waiting = iter(words)
     for name in waiting:
         if name in _RANGE_VERBS:
-            raise Failure(f"{name} must be the only operation, and not come from standard input", code=USAGE)
+            raise Failure(f"{name} must be the only operation, and cannot come from standard input", code=USAGE)
         if name not in _VERBS:
             raise Failure(f"unknown operation {name!r}: use one of {', '.join(_VERBS)}", code=USAGE)
         arguments = list(islice(waiting, len(_VERBS[name])))

@@ -117,7 +117,7 @@ def test_an_empty_table_has_its_schema(db, tmp_path):
         ("a.parquet.gz", {}, "cannot be written to"),
         ("-", {"format": "parquet"}, "cannot be written to standard output"),
         ("a.xlsx", {}, "must be csv, jsonl or parquet"),
-        ("a.csv", {"types": {"delay": "string"}}, "only Parquet has types"),
+        ("a.csv", {"types": {"delay": "string"}}, "only Parquet files store column types"),
     ],
 )
 def test_targets_that_cannot_be_written(db, tmp_path, monkeypatch, name, options, text):

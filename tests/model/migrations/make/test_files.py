@@ -113,7 +113,7 @@ def test_parents_decide_the_order_and_two_children_are_refused(folder):
         ("after = [print]", "must be a list of steps"),
         ("after = [", "SyntaxError"),
         ("after = [AddField('t', 'x', int)]", r"0002.py, line 4: the new field 'x' needs missing="),
-        ("after = [AddField('t', 'x', 'int', missing=0)]", "not a type"),
+        ("after = [AddField('t', 'x', 'int', missing=0)]", "not a supported field type"),
         ("after = [AddField('t', 'x', list, missing=list)]", "must be a constant"),
         ("after = [AddField('t', 'n', int | None)]", "0002 cannot add the field t.n: .* is taken"),
         ("after = [AddField('u', 'x', int | None)]", "no table 'u'"),

@@ -122,7 +122,8 @@ def warn_of_unlisted_locks(backend: TxnBackend) -> None:
     feature = Feature.LISTED_PESSIMISTIC_LOCKS
     if not backend.supports(feature):
         logger.warning(
-            "pessimistic locks are left out, because TiKV before %s does not list those that it keeps in memory. "
+            "this call cannot see pessimistic locks, because TiKV before %s keeps them in memory and does not list "
+            "them. "
             "The next writer of a key removes its lock once it has expired",
             feature.since,
         )

@@ -190,7 +190,7 @@ async def scatter(backend: TxnBackend, region_ids: Sequence[int], *, wait: bool)
     if declined:
         # This is no error, because it always happens in a cluster that has fewer stores than replicas.
         logger.warning(
-            "PD leaves %d of %d regions where they are: it does not scatter a region that lacks replicas, has no "
+            "PD has not moved %d of %d regions, because it does not scatter a region that lacks replicas, has no "
             "leader, is hot or is being moved",
             len(declined),
             len(region_ids),

@@ -195,7 +195,9 @@ class SharedTransaction(AsyncTransaction):
         with self._lifecycle:
             self.wants_own_commit = True
             self._end(FAILED)
-        raise TransactionAborted("a function cannot commit a transaction that it shares; nothing was written")
+        raise TransactionAborted(
+            "a function in a group commit cannot commit the group's transaction; nothing was written"
+        )
 
     def _used_iterators(self) -> UsedIterators | None:
         return self._borrower.used_iterators()

@@ -57,7 +57,9 @@ def _run_into(key: bytes, value: bytes, ranges: Sequence[tuple[bytes, bytes]], *
         if _overlap(spans, ranges) and (counts_standby or not is_whole):
             return f"an unfinished {marker['operation']} from {marker['source']}"
     except (ValueError, TypeError, KeyError):
-        raise StorageError(f"the reserved key {format_key(key)} is no marker: delete that key") from None
+        raise StorageError(
+            f"the reserved key {format_key(key)} is not a valid restore marker: delete that key"
+        ) from None
     return ""
 
 

@@ -120,7 +120,7 @@ def _take_part(parts: list[SecondaryBatch], key: bytes) -> SecondaryBatch:
     for index, (_, keys) in enumerate(parts):
         if key in keys:
             return parts.pop(index)
-    raise AssertionError("no part has the primary")
+    raise AssertionError("no prewrite request contains the primary key")
 
 
 class DirectCommit(Protocol):

@@ -426,7 +426,7 @@ class LockRequests:
         holder = f"key {format_key(key)} is locked by transaction {lock.lock_version}"
         if spec.wait_s == 0:
             raise KeyLocked(f"{holder}, and wait=0 was given", key=key, lock_ts=lock.lock_version)
-        raise LockTimeout(f"could not lock in time: {holder}", key=key, lock_ts=lock.lock_version)
+        raise LockTimeout(f"timed out while waiting for a lock: {holder}", key=key, lock_ts=lock.lock_version)
 
 
 # --- wait slots -------------------------------------------------------------------------------------------------------

@@ -103,7 +103,7 @@ class FirstUse:
 
     def _own_schema(self) -> StoredSchema:
         if reason := self._inexpressible():
-            raise self._refusal(f"no schema can express its declaration, because {reason}")
+            raise self._refusal(f"its declaration cannot be stored as a schema, because {reason}")
         return declared_schema(self._rows.schema, self._rows.records, self._options)
 
     def _refusal(self, reason: str) -> SchemaError:

@@ -116,7 +116,7 @@ def _decimal(value: Any) -> Any:
     if type(value) is not int:
         _require(value, decimal.Decimal)
         if not value.is_finite():
-            raise ValueError("Arrow's decimals are finite")
+            raise ValueError("an Arrow decimal cannot be NaN or infinite")
     return value or 0  # pyarrow refuses a zero with a large exponent
 
 

@@ -312,7 +312,9 @@ class ObjectReader(Generic[R]):
         if columns != names or self._needs_members:
             return False
         if self._known.isdisjoint(names):
-            raise InvalidArgument(f"no member is a field of table {records.table!r}: {join_names(names)}")
+            raise InvalidArgument(
+                f"the JSON object has no member that is a field of table {records.table!r}: {join_names(names)}"
+            )
         if records.kind == "pydantic" and not self._aliases.keys().isdisjoint(records.fields):
             return False  # the name of one field is the alias of another, so the names of an object must decide
         wires = tuple(records.wire_names.get(name, name) for name in self.fields_of(names))

@@ -279,7 +279,7 @@ def _with_dicts(value: Any, kind: Any) -> Any:
         return None
     if hasattr(kind, "item_field"):
         if len(found := {key: _with_dicts(item, kind.item_type) for key, item in value}) < len(value):
-            raise ValueError("a map has a key twice")
+            raise ValueError("an Arrow map contains a duplicate key")
         return found
     if hasattr(kind, "value_field"):
         return [_with_dicts(item, kind.value_type) for item in value]

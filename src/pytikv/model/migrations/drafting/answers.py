@@ -116,7 +116,10 @@ class Answers:
         for path in self.renames:
             raise SchemaError(f"cannot rename {path!r}: the migrations of the given tables have no such TABLE.FIELD")
         for path in self.drops:
-            raise SchemaError(f"cannot drop {path!r}: name a TABLE or TABLE.FIELD that only the migrations still have")
+            raise SchemaError(
+                f"cannot drop {path!r}: name a TABLE or TABLE.FIELD that the migrations have and your classes no "
+                f"longer declare"
+            )
         for path in self.values:
             raise SchemaError(f"{path!r} needs no value: name a TABLE.FIELD that this migration adds or drops")
 
@@ -192,5 +195,5 @@ def _of_arm(text: str, arm: Type) -> Any:
     if "enum" in arm:
         return chosen(text, arm["enum"])
     if (scalar := scalar_in(arm)) is None:
-        raise ValueError("only JSON can give such a value")
+        raise ValueError("a value of this type must be written as JSON")
     return scalar_from_text(scalar.cls, text)

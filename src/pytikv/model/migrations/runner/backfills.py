@@ -108,7 +108,10 @@ class _OnDicts:
         changes = self._function(row)
         # Once the step is recorded, it is too late to correct the function.
         if changes is None and row != stored:
-            raise WrongType(f"{self._function.__name__} has changed its row, which is not stored: return the changes")
+            raise WrongType(
+                f"{self._function.__name__} has modified its row in place, which is not stored: return a dict of the "
+                f"changes"
+            )
         if not isinstance(changes, Mapping):
             return changes
         for name in self._hidden:

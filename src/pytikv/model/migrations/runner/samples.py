@@ -120,7 +120,9 @@ async def warn_of_classes(
             # The class is of another release, and its own calls say so.
             continue
         except TikvError as error:
-            logger.warning("the class of table %r was not tried on its rows: %s", rows.schema.name, error)
+            logger.warning(
+                "the class of table %r could not be tested against the stored rows: %s", rows.schema.name, error
+            )
 
 
 async def _compare_first_rows(db: AsyncTransactionClient, declared: Rows[Any]) -> None:

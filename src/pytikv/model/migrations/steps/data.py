@@ -28,7 +28,7 @@ class DataStep(MigrationStep):
 
     def __init__(self, function: Callable[..., Any], tables: Sequence[str]) -> None:
         if not inspect.isfunction(function):
-            raise SchemaError(f"{type(self).__name__} needs a function that `def` defines, not {function!r}")
+            raise SchemaError(f"{type(self).__name__} needs a named function, defined with `def`, not {function!r}")
         if not tables:
             raise SchemaError(f"{type(self).__name__} must name the tables that {function.__name__} uses")
         for table in tables:

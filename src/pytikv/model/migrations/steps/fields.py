@@ -238,7 +238,10 @@ class AlterField(FieldStep):
     def check(self, schema: StoredSchema) -> None:
         field = self.field_in(schema)
         for name in {one.name for one in records_in(self.type)} & {one.name for one in records_in(field.type)}:
-            raise schema.error(f'write Record("{name}"), and change its fields by steps on "{self.name}.FIELD"')
+            raise schema.error(
+                f'this step cannot redefine an existing record: write Record("{name}"), and change its fields by '
+                f'steps on "{self.name}.FIELD"'
+            )
         if reason := conversion_reason(schema, self.path, field.type, self._type_in(schema)):
             raise schema.error(reason)
 
@@ -381,7 +384,7 @@ class DropField(FieldStep):
 
     def check(self, schema: StoredSchema) -> None:
         if self.fill is not ... and schema.codec == "protobuf":
-            raise schema.error("a message that lacks a field has protobuf's own default in it: leave out fill=")
+            raise schema.error("a protobuf field that is not set always has protobuf's default value: leave out fill=")
 
     def check_fill(self, schema: StoredSchema) -> None:
         """Raise SchemaError if the field is required in `schema` and has no `fill`, so that inserts would fail."""

@@ -116,16 +116,20 @@ def _checked_equality(types: FieldTypes[R], field: str, value: object) -> Condit
     if isinstance(value, Column):
         raise kind.subject.error(f"must be compared with a value in a keyword: write c.{field} == {value!r}")
     if isinstance(value, Subquery):
-        raise kind.subject.error(f"cannot be a query. A keyword means ==: write c.{field}.in_(query)")
+        raise kind.subject.error(f"cannot be a query. A keyword argument tests equality: write c.{field}.in_(query)")
     if _is_untyped_collection(types, field) and _is_single_value(value):
         advice = f"for an element, write c.{field}.contains(value)"
-        raise kind.subject.error(f"is a collection, so it cannot be {shown(value)}. A keyword means ==: {advice}")
+        raise kind.subject.error(
+            f"is a collection, so it cannot be {shown(value)}. A keyword argument tests equality: {advice}"
+        )
     try:
         condition = types.column(field) == value
         check_constants(types, condition)
     except RowError as error:
         if advice := _instead_of_keyword(kind, value):
-            raise RowError(f"{error}. A keyword means ==: {advice}", table=error.table, field=field) from None
+            raise RowError(
+                f"{error}. A keyword argument tests equality: {advice}", table=error.table, field=field
+            ) from None
         raise
     return condition
 

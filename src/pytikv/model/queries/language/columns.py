@@ -222,7 +222,7 @@ class Column(Operand, Generic[V_co, A_contra]):
 
     def _bound(self, value: object) -> object:
         if value is None:
-            raise self._type.subject.error("is neither less nor greater than None: use == None or != None")
+            raise self._type.subject.error("cannot be compared with None by <, <=, > or >=: use == None or != None")
         return converted(self._type, value)
 
     def in_(self, values: Iterable[A_contra | None] | Subquery) -> Condition:
@@ -293,7 +293,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         """
         element = self._element_type("contains_range", "comparisons")
         if low is None and high is None:
-            raise self._type.subject.error("needs a bound for contains_range, but both are None")
+            raise self._type.subject.error("needs at least one bound for contains_range, but both are None")
         return self._on_row(HasElement(self._type.subject, checked_range(element, low, high)))
 
     def _element_type(self, method: str, instead: str) -> ValueType:

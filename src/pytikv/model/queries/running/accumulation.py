@@ -106,7 +106,7 @@ class Total:
         classes = set(map(type, values))
         for cls in classes:
             if not issubclass(cls, SUMMABLE):
-                raise TypeError(f"a {cls.__name__} is no number")
+                raise TypeError(f"a {cls.__name__} is not a number")
         if any(issubclass(cls, float) for cls in classes):
             self._add_floats([one for one in values if isinstance(one, float)])
             values = [one for one in values if not isinstance(one, float)]

@@ -78,7 +78,7 @@ class Writes:
         if not callable(function):
             raise WrongType(f"backfill takes a function that returns the changes for a record, not {shown(function)}")
         if self._query.fields is not None:
-            raise InvalidArgument("backfill gives whole records to its function: leave out only() and values()")
+            raise InvalidArgument("backfill passes whole records to its function: leave out only() and values()")
         return self._in_steps("backfill", db, function, pace, report, job, once)
 
     def delete_in_steps(self, db: object, pace: Pace, report: OnProgress | None, job: str | None, once: bool) -> object:

@@ -42,7 +42,8 @@ async def schema_in(backend: TxnBackend, place: TableLocation, view: View) -> St
     schema = None if value is None else decode(value, place)
     if schema is None or digest_of(schema) != digest:
         raise SchemaError(
-            f"table {place.name!r} does not have the schema that its catalog names: if it is being restored or "
+            f"table {place.name!r} has a stored schema that is missing or does not match its catalog row: if it is "
+            f"being restored or "
             "dropped, let that finish. Otherwise restore a backup"
         )
     leases.last_schema = (digest, schema)

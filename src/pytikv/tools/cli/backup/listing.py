@@ -50,7 +50,7 @@ def backups(
     if allow_empty and limit is None:
         raise Failure("--allow-empty needs --max-age", code=USAGE)
     if prune != (keep is not None) or (dry_run and not prune):
-        raise Failure("--prune and --keep need each other, and --dry-run needs both", code=USAGE)
+        raise Failure("--prune and --keep must be given together, and --dry-run needs both", code=USAGE)
     pruned = [] if keep is None else prune_backups(root, keep=keep, dry_run=dry_run, confirm=None if yes else _ask)
     kept = [info for info in list_backups(root) if info not in pruned]
     action = "would be deleted" if dry_run else "deleted"

@@ -110,7 +110,7 @@ def make(
         output.warn(maker.reminder)
     _report(draft, path, as_json=as_json)
     if check and draft.entries:
-        raise Failure("the classes have changes that no migration has", advice="run pytikv schema make NAME")
+        raise Failure("the classes have changes that are not in any migration", advice="run pytikv schema make NAME")
 
 
 def _tables(given: list[str] | None) -> list[Table[Any]]:

@@ -110,7 +110,9 @@ class _Words:
             raise Failure("a condition must follow `or` and `not`", code=USAGE)
         word = self._left.pop()
         if word.lower() == "and":
-            raise Failure("a row must meet all conditions anyway", advice="leave out `and`", code=USAGE)
+            raise Failure(
+                "`and` is not needed, because a row must meet all conditions", advice="leave out `and`", code=USAGE
+            )
         found = _WORD.fullmatch(word)
         if found is None:
             advice = "quote a condition that has < or >, or the shell takes it for a file name"

@@ -96,7 +96,7 @@ def find_variables(spec: str | None) -> tuple[ModuleType, dict[str, Table[Any]]]
     """Return a module, and its tables by the names of their variables. Raises Failure."""
     module, tables = module_and_tables(spec)
     if not all(part.isidentifier() for part in module.__name__.split(".")):
-        raise Failure(f"no import statement can name {spec}", advice="rename the file", code=USAGE)
+        raise Failure(f"{spec} is not an importable module name", advice="rename the file", code=USAGE)
     variables = {name: table for name, value in vars(module).items() for table in tables if value is table}
     for table in tables:
         if table not in variables.values():
@@ -167,7 +167,10 @@ def _by_name(tables: Iterable[Table[Any]]) -> dict[str, Table[Any]]:
 def readable_table(spec: str | None, name: str, url: str, prefix: str | None) -> Table[Any]:
     """Return a table of a module, or without one the table as the store describes it. Raises Failure, SchemaError."""
     if spec and prefix is not None:
-        raise Failure("a prefix cannot be combined with --tables or PYTIKV_TABLES: the module states it", code=USAGE)
+        raise Failure(
+            "a prefix cannot be combined with --tables or PYTIKV_TABLES: the table's declaration sets the prefix",
+            code=USAGE,
+        )
     if spec:
         return find_table(spec, name)
     from pytikv.model import Table
