@@ -185,14 +185,6 @@ class Catalog:
         """Read the catalog row in `txn`. A pessimistic transaction also locks it."""
         return CatalogRow.decode(await (txn.get_for_update(self.key) if txn.is_pessimistic else txn.get(self.key)))
 
-    async def write(self, txn: AsyncTransaction, row: CatalogRow) -> None:
-        """Write the catalog row in `txn`. Call this after the transaction's other writes to the table."""
-        await txn.put(self.key, row.encode())
-        # Any other change of the row now conflicts with the transaction, so the commit needs no lease.
-        guard = conditions_of(txn).pop(self, None)
-        if isinstance(guard, _WritePlanCondition):
-            guard.check(self.declaration.write_plan(row))
-
     # --- readers ------------------------------------------------------------------------------------------------------
 
     async def require(self, txn: Reader, index: str, *, asks_again: bool = True) -> None:
