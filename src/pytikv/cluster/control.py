@@ -81,8 +81,8 @@ def command(path: str, wanted: dict[str, Any]) -> Any:
     """Send a command to the launcher at `path` and return its result. Raises ClusterError."""
     if not path:
         raise ClusterError(
-            "this cluster takes no commands: it is still starting, or a Python program runs it and must change it "
-            "through LocalCluster"
+            "this cluster does not accept commands. If it is still starting, wait. If a Python program has started it, "
+            "control it through that program's LocalCluster"
         )
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
