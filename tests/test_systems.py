@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import signal
@@ -10,6 +11,7 @@ import subprocess
 import sys
 import threading
 import time
+from unittest import mock
 
 import pytest
 
@@ -20,9 +22,12 @@ from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.errors import ConfigError, StorageError
 from pytikv.model.migrations.files import read_text
 from pytikv.observe.metrics.serving import MetricsServer
-from pytikv.rt import sockets
+from pytikv.rt import aio_timers, sockets
+from pytikv.rt.aio import AioRuntime
+from pytikv.rt.clock import monotonic
 from pytikv.settings.url import parse_target
 from pytikv.testing import ServerProcess
+from pytikv.tools.cli.project import split_spec
 from tests.support.command_line import run, url
 from tests.support.serving import Serving
 from tests.support.windows import IS_WINDOWS
@@ -271,3 +276,40 @@ def test_large_values_pass_through_sockets_that_never_block(monkeypatch):
     with Serving("2") as server, pytikv.RawClient.connect(server.url) as kv:
         kv.put(b"k", value)
         assert kv.get(b"k") == value
+
+
+def test_a_timer_does_not_fire_early_on_a_coarse_clock(monkeypatch):
+    monkeypatch.setattr(aio_timers, "_TICK_S", 0.05)
+
+    async def slept_s() -> float:
+        loop = asyncio.get_running_loop()
+        loop._clock_resolution = 0.05
+        loop.call_soon(int)
+        began = monotonic()
+        await aio_timers.sleep(0.03)
+        return monotonic() - began
+
+    assert asyncio.run(slept_s()) >= 0.029
+
+
+def test_a_listener_outlives_clients_that_reset_their_connections():
+    async def reset_and_connect() -> None:
+        rt, accepted = AioRuntime(asyncio.get_running_loop()), asyncio.Event()
+        protocol = mock.Mock(data_received=lambda data: accepted.set())
+        listener = await rt.listen("127.0.0.1", 0, lambda: protocol)
+        for _ in range(3):
+            with socket.create_connection(("127.0.0.1", listener.port)) as leaving:
+                sockets.reset_on_close(leaving)
+        with socket.create_connection(("127.0.0.1", listener.port)) as staying:
+            staying.sendall(b"x")
+            await asyncio.wait_for(accepted.wait(), PATIENCE_S)
+        await listener.close()
+        await rt.close()
+
+    asyncio.run(reset_and_connect())
+
+
+@pytest.mark.parametrize("module", [r"C:\app\tables.py", "c:/app/tables.py", "t", "shop.tables"])
+def test_a_drive_letter_does_not_end_the_module_of_tables(module):
+    assert split_spec(module) == (module, "")
+    assert split_spec(f"{module}:users") == (module, "users")

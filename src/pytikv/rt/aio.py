@@ -18,6 +18,7 @@ import importlib
 import logging
 import random
 import socket
+import sys
 import time
 import weakref
 from collections.abc import Callable, Coroutine
@@ -501,7 +502,7 @@ class AioTransport(asyncio.BaseProtocol):
 
 @dataclasses.dataclass(eq=False)
 class AioListener:
-    """A listening socket: an asyncio server, or for TLS a task that accepts, so that certificates are reloaded."""
+    """A listening socket: an asyncio server, or a task that accepts, on Windows and to reload certificates."""
 
     port: int
     _server: asyncio.Server | None
@@ -543,44 +544,51 @@ async def listen(
     rt: Runtime, host: str, port: int, factory: Callable[[], StreamProtocol], tls: TlsContext | None
 ) -> AioListener:
     """Implement `Runtime.listen` on the running loop."""
-    if tls is None:
+    # On Windows, asyncio's own server stops listening for good if a client resets its connection before the accept.
+    if tls is None and sys.platform != "win32":
         loop = asyncio.get_running_loop()
         server = await loop.create_server(lambda: AioTransport(factory()), host, port, backlog=_BACKLOG)
         return AioListener(server.sockets[0].getsockname()[1], server, None)
-    tls.context()
+    if tls is not None:
+        tls.context()
     listening = socket.create_server((host, port), family=_family(host), backlog=_BACKLOG)
     listening.setblocking(False)
-    task = rt.spawn(_accept_tls(rt, listening, factory, tls), name=f"accept on port {port}")
+    task = rt.spawn(_accept(rt, listening, factory, tls), name=f"accept on port {port}")
     return AioListener(listening.getsockname()[1], None, cast("asyncio.Task[None]", task))
 
 
-async def _accept_tls(
-    rt: Runtime, listening: socket.socket, factory: Callable[[], StreamProtocol], tls: TlsContext
+async def _accept(
+    rt: Runtime, listening: socket.socket, factory: Callable[[], StreamProtocol], tls: TlsContext | None
 ) -> None:
     with listening:
         while True:
             try:
                 connection, _ = await asyncio.get_running_loop().sock_accept(listening)
+            except ConnectionError:
+                # The client has left before the accept.
+                continue
             except OSError as error:
                 # The process may be out of file descriptors, for example, so accepting is tried again later.
                 logger.warning("cannot accept a connection: %s", error)
                 await aio_timers.sleep(_ACCEPT_PAUSE_S)
                 continue
-            rt.spawn(_do_handshake(connection, factory, tls), name="TLS handshake")
+            rt.spawn(_do_handshake(connection, factory, tls), name="handshake")
 
 
-async def _do_handshake(connection: socket.socket, factory: Callable[[], StreamProtocol], tls: TlsContext) -> None:
+async def _do_handshake(
+    connection: socket.socket, factory: Callable[[], StreamProtocol], tls: TlsContext | None
+) -> None:
     try:
         await asyncio.get_running_loop().connect_accepted_socket(
             lambda: AioTransport(factory()),
             connection,
-            ssl=tls.context(),
-            ssl_handshake_timeout=_HANDSHAKE_TIMEOUT_S,
+            ssl=None if tls is None else tls.context(),
+            ssl_handshake_timeout=None if tls is None else _HANDSHAKE_TIMEOUT_S,
         )
     except (OSError, EOFError) as error:
         # SSLError and TimeoutError are OSErrors.
         connection.close()
-        logger.info("a TLS handshake failed: %s", str(error) or "the other side closed the connection")
+        logger.info("a handshake failed: %s", str(error) or "the other side closed the connection")
 
 
 def _family(host: str) -> socket.AddressFamily:

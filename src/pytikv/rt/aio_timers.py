@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import math
 import threading
+import time
 from collections.abc import AsyncIterator, Callable
 from typing import Final
 
@@ -17,6 +18,9 @@ from pytikv.rt.clock import is_frozen, monotonic
 
 _CHECK_LOOP_S: Final = 0.05
 """How often the thread checks whether a loop was closed. asyncio has no callback for that."""
+_TICK_S = time.get_clock_info("monotonic").resolution
+"""asyncio runs a timer up to two ticks of this clock early. On Windows before Python 3.13, a tick is 16 ms."""
+_NEGLIGIBLE_S: Final = 0.001
 
 
 class AioTimer:
@@ -38,12 +42,15 @@ class AioTimer:
             self._handle = loop.call_later(delay_s, self.fire)
 
     def fire(self) -> None:
-        """Run the callback, unless the timer was cancelled or a freeze has fired it early."""
+        """Run the callback, unless the timer was cancelled or has fired early."""
         self._handle = None
         if self._callback is None:
             return
         if is_frozen() and monotonic() < self.when:
             self._alarms.add(self)
+            return
+        if _TICK_S > _NEGLIGIBLE_S and (left_s := self.when - monotonic()) > _NEGLIGIBLE_S:
+            self._handle = self.loop.call_later(left_s + _TICK_S, self.fire)
             return
         callback, self._callback = self._callback, None
         callback()

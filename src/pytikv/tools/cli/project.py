@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
+import re
 import sys
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
@@ -90,12 +91,18 @@ def modules_of(given: list[str] | None) -> list[str]:
         raise Failure("no tables were specified", advice=advice, code=USAGE)
     _import_from(found.root)
     specs = [spec.strip() for spec in found.value.split(",")]
-    return [os.path.relpath(found.root / spec) if is_file(spec) else spec for spec in specs]
+    return [os.path.relpath(found.root / spec) if is_file(spec) and not os.path.isabs(spec) else spec for spec in specs]
+
+
+def split_spec(spec: str) -> tuple[str, str]:
+    """Split a value of --tables into its module and its attribute, which may be empty. A drive letter stays."""
+    module, *attribute = re.split(r":(?![\\/])", spec, maxsplit=1)
+    return module, "".join(attribute)
 
 
 def is_file(spec: str) -> bool:
-    """Tell whether a value of --tables names its module by a path."""
-    return spec.partition(":")[0].endswith(".py")
+    """Return True if a value of --tables names its module by a path."""
+    return split_spec(spec)[0].endswith(".py")
 
 
 def _import_from(root: Path) -> None:

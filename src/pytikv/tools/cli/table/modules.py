@@ -23,7 +23,7 @@ from pytikv.files.escape import escape, unescape
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
-from pytikv.tools.cli.project import modules_of, setting
+from pytikv.tools.cli.project import modules_of, setting, split_spec
 from pytikv.tools.cli.session import transaction_client
 from pytikv.tools.cli.short_runs import collect_at_exit
 
@@ -109,7 +109,7 @@ def module_and_tables(spec: str | None) -> tuple[ModuleType, list[Table[Any]]]:
     """Return a module and all its tables, also several of one name. Raises Failure."""
     if not spec:
         raise Failure("no tables were specified", advice=_ADVICE, code=USAGE)
-    name, _, attribute = spec.partition(":")
+    name, attribute = split_spec(spec)
     module = _import(name)
     found: Any = vars(module)
     if attribute:
@@ -131,7 +131,7 @@ def find_table(spec: str | None, name: str) -> Table[Any]:
     if not named:
         raise Failure(f"{source} has no table {name!r}; it has {', '.join(tables)}", code=USAGE)
     if len(named) > 1:
-        advice = f"choose one with --tables {(spec or 'MODULE').partition(':')[0]}:ATTRIBUTE"
+        advice = f"choose one with --tables {split_spec(spec or 'MODULE')[0]}:ATTRIBUTE"
         raise Failure(f"{source} has {len(named)} tables {name!r} with different prefixes", advice=advice, code=USAGE)
     return named[0]
 
