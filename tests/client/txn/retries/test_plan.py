@@ -12,7 +12,7 @@ from pytikv.client.txn.retries.history import MAX_KEYS, Conflict, History
 from pytikv.client.txn.retries.plan import STARVING_S, Plan, Situation, plan_retry
 from pytikv.client.txn.retries.policy import Policy
 from pytikv.client.txn.retries.states import TRANSITIONS, Event, State
-from pytikv.client.txn.writes.retry_locks import window_left_s
+from pytikv.client.txn.writes.retry_locks import window_closed_s, window_left_s
 from pytikv.types import Timestamp
 
 RANGE = b"seat/lock"
@@ -145,6 +145,11 @@ def test_a_call_is_urgent_after_a_third_of_its_time_or_attempts(policy, made, no
 @pytest.mark.parametrize(("physical_ms", "left_s"), [(7000, 0.5), (7499, 0.001), (7500, 0), (7999, 0)])
 def test_the_lock_window_is_the_first_half_of_a_second_in_every_release(physical_ms, left_s):
     assert window_left_s(Timestamp(physical_ms << 18)) == left_s
+
+
+@pytest.mark.parametrize(("missed", "closed_s"), [(0, 0.25), (1, 0.2), (3, 0.1), (100, 0.1)])
+def test_a_head_start_grows_with_the_missed_windows_but_leaves_a_gap(missed, closed_s):
+    assert window_closed_s(Timestamp(7750 << 18), missed) == closed_s
 
 
 def test_every_state_can_be_reached_and_can_end():

@@ -143,9 +143,9 @@ class RetryingCall:
         # A pessimistic transaction locks its keys itself, when it begins.
         if self.locks_first and not options.pessimistic:
             self.delays_others = True
-            await self._wait_for_first_lock(options, queue_wait.until)
+            await self._wait_for_first_lock(options, queue_wait.until, queue_wait.urgent_at)
 
-    async def _wait_for_first_lock(self, options: TxnOptions, until: float) -> None:
+    async def _wait_for_first_lock(self, options: TxnOptions, until: float, urgent_at: float) -> None:
         plan = self._waiter.plan
         is_reader = not self._history.written.issuperset(plan.to_lock)
         self._handle(Event.LOCK_REQUESTED)
@@ -157,8 +157,12 @@ class RetryingCall:
             is_reader=is_reader,
             obeys_window=plan.obeys_window,
             attempt_s=self._history.attempt_s,
+            urgent_at=urgent_at,
         )
-        if not self._scheduler.is_closed and await self._locks.queue(plan.to_lock[0]):
+        self._waiter.may_be_displaced = plan.obeys_window
+        is_granted = not self._scheduler.is_closed and await self._locks.queue(plan.to_lock[0])
+        self._waiter.may_be_displaced = False
+        if is_granted:
             self._handle(Event.LOCK_GRANTED)
             if plan.only_reads:
                 self._scheduler.queues.release_readers(self._waiter, plan.to_lock[0])

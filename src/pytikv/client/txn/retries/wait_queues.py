@@ -43,7 +43,7 @@ class Waiter:
     may_be_released = True
     """Whether the call may leave a queue without a turn when the contention seems to be over."""
     may_be_displaced = False
-    """Whether the call only pauses between attempts, so that an urgent waiter may take its turn."""
+    """Whether the call pauses or waits for a lock window, so that an urgent waiter may take its turn."""
     is_committing = False
     has_met_others = False
     """Whether another call has wanted one of its keys at the same time."""
@@ -128,7 +128,7 @@ class WaitQueues:
                 self._enqueue(waiter, key)
 
     def promote(self, waiter: Waiter, deadline: float, now: float) -> None:
-        """Let an urgent waiter overtake others, and displace a holder that only pauses."""
+        """Let an urgent waiter overtake others, and displace a holder that only waits."""
         with self.mutex:
             if waiter.waits_at is None:
                 return

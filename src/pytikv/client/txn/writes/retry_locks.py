@@ -15,7 +15,8 @@ conflict. So if the call only reads some of its keys, the primary is a *stand-in
 older writers to wait for these locks, instead of giving up (`prewrite.settle_locks`).
 
 The locks of many clients would follow each other without a gap, and starve the writers that take none. So most retries
-ask for locks only in the *lock window*, which is the first half of each second of PD's clock.
+ask for locks only in the *lock window*, which is the first half of each second of PD's clock. A call that waits
+in vain asks just before the next window, because a store serves its queue in the order of the ids.
 
 The locks have no heartbeat, so those of a dead or stuck client expire after `TTL_MS`.
 """
@@ -56,8 +57,9 @@ WINDOW_MS: Final = 500
 """The lock window is this first part of each period. All releases that share a cluster must use the same values."""
 GRACE_MS: Final = 250
 """A request may stay in a store's queue for this long after the window. Otherwise the last ones lose a whole period."""
-_CLOCK_STEP_MS: Final = 60
-"""PD advances its clock about every 50 ms, so its timestamps can lag by that much."""
+_HEAD_START_MS: Final = 50
+"""A call asks this much earlier for each window that it has missed. PD advances its clock in steps of this size."""
+_LONGEST_HEAD_START_MS: Final = 150
 
 logger: Final = logging.getLogger("pytikv")
 
@@ -65,6 +67,15 @@ logger: Final = logging.getLogger("pytikv")
 def window_left_s(now_ts: Timestamp) -> float:
     """Return how long the lock window stays open, or 0 if it is closed."""
     return max(0, WINDOW_MS - now_ts.physical_ms % PERIOD_MS) / 1000
+
+
+def window_closed_s(now_ts: Timestamp, missed: int) -> float:
+    """Return how long a call sleeps for the next window, after it has waited in vain in `missed` windows."""
+    return max(0, PERIOD_MS - now_ts.physical_ms % PERIOD_MS - _head_start_ms(missed)) / 1000
+
+
+def _head_start_ms(missed: int) -> int:
+    return min(missed * _HEAD_START_MS, _LONGEST_HEAD_START_MS)
 
 
 class RetryLocks:
@@ -80,11 +91,12 @@ class RetryLocks:
         is_reader: bool,
         obeys_window: bool,
         attempt_s: float,
+        urgent_at: float,
     ) -> None:
         """Prepare to lock `keys`, of which the most contended comes first. All waits end at the time `until`.
 
         `is_reader` says that the attempt only reads some of the keys. `attempt_s` is the expected duration of the
-        attempt.
+        attempt. After `urgent_at`, the call waits for no further window.
         """
         self._backend = backend
         self._options = dataclasses.replace(options, pessimistic=True, fair_locking=True, lock_ttl_ms=TTL_MS)
@@ -94,34 +106,56 @@ class RetryLocks:
         # An attempt that is longer than the window could otherwise begin outside the window every time.
         self._waits_for_window = obeys_window and attempt_s >= WINDOW_MS / 1000
         self._until = until
+        self._urgent_at = urgent_at
         self._locks: HeldKeys | None = None
         self._is_released = False
 
     async def queue(self, first: bytes) -> bool:
         """Take a new id, and wait for the lock on one key. Return whether it was granted. Raises no TikvError."""
-        backend = self._backend
         try:
-            if self._waits_for_window:
-                await self._wait_for_window()
-            begun_s = backend.rt.now()
-            own_id = await backend.timestamp(self._until)
-            self._locks = locks = HeldKeys(backend, self._options, own_id, begun_s)
-            if self._is_reader:
-                locks.primary = backend.codec.encode_key(stand_in_for(first))
-            left_s = window_left_s(own_id) if self._obeys_window else math.inf
-            if left_s and not self._is_released:
-                await self._wait_for(locks, first, left_s + GRACE_MS / 1000)
+            if await self._queue_in_windows(first):
                 return True
         except TikvError as error:
             logger.debug("a retry goes on without its locks: %s", error.code)
         self.release()
         return False
 
-    async def _wait_for_window(self) -> None:
+    async def _queue_in_windows(self, first: bytes) -> bool:
+        """Queue in one window after another, for as long as the lock keeps changing its owner."""
+        owner, missed = 0, 0
+        while True:
+            window_s = await self._wait_for_window(missed) if missed or self._waits_for_window else 0.0
+            try:
+                return await self._queue_once(first, window_s)
+            except LockTimeout as error:
+                if not self._obeys_window or error.lock_ts == owner or self._backend.rt.now() >= self._urgent_at:
+                    raise
+                owner, missed = error.lock_ts, missed + 1
+            assert self._locks is not None
+            self._locks.release()
+
+    async def _wait_for_window(self, missed: int) -> float:
+        """Sleep if the window is closed and time allows. Return how long it is then open, or 0 without a sleep."""
         rt, now_ts = self._backend.rt, await self._backend.timestamp(self._until)
-        closed_s = (PERIOD_MS - now_ts.physical_ms % PERIOD_MS + _CLOCK_STEP_MS) / 1000
-        if not window_left_s(now_ts) and rt.now() + closed_s < self._until:
-            await rt.sleep(closed_s)
+        closed_s = window_closed_s(now_ts, missed)
+        if window_left_s(now_ts) or rt.now() + closed_s >= self._until:
+            return 0.0
+        await rt.sleep(closed_s)
+        return (WINDOW_MS + _head_start_ms(missed)) / 1000
+
+    async def _queue_once(self, first: bytes, window_s: float) -> bool:
+        """`window_s` is the result of `_wait_for_window`. With 0, the new id says whether the window is open."""
+        backend = self._backend
+        begun_s = backend.rt.now()
+        own_id = await backend.timestamp(self._until)
+        self._locks = locks = HeldKeys(backend, self._options, own_id, begun_s)
+        if self._is_reader:
+            locks.primary = backend.codec.encode_key(stand_in_for(first))
+        left_s = (window_s or window_left_s(own_id)) if self._obeys_window else math.inf
+        if not left_s or self._is_released:
+            return False
+        await self._wait_for(locks, first, left_s + GRACE_MS / 1000)
+        return True
 
     async def _wait_for(self, locks: HeldKeys, key: bytes, window_s: float) -> None:
         """Wait for the lock on `key` for as long as its owner keeps changing, or once for `window_s`."""

@@ -110,6 +110,20 @@ async def test_no_run_waits_long_if_one_round_of_the_clients_outlasts_the_lock_w
     assert max(waits) < 2
 
 
+@in_simulation
+async def test_calls_that_miss_a_lock_window_go_first_in_the_next(sim):
+    async def keep_writing(db):
+        while sim.rt.now() < end:
+            waits.append(await sim.seconds_of(db.run(add_slowly, sim, sim.rt.rng.uniform(0.5, 0.7))))
+
+    clients, waits = [await sim.connect() for _ in range(4)], []
+    end = sim.rt.now() + 12
+    await sim.rt.gather(*map(keep_writing, clients))
+    # One round of the clients takes 2.4 s, and a row that is never idle gets 20 commits before the end.
+    assert max(waits) < 4.5
+    assert len(waits) >= 20
+
+
 @pytest.mark.parametrize("writes_row", [False, True], ids=["reader", "quick writer"])
 @in_simulation
 async def test_a_few_quick_conflicts_take_no_locks(sim, writes_row):
