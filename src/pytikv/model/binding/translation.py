@@ -128,7 +128,11 @@ class RecordTranslation:
         return own
 
     def quick_shown(self, outer: _Outer = ()) -> Renaming:
-        """Return the fast path of `shown`. Raises NoFastPathError. `outer=None` leaves nested records alone."""
+        """Return a precompiled `Renaming` from a row's stored field names to the names of the class.
+
+        Raises NoFastPathError if the translation needs more than renaming. `outer` has the enclosing records, and with
+        None, nested records are not translated.
+        """
         names = {stored: shown for shown, stored in self._stored_names.items()}
         ignored = self._taken - names.keys() if self._context.shows_unknown else None
         inner = self._inner_hints(RecordTranslation.quick_shown, outer)

@@ -534,7 +534,10 @@ def _lookups_in(model: Any, *, is_constructed: bool) -> _Lookups:
 
 
 def _lookup_of(node: Schema, *, is_entry: bool) -> _Lookup:
-    """Return the `_Lookup` for a record's core schema. With `is_entry`, its `model_validate` gets the input."""
+    """Return the input keys (names and aliases) under which pydantic looks for each field of the record `node`.
+
+    `is_entry` says that the record is validated directly by its `model_validate`, and is not nested in another one.
+    """
     cls, config = node["cls"], node.get("config", {})
     takes_names = config.get("validate_by_name") or config.get("populate_by_name")
     parameters: Mapping[str, object] = {}

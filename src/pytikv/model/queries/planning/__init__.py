@@ -1,6 +1,17 @@
 """Turn a query and a table's declaration into a plan, or refuse the query. No I/O.
 
-`pytikv.model.queries` defines the nouns. For `select(c.day >= 5, shop=7).order_by("day")`:
+`pytikv.model.queries` defines all nouns. These matter most here:
+
+- A *search* is what an index can look up for one field. The conditions that no search covers are *filters*.
+- An *access path* is the table's key or an index. Its *parts* are its fields, each with a direction.
+- The *shape* of a query is the query without its values. The *fixed plan* is the plan that is preferred for a shape
+  without looking at the data. A *plan race* runs other *candidates* beside it to find the cheapest.
+- A *union* finds the rows of `a | b`, with one *arm* for each alternative.
+- A subquery is either *read whole* before the outer query, or *probed* for the values of the outer query's rows.
+- A *position* is a stored key without its table and index prefix. A *rank* is a row's sort key in the query's order. A
+  *mark* has the field values of the last row of a page, from which the next page continues.
+
+For `select(c.day >= 5, shop=7).order_by("day")`:
 
 1. `searches` finds a single value for `shop`, and a range for `day`.
 2. `planner` looks up the query's shape. For a new shape, `path_choice` picks the index `(shop, day)`, and

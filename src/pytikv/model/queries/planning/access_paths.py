@@ -149,7 +149,10 @@ class AccessPath:
 
 
 class Ordering:
-    """Decides how an access path can give the order of `shape`. `elements` are the fields indexed by element."""
+    """Decides whether an access path returns rows in the order that a query's `shape` asks for.
+
+    `elements` names the list fields that have an index with one entry for each item.
+    """
 
     def __init__(self, layout: Layout, shape: Shape, elements: Collection[str]) -> None:
         self._layout = layout
@@ -173,9 +176,10 @@ class Ordering:
         return parts
 
     def _until_unique(self, parts: Iterable[Part], after: Sequence[Part] = ()) -> list[Part]:
-        """Return `parts` without fixed or repeated fields, up to the point where the table's key is complete.
+        """Return the sort fields among `parts` that can affect the order of the rows.
 
-        The fields in `after` count as already seen.
+        Those exclude repeated fields, fields with a single value, the fields in `after`, and everything that follows
+        once all fields of the primary key have appeared.
         """
         known = self._fixed | {part.field for part in after}
         found = []
@@ -206,7 +210,7 @@ class Ordering:
         return path.finds_single_keys and all(self._kinds[part.field] in ("value", "number") for part in path.parts)
 
     def deciding_parts(self, path: AccessPath) -> list[Part]:
-        """Return the parts that determine the order of the rows of `path`: those without a single value."""
+        """Return the sort fields of `path`, without those that the query restricts to a single value."""
         parts = dict.fromkeys(self._sorted_by(path, path.merged))
         return [part for part in parts if part.field not in self._fixed]
 
@@ -264,7 +268,7 @@ class Ordering:
         return dataclasses.replace(path, ties=Ties(ordered, reverse))
 
     def _has_keys_after(self, path: AccessPath, ordered: int) -> bool:
-        """Return True if the bytes after the first `ordered` parts of the index sort like the keys of the rows."""
+        """Return True if entries that tie in the first `ordered` index fields are stored in primary key order."""
         assert path.index is not None
         reaches_key = ordered > len(path.parts)
         # Unique entries do not contain the row's key.

@@ -166,7 +166,10 @@ class AggregatePlanner(Generic[R]):
     # --- one row ------------------------------------------------------------------------------------------------------
 
     def ends(self, aggregates: Sequence[Aggregate]) -> list[tuple[QueryPlan, Query]] | None:
-        """Return a one-row plan and query for each `Min` and `Max`, or None unless all `aggregates` can be read so."""
+        """Return a plan and query that read only the first index entry, for each `Min` and `Max` in `aggregates`.
+
+        Return None unless every aggregate can be computed in that way.
+        """
         found = []
         for aggregate in aggregates:
             query = self._query_for_end(aggregate)

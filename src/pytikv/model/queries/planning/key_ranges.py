@@ -51,7 +51,7 @@ class TooManyRanges(RowError):
 
 
 class Request(NamedTuple):
-    """A query that is being planned, with its searches. `is_wide` lifts the limit `MAX_RANGES` as a last resort."""
+    """A query that is being planned, with its searches. With `is_wide`, it may have more than `MAX_RANGES` ranges."""
 
     query: Query
     searches: Mapping[str, Search]
@@ -141,7 +141,9 @@ class PlanBuilder(Generic[R]):
         return list(filters)
 
     def _one_range(self, path: AccessPath, served: Sequence[Search]) -> tuple[_Ranges, frozenset[bytes]]:
-        """Like `_ranges`, for the common case in which each searched field has a single value."""
+        """Return the single key range of a path whose searched fields all have one value, and its start if it is a
+        point.
+        """
         values: tuple[object, ...] = ()
         for search in served:
             values += (search.values[0],)
@@ -197,7 +199,10 @@ class PlanBuilder(Generic[R]):
         return ranges, points
 
     def _listed_together(self, query: Query, path: AccessPath, lists: _Lists) -> tuple[Sequence[int], Sequence[Row]]:
-        """Return the indexes in `lists` that come from one multi-column subquery, and its value combinations."""
+        """Find the searched fields whose values come together from one multi-column subquery.
+
+        Return their positions in `lists`, and the combinations of values that the subquery has returned.
+        """
         for condition in query.conditions:
             if not isinstance(condition, RowIn):
                 continue
@@ -275,9 +280,10 @@ def _intersection(parts: Sequence[Sequence[Range]]) -> list[Range]:
 
 @dataclasses.dataclass(slots=True)
 class PartRanges:
-    """Computes the key ranges for a condition on one field, among the keys that begin with the values `_before`.
+    """Computes the key ranges for a condition on one index field, given fixed values `_before` of the earlier fields.
 
-    `_loose` is the field's type if its values may have several classes. The ranges may then hold too many keys.
+    `_loose` is the field's type if its values may have several classes. The ranges may then include keys that do not
+    match.
     """
 
     _layout: Layout
@@ -363,7 +369,7 @@ def ties_across_classes(plan: QueryPlan) -> Ties | None:
 
 
 def skipped_forms(plan: QueryPlan, ties: Ties) -> set[bytes]:
-    """Return each encoding that the `ties.skipped` key parts can have in a matching entry."""
+    """Return each encoding of the number that `ties` ignores: 1, 1.0 and True are equal, but have different keys."""
     assert plan.index is not None
     parts = plan.index.parts[ties.parts : ties.parts + ties.skipped]
     forms = [[rank_of_value(part, value) for value in plan.searches[part.field].values] for part in parts]

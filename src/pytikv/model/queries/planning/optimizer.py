@@ -187,7 +187,9 @@ class Optimizer(Generic[R]):
         return Tree(root, self._deciding(query.order, constants), constants, query.breaks_ties)
 
     def _may_replace_plan(self, query: Query, options: Sequence[Node], left_out: frozenset[str]) -> bool:
-        """Return True if a union or a merged list lets `query` run, although it has no legal fixed plan."""
+        """Return True if `query` can run through one of the candidates in `options`, although its fixed plan is
+        refused.
+        """
         if any(_is_allowed_union(query, option) for option in options):
             return True
         try:
@@ -232,7 +234,7 @@ class Optimizer(Generic[R]):
         return _whatever_the_values(self._planner.plan, query, task.left_out)
 
     def _without_subqueries(self, task: _Task) -> list[Node]:
-        """Return the candidates that probe all remaining subqueries instead of reading them whole."""
+        """Return the candidate plans for `task` that probe its remaining subqueries instead of reading them whole."""
         if task.query.has_results:
             task = task._replace(query=with_lists_joined(task.query))
         return self._with_unions(task, self._planner.candidates(task.query, task.left_out), task.query.conditions)
@@ -267,7 +269,7 @@ class Optimizer(Generic[R]):
         return UnionOf(arms)
 
     def _refuse_order_of_terms(self, query: Query, left_out: frozenset[str]) -> None:
-        """If a union could find the rows but not in the query's order, raise the error of the arm that lacks it."""
+        """Raise RowError if a union could find the rows of `query`, but an arm cannot give the query's order."""
         query = _with_empty_results(query)
         for divided in filter(self._may_divide, query.conditions):
             if self._union(_Task(query, left_out), divided) is not None:
@@ -277,7 +279,7 @@ class Optimizer(Generic[R]):
 
 
 def _is_narrowed_by_subquery(plan: QueryPlan) -> bool:
-    """Return True if a searched list has one value before its subquery is read. Such a query may sort freely."""
+    """Return True if a searched list has one value until its subquery is read, so sorting needs no permission."""
     return plan.pending is not None and any(
         one.kind == "list" and len(one.values) == 1 for one in plan.searches.values()
     )
@@ -349,7 +351,7 @@ def _is_few_keys(plan: QueryPlan) -> bool:
 
 
 def _is_allowed_union(query: Query, option: Node) -> bool:
-    """Return True if `option` has a union that gives the order or may sort, which makes the query legal."""
+    """Return True if the candidate `option` has a union that gives the query's order, or that is allowed to sort."""
     nodes = [option]
     if isinstance(option, AfterSubqueries):
         nodes = getattr(option.preview, "options", [option.preview])

@@ -197,7 +197,7 @@ class PathChoice(Generic[R]):
         return f"add the condition {partial.condition!r}"
 
     def _no_key_order(self, path: AccessPath) -> RowError:
-        """Return the error for a limit, offset or `reverse` without `order_by`, where `path` lacks the key order."""
+        """Return the error for a query that needs primary key order, as for a limit, which `path` cannot give."""
         if self._shape.reverse and path.index is not None:
             return self._records.error(
                 f"finds these rows by index {path.index.name!r}, which does not give the order of the key for "
@@ -335,10 +335,10 @@ class _Merits(NamedTuple):
 def candidate_paths(
     choice: PathChoice[Any], shape: Shape, facts: Mapping[str | None, IndexFacts], fixed: AccessPath | None
 ) -> list[AccessPath]:
-    """Return the access paths for a plan race. `fixed`, the result of `choice.best`, is preferred among equals.
+    """Return the access paths that take part in a plan race. The fixed plan's path, `fixed`, is preferred among equals.
 
-    A path is left out if another path is at least as good for any data. That other path must search the same conditions
-    or more, and have each of its other `_Merits`.
+    A path is left out if another one is at least as good for any data: it searches the same conditions or more, and is
+    no worse in the other respects that `_Merits` lists.
     """
     paths = [_with_order(choice, path) for path in choice.paths()]
     has_equality = any(path.served > path.ends_in_range for path in paths) and not shape.one_of

@@ -95,7 +95,7 @@ class Planner(Generic[R]):
         return self._with_pending(query, plan_of)
 
     def _with_pending(self, query: Query, plan_of: Callable[[Query, bool], QueryPlan]) -> QueryPlan:
-        """Make a plan with `plan_of`, and set its `pending` to the subqueries that can be read whole.
+        """Plan `query` with `plan_of`, and record in the plan's `pending` which subqueries must be read before it runs.
 
         `plan_of` gets a query, and whether that query has subqueries left that must be probed.
         """
@@ -134,7 +134,10 @@ class Planner(Generic[R]):
         return plans
 
     def further_searches(self, query: Query) -> list[tuple[str, Search]]:
-        """Return alternative searches that may be cheaper than those of the fixed plan, each with its field."""
+        """Return other ways to search the fields of `query`, as (field, search) pairs, to be tried in a plan race.
+
+        For example, a query that requires two elements of a list can search an index for either of them.
+        """
         if query.named is not None:
             return []
         return further_searches(query.conditions, self.types, trusts_types=self._is_text)

@@ -163,9 +163,10 @@ class QueryPlan:
         return any(self.searches.get(field, FILTER).kind == "number" for field in fields)
 
     def fixed_among(self, parts: Sequence[Part]) -> dict[str, Sequence[object]]:
-        """Return the fields among `parts` that the plan restricts to one value, with that value in each class.
+        """Return the fields among `parts` that the plan restricts to a single value, each with that value's forms.
 
-        The path's order ignores these fields. In a union, the rows of other arms may have other values in them.
+        A number has several forms, such as 1 and 1.0. These fields do not affect the plan's order, but other arms of a
+        union may have other values in them.
         """
         searches = {part.field: self.searches.get(part.field, FILTER) for part in parts}
         elements = [index.each for index in self.layout.schema.indexes.values()]
@@ -182,7 +183,7 @@ class QueryPlan:
         return list(dict.fromkeys([subject.field for one in self.filters for subject in one.subjects()]))
 
     def has_many_terms(self) -> bool:
-        """Return True if the filters have so many comparisons that `RowValues` pays off."""
+        """Return True if the filters have so many comparisons that it pays to cache the field values of each row."""
         if self._terms is None:
             self._terms = len([subject for one in self.filters for subject in one.subjects()])
         return self._terms > _MANY_TERMS
@@ -304,9 +305,11 @@ class QueryPlan:
         return [reached, *later] if reached else later
 
     def _past_its_row(self, position: bytes) -> bytes:
-        """Return a position after both possible forms of the unique entry at `position`.
+        """Return the position at which to continue after the unique entry at `position`, so that its row is not
+        repeated.
 
-        An entry that contains None ends in the row's key, and other unique entries do not.
+        A unique entry that contains None ends in the row's key, and other unique entries do not. The result is after
+        both.
         """
         assert self.index is not None
         if not self.index.is_unique or self.layout.schema.is_text:

@@ -128,11 +128,12 @@ def _omits_key(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bool:
 
 
 def plan_near(plan: QueryPlan, mark: Mark, order: Sequence[Part], *, is_arm: bool) -> QueryPlan | None:
-    """Narrow `plan` to ranges with all rows after `mark`, and perhaps some earlier rows, which the caller drops.
+    """Return `plan` narrowed to continue near the cursor's row, or None if an exact position can be computed instead.
 
-    Return None if `position_of` can give an exact position instead. It cannot in an arm of a union that fixes a field
-    of the order or of the key to another value. Nor can it in an arm's unique index, where the entry with the mark's
-    values may belong to a row with a higher key.
+    `mark` has the field values of that row. The narrowed plan may repeat some earlier rows, which the caller drops.
+    There are two cases without an exact position, both in an arm of a union. The arm may fix a field of the order or of
+    the key to another value than the row has. Or it may read a unique index, where the entry with the row's values may
+    now belong to a row with a higher key.
     """
     parts, key_fields = (*order, *plan.layout.schema.key), plan.layout.schema.key_fields
     fixed = plan.fixed_among(parts)
@@ -157,7 +158,7 @@ def plan_near(plan: QueryPlan, mark: Mark, order: Sequence[Part], *, is_arm: boo
 
 
 def _sorts_before(layout: Layout, order: Sequence[Part], at: int, value: object, mark: Mark) -> bool:
-    """Return True if `value` surely sorts before the value of `mark` in field number `at` of the order and key."""
+    """Return True if `value` surely sorts before the cursor row's value, in field number `at` of the order and key."""
     if at < len(order):
         part = order[at]
         return part.field in mark and rank_of_value(part, value) < rank_of_value(part, mark[part.field])

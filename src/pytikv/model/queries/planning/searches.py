@@ -120,7 +120,7 @@ def _combined_searches(
 def further_searches(
     conditions: Sequence[Condition], types: FieldTypes[R], *, trusts_types: bool
 ) -> list[tuple[str, Search]]:
-    """Return alternatives to the searches of `searches_of` that may be cheaper, each with its field."""
+    """Return other possible searches for the fields of the conditions, as (field, search) pairs for a plan race."""
     found: list[tuple[str, Search]] = []
     # Any of several elements may be the rarest.
     for field in sorted(types.by_element):
@@ -207,7 +207,7 @@ def _allowed(listed: OneOf, conditions: Iterable[Condition]) -> list[object]:
 
 
 def _is_always_single(listed: OneOf, conditions: Collection[Condition]) -> bool:
-    """Return True if `listed` has one value regardless of subquery results, on which a path must not depend."""
+    """Return True if the list `listed` has exactly one value whatever the subqueries among `conditions` return."""
     if BoundSubquery in map(type, conditions):
         return False
     given = [one for one in conditions if BoundSubquery not in map(type, _nodes(one))]

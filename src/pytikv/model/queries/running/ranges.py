@@ -418,7 +418,7 @@ class _Waves:
     # --- further pages ------------------------------------------------------------------------------------------------
 
     async def _fetch_more(self, most: int | None) -> None:
-        """Fetch the pages that the first open group needs, together with those that will be needed soon."""
+        """Fetch more pages for the group of merged ranges that is being read, and prefetch some for later groups."""
         due = self._open[0].running_low()
         if len(self._open) > 1:
             due += self._early(_EARLY_PAIRS if most is None or self._paging.wanted is None else most)

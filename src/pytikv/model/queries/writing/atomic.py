@@ -100,7 +100,9 @@ class AtomicChange(Generic[R]):
         return records
 
     async def _chosen_by_built_indexes(self, txn: AsyncTransaction) -> list[bytes]:
-        """Like `_chosen`, but give up a merely preferred key order if the index that gives it is not built."""
+        """Return the keys of the rows to change. If an index that only gives a preferred order is unbuilt, ignore the
+        order.
+        """
         try:
             return await self._chosen(txn)
         except SchemaError:

@@ -234,7 +234,7 @@ class StepwiseChange(Generic[R]):
     async def _change_plainly(
         self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
     ) -> int | None:
-        """Like `_change`, through the faster `PlainUpdates`. Return None if the table or its rows do not allow that."""
+        """Update the rows by the fast path for simple tables. Return their number, or None if it is unusable."""
         rows, updates = self._rows, PlainUpdates(self._rows, txn)
         await rows.catalog.require_table(txn)
         if rows.awaits_schema or not updates.are_possible(await rows.catalog.write_plan(txn)):
@@ -249,7 +249,7 @@ class StepwiseChange(Generic[R]):
         return count
 
     async def _due(self, reader: Reader, pairs: Sequence[Found]) -> list[bytes]:
-        """Return the encoded keys of the rows to process for `pairs`, so that no row is changed twice."""
+        """Return the keys of the rows to change in this step. A row with several entries is due only at its first."""
         keys = list(keys_of_rows(self._walked, pairs))
         if self._walked is not self._plan and self._query.named is not None:
             # The index that the query names has no entry for some rows, such as those with an empty list.
@@ -373,7 +373,7 @@ def _schema_of(condition: InQuery) -> DeclaredTable:
 
 
 def candidates(query: Query) -> Query:
-    """Return `query` without the conditions that have subqueries. The result finds a superset of its rows."""
+    """Return `query` without its subquery conditions. It finds a superset of the rows, which each step rechecks."""
     if not subqueries_in(query):
         return query
     plain = [condition for condition in query.conditions if not subqueries_of([condition])]
@@ -381,7 +381,10 @@ def candidates(query: Query) -> Query:
 
 
 async def fewer_candidates(reader: Reader, query: Query) -> Query:
-    """Like `candidates`, but a `Has` with few related rows becomes a list of values, which an index can search."""
+    """Return a query for a superset of the rows of `query`, in which small subqueries are replaced by their values.
+
+    An index can search those values. Larger subqueries are left out, and each step rechecks the full conditions.
+    """
     lists: list[Condition] = []
     for condition in query.conditions:
         if not isinstance(condition, InQuery) or not condition.can_read:

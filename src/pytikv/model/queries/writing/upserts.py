@@ -120,7 +120,9 @@ class Upsert(Generic[R]):
             raise
 
     async def _renew(self, txn: AsyncTransaction, last: Rows[R]) -> None:
-        """Renew the catalog lease together with the call's first read, as guessed from the last known schema."""
+        """Refresh the table's cached schema in the same request as the upsert's first read, planned with the schema
+        `last`.
+        """
         writer = last.writer
         if self._indexes and (txn.is_pessimistic or writer.needs_id(self._record)):
             fields = {field: last.records.get(self._record, field) for field in self._indexes[0].fields}
@@ -131,7 +133,7 @@ class Upsert(Generic[R]):
             await writer.pipeline.renew(insert, Pending(txn))
 
     def _use(self, rows: Rows[R]) -> None:
-        """Switch to `rows` of the stored schema, which may make the table set fields such as the revision itself."""
+        """Switch to `rows`, the table as its stored schema defines it, which may set fields such as the revision."""
         self._rows = rows
         if rows.writer.pipeline.phases.stamp:
             if self._is_whole:

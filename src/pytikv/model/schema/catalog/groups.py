@@ -27,7 +27,10 @@ def lacking_group(rows: IndexForm, declared: Groups, names: Set[str]) -> str:
 
 
 def unsettled(rows: IndexForm, declared: Groups) -> frozenset[str]:
-    """Return the declared field groups that other processes may not know yet, or not with all their fields."""
+    """Return the `declared` field groups that may not be written yet, because other processes may not know them.
+
+    `rows` is the catalog's record of the table's groups. A group counts if it is new there, or lacks a declared field.
+    """
     held, waiting = rows.get("groups", {}), rows.get("new_groups", ())
     return frozenset(
         group for group, names in declared.items() if group in waiting or not names <= set(held.get(group, ()))

@@ -392,5 +392,5 @@ class RowCondition(LeasedCondition):
         self.trust(view)
 
     async def renew(self, txn_id: int) -> None:
-        """Apply the test to a newer view, after the current one has expired."""
+        """Reread the catalog row after its lease has expired. Raises TransactionAborted if it fails `test`."""
         await self.look(self.holds_until())

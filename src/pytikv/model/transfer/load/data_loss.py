@@ -93,7 +93,7 @@ class DataLossGuard:
             row.check_old = functools.partial(self._check_old, operation.item[1], row.record, given)
 
     def count_kept_times(self, written: Iterable[Operation]) -> None:
-        """Count the `written` rows that have kept their stored update time instead of the earlier one in the source."""
+        """Count the `written` rows whose `updated=` field kept its stored time, because the source's time was older."""
         if self._time_field:
             self.kept_times += sum(operation.row.is_time_kept for operation in written)
 
