@@ -403,12 +403,10 @@ class Attempts:
         now, policy, deadline = self._backend.rt.now, self._policy(), current_deadline()
         began = now()
         until = min(policy.until, end_of_call(began, self._backend.config))
-        is_cut_short = until == deadline
-        if is_cut_short:
-            # A call with time for an attempt, but not for a queue, soon goes on without a turn.
-            early = early_start(until, began, self._attempt_s)
-            is_cut_short = early == math.inf
-            until = last_start(until, began, self._attempt_s) if is_cut_short else early
+        # A call with time for an attempt, but not for a queue, soon goes on without a turn.
+        early = early_start(until, began, self._attempt_s) if until == deadline else math.inf
+        is_cut_short = until == deadline and early == math.inf
+        until = last_start(until, began, self._attempt_s) if is_cut_short else min(until, early)
         if await call.wait(self._options, until, policy.urgent_at(self._began), is_last=self.made + 1 == self._limit):
             return True
         if not is_cut_short and policy.allows_another(self.made, now()):

@@ -47,12 +47,14 @@ class Situation(NamedTuple):
     may_lock: bool = True
     """False if the transaction's options or the store's version rule out retry locks."""
     is_urgent: bool = False
+    """Whether the call has used a third of its time or attempts, or is pessimistic."""
     are_queues_full: bool = False
     is_inner: bool = False
     """Whether the call runs inside the block of another transaction, which may hold the queues that it needs."""
     waiters: int = 0
     """How many calls wait behind this one, in the longest queue that it holds."""
     has_urgent_waiter: bool = False
+    """Whether one of them has used a third of its time. Attempts do not count, because waiting uses up none."""
 
 
 class Plan(NamedTuple):
@@ -84,23 +86,31 @@ def plan_retry(history: History, situation: Situation) -> Plan:
     queue_key = key if key in history.recurring else min(history.recurring, default=key)
     if situation.is_inner:
         return _plan_without_queues(history, situation, queue_key)
-    needed = sorted({*history.recurring, key})
-    if not situation.had_turn and not history.is_blocked_reader:
-        return Plan(0.0, queue_key, needed=needed)
+    plan = Plan(longest_pause_s=0.0, queue_key=queue_key, needed=sorted({*history.recurring, key}))
+    if history.is_blocked_reader:
+        plan = plan._replace(only_reads=True, unused_turns=_unused_turns(history))
+    elif not situation.had_turn:
+        return plan
+    return _plan_against_other_clients(plan, history, situation)
 
+
+def _plan_against_other_clients(plan: Plan, history: History, situation: Situation) -> Plan:
+    """Add locks or a pause to the plan of a call for which a turn is not enough."""
     delayed = 1 + situation.waiters
     is_starving = _is_starving(history, delayed)
     lockable = _lockable_keys(history, situation, is_starving=is_starving)
     # Only calls that take turns check a range lock key, so its lock cannot starve other writers.
-    obeys_window = not situation.is_urgent and key not in history.ranges
+    plan = plan._replace(obeys_window=not situation.is_urgent and history.key not in history.ranges)
+    if not plan.obeys_window or is_starving or delayed * history.failed_s >= LOCK_AFTER_S:
+        plan = plan._replace(to_lock=sorted(lockable, key=lambda one: one != plan.queue_key))
+
     # If locks are impossible or have not helped, the waiters go first.
-    may_keep_queue = bool(lockable) and not situation.had_locks
-    locks_now = not obeys_window or delayed * history.failed_s >= LOCK_AFTER_S or is_starving
-    to_lock = sorted(lockable, key=lambda one: one != queue_key) if locks_now else []
-    longest_pause_s = 0.0 if may_keep_queue and to_lock else _longest_pause_s(history, delayed)
-    keeps_queue = may_keep_queue and (situation.is_urgent or not situation.has_urgent_waiter)
-    unused_turns, only_reads = _unused_turns(history), history.is_blocked_reader
-    return Plan(longest_pause_s, queue_key, keeps_queue, needed, to_lock, obeys_window, unused_turns, only_reads)
+    if not lockable or situation.had_locks:
+        return plan._replace(longest_pause_s=_longest_pause_s(history, delayed))
+    return plan._replace(
+        longest_pause_s=0.0 if plan.to_lock else _longest_pause_s(history, delayed),
+        keeps_queue=situation.is_urgent or not situation.has_urgent_waiter,
+    )
 
 
 def _plan_without_queues(history: History, situation: Situation, contended: bytes) -> Plan:
@@ -147,6 +157,4 @@ def _lockable_keys(history: History, situation: Situation, *, is_starving: bool)
 def _unused_turns(history: History) -> int:
     # Readers do not conflict with each other, so they are released together when the row's writers may have stopped.
     # They stay twice as long after every second conflict, so that some get a turn even if the writers never stop.
-    if not history.is_blocked_reader:
-        return 0
     return (1 << min(len(history.read_conflicts) // 2, _MOST_DOUBLINGS)) - 1

@@ -78,9 +78,15 @@ class RetryingCall:
         # This comes first, so that a waiter on another thread either shows in the plan or finds the call pausing.
         waiter.may_be_displaced = not is_urgent
         waiters, has_urgent_waiter = self._scheduler.queues.behind(waiter)
-        is_full = self._scheduler.is_full
         situation = Situation(
-            self.has_turn, had_locks, may_lock, is_urgent, is_full, is_inner, waiters, has_urgent_waiter
+            had_turn=self.has_turn,
+            had_locks=had_locks,
+            may_lock=may_lock,
+            is_urgent=is_urgent,
+            are_queues_full=self._scheduler.is_full,
+            is_inner=is_inner,
+            waiters=waiters,
+            has_urgent_waiter=has_urgent_waiter,
         )
         waiter.attempt_s = conflict.attempt_s
         waiter.may_be_released |= self._history.is_blocked_reader

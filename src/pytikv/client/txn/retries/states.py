@@ -2,7 +2,8 @@
 
     RUNNING -> BACKING_OFF -> QUEUED -> IN_TURN -> LOCKING -> LOCKED
 
-A failed attempt leads back to BACKING_OFF, and a wait that ends without a turn leads back to RUNNING.
+A failed attempt leads back to BACKING_OFF, and a wait that ends without a turn leads back to RUNNING. An inner
+transaction needs no wait queue, so on the way to its locks it gets an empty turn at once, for which nobody waits.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ def test_generated_workloads():
         assert failures(on) <= failures(off) + bool(failures(off)), seed
         more_failures += failures(on) - failures(off)
         # Under overload, plain retries lower the mean by starving the slow calls, which turns serve by their deadlines.
-        factor = 2 if failures(on) < failures(off) else 1.5
+        factor = 1.6 if failures(on) < failures(off) else 1.5
         assert mean_s(on) <= factor * mean_s(off) + 0.1, seed
         # A report reads what the bystanders write, so they may wait for one run of it.
         reports_s = sum(request.think_s + 2 * ALONE_S for request in requests if request.kind == "report")

@@ -257,6 +257,25 @@ async def test_the_quick_looks_at_a_lock_do_not_lengthen_the_pause_at_its_commit
     assert await sim.seconds_of(db.run(lambda txn: txn.put(b"row", b"")), sim.after(0.07, owner.commit())) < 0.4
 
 
+@in_simulation
+async def test_a_retry_that_is_cancelled_in_or_between_lock_windows_leaves_no_lock(sim):
+    async def work(txn):
+        await add_one(txn)
+        await sim.rt.sleep(0.06)
+        raise pytikv.WriteConflict("planted", key=b"row")
+
+    db, other = await sim.connect(watched=True), await sim.connect()
+    for step in range(1, 12):
+        owner = await other.begin(pessimistic=True)
+        await owner.lock_keys([b"row"])
+        call = Call(sim.rt, db.run(work))
+        await sim.rt.sleep(0.17 * step)
+        call.task.cancel()
+        await owner.rollback()
+        await sim.assert_nothing_is_left()
+    assert sim.requests()["KvPessimisticLock"] > 11
+
+
 @pytest.mark.parametrize("limit", [1, 6, None], ids=["first attempt", "retry with locks", "retry with pauses"])
 @in_simulation
 async def test_a_call_whose_time_ends_at_a_lock_has_certainly_written_nothing(sim, limit):
