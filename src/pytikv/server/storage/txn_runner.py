@@ -27,7 +27,7 @@ from pytikv.server.mvcc.reader import MvccReader
 from pytikv.server.mvcc.records import Lock, LockType
 from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions.model import CHECK_NOT_EXISTS, INSERT, Mutation, TransactionProperties
-from pytikv.server.storage.actions.plain import are_free, commit_records, without_checks
+from pytikv.server.storage.actions.plain import are_free, changed_keys, commit_records, without_checks
 from pytikv.server.storage.concurrency import ConcurrencyManager
 from pytikv.server.storage.latches import Hold, Latches
 from pytikv.server.storage.limits import check_entry
@@ -187,7 +187,7 @@ class TxnRunner:
             if are_free(reader, start_ts, mutations):
                 if CHECK_NOT_EXISTS in ops:
                     mutations = without_checks(mutations)
-                    keys = [mutation.key for mutation in mutations]
+                keys = changed_keys(mutations)
                 lock = Lock(LockType.PUT, props.primary, start_ts, props.lock_ttl_ms)
                 lock.min_commit_ts = max(props.min_commit_ts, start_ts + 1)
                 lock.use_one_pc = True

@@ -18,6 +18,8 @@ from pytikv.server.mvcc.txn import MvccTxn
 from pytikv.server.storage.actions import commands, commit, plain
 from pytikv.server.storage.actions.model import CommitKind, Mutation, TransactionProperties
 from pytikv.server.storage.actions.rollback import cleanup
+from pytikv.server.storage.api_version import ApiVersion
+from pytikv.server.storage.txn_storage import TxnStorage
 
 Op = kvrpcpb.Op
 KEYS = [b"", b"a", b"a\0", b"b", b"12345678", b"123456789"]
@@ -166,3 +168,22 @@ RARE_CASES = {
 @pytest.mark.parametrize("case", RARE_CASES)
 def test_so_are_those_of_cases_that_are_seldom_generated(case):
     compare(RARE_CASES[case])
+
+
+@pytest.mark.parametrize("one_pc", [True, False])
+def test_a_key_that_is_only_locked_blocks_no_reader_while_the_prewrite_is_written(one_pc, monkeypatch):
+    storage = TxnStorage(MemoryEngine(), ApiVersion.V1, now_s=lambda: 0.0, current_ts=lambda: 10**6, is_new=True)
+    write, blocked = storage.runner.write, {}
+
+    def read_and_write(*arguments):
+        for key in (b"changed", b"locked"):
+            blocked[key] = storage.execute("KvGet", kvrpcpb.GetRequest(key=key, version=50)).response.HasField("error")
+        return write(*arguments)
+
+    monkeypatch.setattr(storage.runner, "write", read_and_write)
+    request = kvrpcpb.PrewriteRequest(primary_lock=b"changed", start_version=10, lock_ttl=3000, secondaries=[b"locked"])
+    request.try_one_pc, request.use_async_commit = one_pc, True
+    request.mutations.add(op=kvrpcpb.Op.Put, key=b"changed", value=b"v")
+    request.mutations.add(op=kvrpcpb.Op.Lock, key=b"locked")
+    storage.execute("KvPrewrite", request)
+    assert blocked == {b"changed": True, b"locked": False}

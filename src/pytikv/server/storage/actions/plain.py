@@ -74,6 +74,11 @@ def without_checks(mutations: Iterable[Mutation]) -> list[Mutation]:
     return [mutation for mutation in mutations if mutation.op != CHECK_NOT_EXISTS]
 
 
+def changed_keys(mutations: Iterable[Mutation]) -> list[bytes]:
+    """Return the keys whose readers must wait for the commit. They need not wait at a key that is only locked."""
+    return [mutation.key for mutation in mutations if mutation.op != _LOCK]
+
+
 def _is_rollback(record: bytes) -> bool:
     write = decode_write(record)
     return write.write_type is WriteType.ROLLBACK or write.has_overlapped_rollback
@@ -133,7 +138,7 @@ def prewrite_plainly(
     if secondaries is not None:
         lock.use_async_commit = True
         lock.min_commit_ts = max(props.min_commit_ts, start_ts + 1)
-        lock.min_commit_ts = publish(keys, lock)
+        lock.min_commit_ts = publish(changed_keys(mutations), lock)
         if 0 < props.max_commit_ts < lock.min_commit_ts:
             return None
     before, after = lock.frame()
