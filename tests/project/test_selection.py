@@ -87,6 +87,7 @@ def test_quick_and_long_cases_complement_each_other(tmp_path):
     assert len({*quick, *long}) == 17
     assert set(quick) & set(long) == {"partly_long[1]"}
     assert len(narrowed) == 13
+    assert collected("--lf") == narrowed
 
 
 @pytest.mark.long

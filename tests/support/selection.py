@@ -6,7 +6,7 @@
   those with `long(on_tikv=True)`, unless it gets `--long`.
 * Where the parameters of a test multiply, `make test` runs enough cases for each value to occur, and the other cases
   count as long. The tests of a file take turns with the values of a fixture. `make test-tikv` runs all combinations,
-  and so does a run that names files or has `-k`.
+  and so does a run that names files, or has `-k` or `--lf`.
 * `make test` draws at most `_QUICK_EXAMPLES` examples for a property test. All other runs draw the full number.
 """
 
@@ -89,6 +89,8 @@ def is_quick_run(config: pytest.Config) -> bool:
 
 def _is_whole_suite(config: pytest.Config) -> bool:
     is_narrowed = config.args != config.getini("testpaths") or config.getoption("keyword")
+    # The case that failed last may be one that the quick run leaves out.
+    is_narrowed = is_narrowed or config.getoption("lf", False) or config.getoption("stepwise", False)
     return not is_narrowed and not config.getoption("--pytikv-binaries")
 
 
