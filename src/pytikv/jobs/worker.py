@@ -29,6 +29,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
+from pytikv._version import __version__
 from pytikv.calls.context import CallContext
 from pytikv.calls.current import run_in_context
 from pytikv.client.handover import Address, address_of
@@ -140,7 +141,7 @@ def _loads(pickled: bytes, sources: Sequence[ModuleSource] = ()) -> Any:
     except Exception as error:
         raise InvalidArgument(
             f"a worker cannot load the job ({type(error).__name__}: {error}): it needs the same modules as the "
-            "caller, and the same version of pytikv"
+            f"caller, and the same version of pytikv. The worker has pytikv {__version__}"
         ) from error
 
 

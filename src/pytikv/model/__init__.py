@@ -2,7 +2,7 @@
 
     users = Table("user", User, key="id", unique=["email"], index=["age"])
     users.insert(db, User(id=1, email="a@b", age=30))
-    users.select(users.c.age >= 18).limit(10).all(db)
+    users.select(users.c.age >= 18).order_by("age").limit(10).all(db)
 
 Tables need the extra `model` (msgspec). These terms are used throughout:
 

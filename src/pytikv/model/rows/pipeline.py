@@ -275,7 +275,7 @@ def _decode_records(write: Write[R], rules: Iterable[WriteHook]) -> None:
     is_needed = (write.write_plan.layout is not encoder.layout and encoder.is_direct) or any(
         one.sees_records for one in rules
     )
-    if is_needed and not encoder.codec.is_deep:  # `settled` has decoded deep records
+    if is_needed and not encoder.codec.is_deep:  # `check_for_write` has decoded deep records
         for row, new in write.written():
             new.record = encoder.codec.decode([new.puts[place] for place in encoder.stored.places(row.encoded_key)])
 

@@ -132,7 +132,7 @@ class Maintainer:
         tasks = {"gc": self._collect} | self._sweeps
 
         async def work() -> None:
-            await self._rt.gather(*(self._attempt(task, work) for task, work in tasks.items()))
+            await self._rt.gather(*(self._attempt(task, action) for task, action in tasks.items()))
 
         if self._has_long_life_time:
             await self._attempt("life time", self._protect_life_time)

@@ -1,6 +1,6 @@
 # `make generate` writes the public methods of these classes, except what is marked "By hand":
 #   Administration from client/txn/admin/facade.py:AsyncAdministration
-"""The blocking methods for administration. Each runs its asyncio twin."""
+"""The blocking methods for administration. Each runs its asyncio version."""
 
 from __future__ import annotations
 

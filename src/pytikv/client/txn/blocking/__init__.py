@@ -1,1 +1,1 @@
-"""The blocking twins of the client, the transaction and the snapshot. `make generate` writes most of their methods."""
+"""The blocking client, transaction and snapshot. `make generate` writes most of their methods."""

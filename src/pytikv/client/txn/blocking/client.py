@@ -1,6 +1,6 @@
 # `make generate` writes the public methods of these classes, except what is marked "By hand":
 #   TransactionClient from client/txn/client.py:AsyncTransactionClient
-"""The blocking transactional client. Each method runs the coroutine of its asyncio twin in the calling thread
+"""The blocking transactional client. Each method runs the coroutine of its asyncio version in the calling thread
 (`rt.caller`).
 
 Any number of threads may share a client or a snapshot. A transaction serves one thread at a time, and a scan belongs to

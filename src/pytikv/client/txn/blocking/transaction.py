@@ -1,6 +1,6 @@
 # `make generate` writes the public methods of these classes, except what is marked "By hand":
 #   Transaction from client/txn/transaction.py:AsyncTransaction
-"""The blocking transaction. Each method runs the coroutine of its asyncio twin in the calling thread."""
+"""The blocking transaction. Each method runs the coroutine of its asyncio version in the calling thread."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The loop of `run` for asyncio, which the library's own transactions use too. The blocking client has a twin of it."""
+"""The loop of `run` for asyncio, which the library's own transactions use too. The blocking client has its own."""
 
 from __future__ import annotations
 

@@ -80,7 +80,7 @@ class RowErrors:
             self.raise_any()
 
     def has_failed(self, page: RowBatch) -> list[bool]:
-        """Tell for each row whether it has an error."""
+        """Return for each row whether it has an error."""
         if not self.by_key:
             return [False] * len(page.rows)
         return [key in self.by_key for key in page.encoded_keys()]
