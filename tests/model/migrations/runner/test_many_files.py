@@ -72,6 +72,15 @@ def test_a_long_plan_is_made_once(shop, db):
         assert tasks_for.call_count < 6
 
 
+def test_an_earlier_failure_does_not_make_a_plan_again_after_each_step(shop, db):
+    with pytest.raises(SchemaError, match="failed to add the check"):
+        shop.write(2, "", 'AddCheck("user", "some", c.credit > 0)').deploy(db)
+    for number in range(3, 6):
+        shop.write(number, f'AddIndex("user", "email", name="i{number}", where=c.credit > {number})', "")
+    with mock.patch.object(loop, "validate", wraps=loop.validate) as validate:
+        assert (len(shop.apply(db)), validate.call_count) == (3, 1)
+
+
 @pytest.mark.parametrize("drop", [2, 20, 41])
 def test_a_refusal_does_not_simulate_a_long_plan_once_for_each_migration(shop, db, drop):
     for number in range(2, 42):

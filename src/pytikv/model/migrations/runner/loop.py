@@ -86,6 +86,10 @@ def _inputs_of(folder: Folder, state: State) -> object:
     return folder, state.folder, state.records, state.stopped_runs, state.existing.difference(state.records)
 
 
+def _errors_in(state: State) -> dict[str, str]:
+    return {key: error for record in state.records.values() for key, error in record.failed.items()}
+
+
 class Runner:
     """Executes one `apply` or `finish`. Call `start`, then `proceed` until it returns None, and always `close`."""
 
@@ -131,8 +135,8 @@ class Runner:
     def _keep_validation(self, old: State, new: State) -> None:
         """Keep the validation across this runner's own commit, so that a long plan is not checked after each step."""
         is_lasting = self._validation is not None and self._validation.is_lasting
-        has_failed = any(record.failed for record in new.records.values())
-        if is_lasting and not has_failed and self._validated_inputs == _inputs_of(self._folder, old):
+        has_same_errors = _errors_in(old) == _errors_in(new)
+        if is_lasting and has_same_errors and self._validated_inputs == _inputs_of(self._folder, old):
             self._validated_inputs = _inputs_of(self._folder, new)
 
     async def start(self) -> bool:
