@@ -150,3 +150,14 @@ def test_a_cascade_that_has_failed_can_be_undone_after_a_function_that_did_not_h
     shop.write(3, 'Run(look, "order")', "", "def look(db): pass")
     shop.write(4, "", 'DropReference("order", "user")').deploy(db)
     assert (len(rows(db, "order")), set(shop.states(db))) == (1, {"finished"})
+
+
+def test_the_error_of_an_undone_cascade_names_the_function_that_keeps_it(shop, db):
+    orders().put(db, Order(1, 99))
+    undo, cancel = 'DropReference("order", "user")', "Cancel('0002_step', 'purge')"
+    shop.write(2, "", f'{CASCADE}, Run(purge, "user")', PURGE).write(3, "", undo)
+    with pytest.raises(SchemaError) as raised:
+        shop.deploy(db)
+    assert cancel in str(raised.value)
+    shop.write(4, cancel).deploy(db)
+    assert (column(db), set(shop.states(db))) == ([0, 1, 2, 3, 4], {"finished"})

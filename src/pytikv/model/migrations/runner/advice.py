@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from pytikv.model.errors import SchemaError
 from pytikv.model.migrations.principles import Principle
 from pytikv.model.migrations.runner.destructive_steps import drop_warnings, repeated_drops
-from pytikv.model.migrations.runner.planning import Command, pending_tasks
+from pytikv.model.migrations.runner.planning import Command, functions_that_keep, pending_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.stopped_runs import conversions, waiver_options
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task, skip_name
@@ -170,6 +170,12 @@ def within_step(error: str) -> str:
 def after_failure(folder: Folder, state: State, task: Task) -> str:
     """Return the advice for the user after `task` has failed and was withdrawn."""
     advice = _how_to_correct(folder, state, task)
+    if isinstance(task.step, AddReference) and (functions := functions_that_keep(folder, state, task)):
+        cancels = ", ".join(f"Cancel{tuple(skip_name(one).rsplit('.', 1))}" for one in functions)
+        advice += (
+            ".\nA later migration undoes this step, but a Run in between may rely on it. To skip both, add a "
+            f"migration with {cancels}"
+        )
     if converted := [one for place in task.places for one in conversions(folder, state, place)]:
         advice += (
             f".\nIf you correct a converted row while all processes stay stopped, pass {waiver_options(converted)}"

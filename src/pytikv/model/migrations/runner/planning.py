@@ -138,10 +138,7 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
     if not (task.is_after or task.is_data or state.error_of(task)):
         return False
     canceller = folder.canceller_of(task)
-    if canceller is None:
-        return False
-    functions = [one for one in folder.between(task, canceller) if needs_cascade(one, task)]
-    if any(state.is_pending(one) and not folder.canceller_of(one) for one in functions):
+    if canceller is None or functions_that_keep(folder, state, task):
         return False
     if canceller.file >= len(folder.names):
         # The canceller comes after the target of `apply --to`. A new database has no rows to protect, and gets exactly
@@ -150,6 +147,14 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
     # Skip a removal even if its canceller is not applied yet, because it could not be undone in time.
     removes = bool(task.deleted_data or (task.step and task.step.frees))
     return canceller.file < files or removes
+
+
+def functions_that_keep(folder: Folder, state: State, task: Task) -> list[Task]:
+    """Return the pending `Run` tasks that may need the cascade that `task` adds, before a later step cancels it."""
+    canceller = folder.canceller_of(task)
+    between = folder.between(task, canceller) if canceller else []
+    functions = [one for one in between if needs_cascade(one, task)]
+    return [one for one in functions if state.is_pending(one) and not folder.canceller_of(one)]
 
 
 def _creation(folder: Folder, state: State, task: Task) -> list[Task]:
