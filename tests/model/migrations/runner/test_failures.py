@@ -134,7 +134,7 @@ def test_a_backfill_ends_after_a_truncation(shop, db):
 @pytest.mark.long(on_tikv=True)
 def test_a_backfill_must_return_what_it_changes(shop, db):
     code = "def add_one(row):\n    row['credit'] += 1\n"
-    with pytest.raises(SchemaError, match="add_one has changed its row"):
+    with pytest.raises(SchemaError, match="add_one has modified its row"):
         shop.write(2, "", BACKFILL, code).deploy(db)
     shop.write(2, "", BACKFILL, code + "    return row").finish(db)
     assert column(db) == [1, 2, 3, 4, 5]
@@ -144,7 +144,7 @@ def test_a_backfill_must_return_what_it_changes(shop, db):
 @pytest.mark.parametrize("result", ["None", "{'credit': 1}"])
 def test_a_backfill_must_return_what_it_changes_in_place(shop, db, result):
     code = f"def add_one(row): row['tags'][0].append(1); return {result}"
-    with pytest.raises(SchemaError, match="add_one has changed"):
+    with pytest.raises(SchemaError, match="add_one has (modified|changed) .* row"):
         shop.write(2, 'AddField("user", "tags", list[list[int]], missing=[[]])', BACKFILL, code).deploy(db)
 
 
