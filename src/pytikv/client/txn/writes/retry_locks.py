@@ -56,7 +56,7 @@ PERIOD_MS: Final = 1000
 WINDOW_MS: Final = 500
 """The lock window is this first part of each period. All releases that share a cluster must use the same values."""
 GRACE_MS: Final = 250
-"""A request may stay in a store's queue for this long after the window. Otherwise the last ones lose a whole period."""
+"""A request stays in a store's queue after the window, as long as its attempt would end within this further time."""
 _HEAD_START_MS: Final = 50
 """A call asks this much earlier for each window that it has missed. PD advances its clock in steps of this size."""
 _LONGEST_HEAD_START_MS: Final = 150
@@ -105,6 +105,7 @@ class RetryLocks:
         self._obeys_window = obeys_window
         # An attempt that is longer than the window could otherwise begin outside the window every time.
         self._waits_for_window = obeys_window and attempt_s >= WINDOW_MS / 1000
+        self._grace_s = max(0.0, GRACE_MS / 1000 - attempt_s)
         self._until = until
         self._urgent_at = urgent_at
         self._locks: HeldKeys | None = None
@@ -154,7 +155,7 @@ class RetryLocks:
         left_s = (window_s or window_left_s(own_id)) if self._obeys_window else math.inf
         if not left_s or self._is_released:
             return False
-        await self._wait_for(locks, first, left_s + GRACE_MS / 1000)
+        await self._wait_for(locks, first, left_s + self._grace_s)
         return True
 
     async def _wait_for(self, locks: HeldKeys, key: bytes, window_s: float) -> None:

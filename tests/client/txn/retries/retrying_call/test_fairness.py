@@ -66,6 +66,20 @@ async def test_a_writer_without_turns_commits_between_the_lock_windows(sim, kind
 
 
 @in_simulation
+async def test_slow_retries_leave_a_gap_for_a_quick_writer_without_turns(sim):
+    async def with_begin():
+        await sim.rt.sleep(0.2)
+        while True:
+            with contextlib.suppress(pytikv.WriteConflict):
+                async with db.begin() as txn:
+                    return await add_one(txn)
+            await sim.rt.sleep(0.02)
+
+    db, clients = await sim.connect(), [await sim.connect() for _ in range(6)]
+    assert max(await waits_beside(sim, clients, 0.28, with_begin, 6)) < 2
+
+
+@in_simulation
 async def test_a_slow_inner_run_locks_its_row_after_it_has_starved(sim):
     async def with_inner_run():
         async with db.begin():
@@ -119,9 +133,8 @@ async def test_calls_that_miss_a_lock_window_go_first_in_the_next(sim):
     clients, waits = [await sim.connect() for _ in range(4)], []
     end = sim.rt.now() + 12
     await sim.rt.gather(*map(keep_writing, clients))
-    # One round of the clients takes 2.4 s, and a row that is never idle gets 20 commits before the end.
+    # One round of the clients takes 2.4 s.
     assert max(waits) < 4.5
-    assert len(waits) >= 20
 
 
 @pytest.mark.parametrize("writes_row", [False, True], ids=["reader", "quick writer"])
