@@ -77,8 +77,9 @@ def _compared(
 ) -> tuple[StoredSchema, Fit]:
     """Return the schema that the table declares, and its fit to the stored `schema`.
 
-    The release before an adoption may have indexes with code. The adoption has shown that the schema's index of the
-    same name has the same entries. The catalog admits such a class until `finish`.
+    An index that is declared with a function or a property is paired with the stored index of the same name. The
+    release before an adoption may still declare such indexes, and the adoption has verified that their entries are the
+    same.
     """
     table, records = declared.schema, declared.records
     coded = {
@@ -126,10 +127,11 @@ def _has_enumeration(type_: Type) -> bool:
 
 
 def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated: bool = False) -> Rows[Any]:
-    """Return `Rows` that read and write the table of `schema` with a generated struct; see `structs`.
+    """Return `Rows` that read and write the table of `schema` with a generated struct.
 
     The struct has all fields, or with `is_for_deletes` only the key and the indexed fields. Reads and writes follow the
-    schema that is stored at the time of each call. `keeps_updated` is as in `BoundRows`.
+    schema that is stored at the time of each call. With `keeps_updated`, updates leave the table's `updated` field
+    unchanged.
     """
     records, declared = struct_of(schema, indexed_fields(schema) if is_for_deletes else schema.fields)
     again = functools.partial(rows_of, is_for_deletes=is_for_deletes, keeps_updated=keeps_updated)
@@ -156,7 +158,10 @@ def rows_of(schema: StoredSchema, *, is_for_deletes: bool = False, keeps_updated
 
 
 def shared_rows(schema: StoredSchema) -> Rows[Any]:
-    """Like `rows_of`, but cached. Creating `Rows` takes milliseconds, and leaves reference cycles."""
+    """Return cached `Rows` that read and write the table of `schema` with a generated struct of all fields.
+
+    They are cached because creating them takes milliseconds, and leaves reference cycles.
+    """
     return _rows_at(schema.place, encode(schema))
 
 
@@ -212,7 +217,7 @@ class EndingReferences(WriteHook):
         self._declared = weakref.WeakKeyDictionary[AnyTable, tuple[Reference, ...]]()
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        """Raise ReferenceViolation if a row is changed because the same call deletes its parent by an ending rule."""
+        """Raise ReferenceViolation if deleting a parent changes a row by an `on_delete` that is no longer declared."""
         for link in self._given_up(write) if pending.writes else ():
             for parent in _parents(write, link, await self._live_rows(write, pending)):
                 if pending.writes.get(parent.row_key, b"") is None:

@@ -1,4 +1,4 @@
-"""The codec of a class under a stored schema: the class's own `Body`, wrapped in a `translation`. No I/O.
+"""The codec of a class under a stored schema: the class's own encoding, plus a translation. No I/O.
 
 A complete body takes the fast path of `translation` where possible.
 """
@@ -45,7 +45,10 @@ _Names = tuple[str, ...]
 
 
 class TranslatedBody(Body[R]):
-    """Encodes and decodes a class's records under the schema's stored names. `renamed` is always empty here."""
+    """Encodes and decodes the records of a class under the schema's stored names.
+
+    The methods ignore their argument `renamed`, because the schema has the former names of the fields.
+    """
 
     def __init__(self, records: Records[R], schema: StoredSchema, fit: Fit) -> None:
         self.library: Any = msgspec.json if schema.codec == "json" else msgspec.msgpack
@@ -71,7 +74,7 @@ class TranslatedBody(Body[R]):
         self.written: Callable[[bytes], bytes] = self._written_slowly
         """Converts a body that the class has encoded from a whole record to its stored form."""
         self.reads_back_directly = False
-        """Whether `read_back` returns the same record as a read of the stored body would."""
+        """Whether the class can decode its own untranslated body, and get the same record as from the stored body."""
         if self.translates_reads:
             self._prepare_reads(fit)
         if self.translates_writes:
@@ -146,7 +149,7 @@ class TranslatedBody(Body[R]):
     # --- writing ------------------------------------------------------------------------------------------------------
 
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
-        """Encode the fields `names` of `record`, or all fields. Only the latter adds the fills of omitted fields."""
+        """Encode the fields `names` of `record`, or if that is None, all fields plus the fills of omitted ones."""
         body = self._own.encode(record, names, is_group)
         if not self.translates_writes:
             return body
@@ -201,7 +204,7 @@ class TranslatedBody(Body[R]):
         return self.kept(held, new | unchanged)
 
     def kept(self, old: Members, new: Members) -> list[bytes]:
-        """Return the bodies of a row that has the `new` members, and those `old` ones that the class omits."""
+        """Return the bodies of a row that has the `new` members, plus the `old` members that the class omits."""
         try:
             return self._by_group(self._translation.kept(old, new, keeps_unknown=not self._records.has_extras))
         except AmbiguousElementError as error:
@@ -270,7 +273,7 @@ _PLAIN: Final = (*_CONTAINERS, str, int, float, bool, type(None), None)
 
 
 def records_within(first: Iterable[RecordFit]) -> list[RecordFit]:
-    """Return the record fits `first`, and those of all records nested in them at any depth."""
+    """Return the fits in `first`, followed by the fits of all records nested in them, at any depth."""
     found = list(first)
     for record in found:
         found += [inner for field in record.fields for inner in field.records if inner not in found]
@@ -342,7 +345,7 @@ def translates_reads(records: Records[Any], fits: Sequence[RecordFit]) -> bool:
 
 
 def translates_nested_reads(records: Records[Any], fit: Fit) -> bool:
-    """Like `translates_reads`, for the records within the fields of a class."""
+    """Return True if the records nested in the class's fields must be translated before it decodes them."""
     return any(field.lacks_records for field in fit.record.fields) or translates_reads(records, nested_in(fit))
 
 
@@ -375,7 +378,7 @@ def omits_fields(records: Records[Any], fit: Fit, schema: StoredSchema) -> bool:
 
 
 def open_records(records: Records[Any], fit: Fit) -> list[RecordFit]:
-    """Return the fits of the nested records in which the class itself reads and writes unknown members."""
+    """Return the fits of the nested records in which the class accepts members that the schema does not have."""
     untyped = [field for field in fit.record.fields if records.fields[field.declared.name].hint is Any]
     found = records_within(record for field in untyped for record in field.records)
     if may_have_extras(records.cls):

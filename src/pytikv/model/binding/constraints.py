@@ -117,7 +117,10 @@ class _MemberTypes:
         return msgspec.defstruct("Exact", members, kw_only=True, rename=stored_names)
 
     def check(self, values: Sequence[bytes]) -> None:
-        """Raise RowError for a value that the schema does not allow, or one of `REFUSALS` for a damaged row."""
+        """Raise RowError if the stored `values` of a row have a field value that the schema does not allow.
+
+        A damaged row raises the decoder's own error.
+        """
         if len(values) == 1 and not self._has_older_names:
             body = self._codec.unframed(values[0])
         else:

@@ -64,7 +64,10 @@ def layout_of(
 def encoder_of(
     records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit, *, has_unbuilt_index: bool = False
 ) -> Encoder[R]:
-    """Return an `Encoder` if index entries can be computed from the records, and otherwise an `IndirectEncoder`."""
+    """Return the encoder that computes the keys, values and index entries of the class's rows under `schema`.
+
+    It takes the entries from the records if these have exactly the stored values, and otherwise from the encoded rows.
+    """
     # The ordinary encoder computes the entries of all indexes, so an unbuilt one would refuse rows that it cannot hold.
     if has_unbuilt_index or not has_stored_values(records, view, indexed_fields(schema)):
         return IndirectEncoder(records, codec, schema, view)
@@ -88,7 +91,7 @@ class _BoundStoredRows(StoredRows[R]):
 class IndirectEncoder(Encoder[R]):
     """Computes index entries from the encoded row, for a class that omits an indexed field or may alter its value.
 
-    Its own layout has no indexes, so a new row gets all its entries from `with_entries`.
+    A newly encoded row has no index entries until `with_entries` adds them.
     """
 
     def __init__(self, records: Records[R], codec: RowCodec[R], schema: StoredSchema, view: Fit) -> None:

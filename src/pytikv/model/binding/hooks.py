@@ -163,7 +163,10 @@ def _under_all_names(field: Field, value: object) -> Members:
 
 
 class KeptUpdated(Updated):
-    """Like `Updated`, but updates leave the `updated` field unchanged. They still cannot set it explicitly."""
+    """A write hook that sets the `updated` field in puts and inserts, but leaves it unchanged in updates.
+
+    An update still cannot set the field explicitly.
+    """
 
     def stamp(self, write: Write[Any], record: Any) -> Any:
         return record if write.kind == UPDATE else super().stamp(write, record)
@@ -180,7 +183,7 @@ class OmittedExpiry(Expiry):
 
 
 class ZonedExpiry(WriteHook):
-    """Refuses an expiry time without a time zone while the expiry index is not live. A live index refuses it itself."""
+    """Refuses an expiry time without a time zone. It applies only until the expiry index makes the same check."""
 
     def __init__(self, records: Records[Any], field: str, index: str) -> None:
         self._records = records
@@ -243,7 +246,10 @@ class DeclaredCheck(WriteHook):
         return all(self._passes(new.record) for _, new in write.written())
 
     async def read_more(self, write: Write[Any], pending: Pending) -> None:
-        """Raise CheckViolation for a failing record, unless the stored row, which is read only then, already fails."""
+        """Raise CheckViolation if a new record fails the check, unless the row that it replaces fails it too.
+
+        The old row is read only for a record that fails.
+        """
         stored = write.encoder.stored
         for row, new in write.written() if write.source != UPKEEP else ():
             if self._passes(new.record):

@@ -45,7 +45,7 @@ def message_of(schema: StoredSchema, names: Collection[str]) -> tuple[Records[An
 
 
 def _readable(record: Record) -> Record:
-    """Return `record` without its opaque fields, and without the field options that a generated class lacks."""
+    """Return `record` reduced to the fields and field options that a generated protobuf class can have."""
     fields = []
     for one in record.fields.values():
         if not is_opaque(one):

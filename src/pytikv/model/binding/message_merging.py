@@ -60,7 +60,10 @@ class Merger:
                 self._nested[own.number] = _Nested(own.name, kind, built.get(record) or Merger(record, inner, built))
 
     def merged(self, old: bytes | None, new: bytes) -> WireFields:
-        """Return the fields of `new` plus the unknown fields of `old` (None for a new row). Raises LostElementError."""
+        """Return the fields of the message `new`, plus the fields of the stored message `old` that the class lacks.
+
+        `old` is None for a new row. Raises LostElementError if such fields of a list element would be lost.
+        """
         fields = wire.split(new)
         stored = wire.split(old or b"")
         if old is not None:
@@ -79,7 +82,7 @@ class Merger:
         return number in self._known or any(number in one for one in self._extensions)
 
     def body(self, old: bytes | None, new: bytes) -> bytes:
-        """Like `merged`, as a serialized message."""
+        """Return the serialized message `new`, extended with the fields of `old` that the class lacks."""
         return wire.join(self.merged(old, new))
 
     def _merged_field(self, number: int, old: Sequence[WireField], new: Sequence[WireField]) -> list[WireField]:
@@ -127,7 +130,7 @@ class Merger:
         return b"".join(one.raw for one in wire.split(element).get(self._id, ()))
 
     def known_part(self, element: bytes) -> bytes:
-        """Return a message without unknown fields, at any depth."""
+        """Return the serialized message `element` without the fields that the class lacks, at any depth."""
         fields = {number: one for number, one in wire.split(element).items() if self._is_own(number)}
         for number in fields.keys() & self._nested.keys():
             _, kind, merger = self._nested[number]
@@ -135,7 +138,7 @@ class Merger:
         return wire.join(fields)
 
     def unknown_part(self, element: bytes) -> bytes:
-        """Return the bytes of the unknown fields of a message, at any depth."""
+        """Return the bytes of the fields of the message `element` that the class lacks, at any depth."""
         found = []
         for number, occurrences in sorted(wire.split(element).items()):
             if number in self._nested:

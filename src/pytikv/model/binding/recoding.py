@@ -16,7 +16,10 @@ from pytikv.model.storage.layout import Entry
 
 
 def recoder_of(declared: Rows[Any], rows: BoundRows[Any], fit: Fit) -> Recoder | None:
-    """Return a recoder if the declaration and the schema differ only in names, or None if rows must be encoded anew."""
+    """Return an object that converts rows encoded by the unbound `declared` into rows of the bound `rows`.
+
+    Return None if the declaration and the schema differ in more than names. The rows must then be encoded again.
+    """
     own, encoder = declared.schema, rows.writer.encoder
     if declared.codec.renamed or _traits(declared) != _traits(rows):
         return None
@@ -55,7 +58,7 @@ class _Renaming(Recoder):
         self._moved = {
             own: (name, head_of(name), len(head_of(own))) for own, name in fit.indexes.items() if own != name
         }
-        """For an index with another stored name: that name, its head, and the length of the declared head."""
+        """For each index that is stored under another name: that name, its key prefix, and the old prefix's length."""
         # An indirect encoder changes the rows that it gets, and a batch may have to write its own again.
         self.changes_rows = bool(self._moved) or bool(self._written) or not rows.writer.encoder.is_direct
 

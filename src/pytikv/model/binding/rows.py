@@ -89,7 +89,7 @@ class BoundRows(Rows[R]):
     ) -> None:
         self.stored_schema = schema
         self.schema_in_store = schema
-        """Differs from `stored_schema` if that is provisional: it has additions that no write has stored yet."""
+        """The schema in the database. `stored_schema` may also have fields and indexes that no write has stored yet."""
         self.bound_codec = codec = codec_of(records, schema, fit)
         encoder = encoder_of(records, codec, schema, fit, has_unbuilt_index=has_unbuilt_index)
         encoder.declared_indexes = {name: own for own, name in fit.indexes.items()}
@@ -114,7 +114,7 @@ class BoundRows(Rows[R]):
         return None if self._validators is None else self._validators.error_for(row.row_key, row.values[0], record)
 
     def await_schema(self, in_store: StoredSchema) -> None:
-        """Mark these rows as provisional: the database still has the schema `in_store`, until a write extends it."""
+        """Record that the database still has the schema `in_store`, until a write stores the additions."""
         self.awaits_schema, self.schema_in_store = True, in_store
 
     def _hooks(self, declared: StoredSchema, fit: Fit, time_rule: type[Updated]) -> Iterator[WriteHook]:
@@ -215,11 +215,11 @@ class BoundDeclaration(Declaration):
         return {**form, "names": [_names_in_forms(field) if field else [part] for field, part in pairs]}
 
     def moved(self, row: CatalogRow) -> str:
-        """Return "", because the key was already compared when the class was bound."""
+        """Return "", meaning that the key matches the stored one. They were compared when the class was bound."""
         return ""
 
     def change(self, row: CatalogRow, name: str) -> str:
-        """Return "", because a migration stores a changed index under a new name."""
+        """Return "", meaning that the index matches the stored one. A changed index is stored under a new name."""
         return ""
 
     def stored_index(self, name: str) -> str:
@@ -290,9 +290,10 @@ def _named_like(link: Link, fields: Mapping[str, Field]) -> Link | None:
 
 
 class _BoundRules(Rules):
-    """The catalog checks of a bound class. It may keep reading under an older schema, as stored names never change.
+    """Checks a bound class against the catalog row.
 
-    `Catalog` stops the writes under an older schema.
+    The class may keep reading after the schema has changed, because stored names never change. Its writes are stopped
+    elsewhere, by the check of the write plan.
     """
 
     def __init__(self, declaration: BoundDeclaration) -> None:

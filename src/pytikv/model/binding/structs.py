@@ -100,8 +100,8 @@ def struct_of(
 ) -> tuple[Records[Any], StoredSchema]:
     """Generate a struct with the key and the fields `names`. Return its `Records` and its own schema.
 
-    With `is_lenient`, a field without a value is None, as in a row that is not complete yet; see `_stays_absent`. A
-    protobuf table gets a message class instead of a struct.
+    With `is_lenient`, a required or indexed field that a row lacks is decoded as None, so that incomplete rows can be
+    read. A protobuf table gets a message class instead of a struct.
     """
     if schema.codec == "protobuf":
         return message_of(schema, names)
@@ -128,7 +128,7 @@ def struct_of(
 
 
 def _stays_absent(field: Field, schema: StoredSchema) -> bool:
-    """Return True if an absent `field` must not become None. Covered values keep the difference, but keys cannot."""
+    """Return True if `field` is optional and in no index key, so that its absence can be kept distinct from None."""
     return field.may_be_absent and not any(field.name in index.fields for index in schema.indexes.values())
 
 

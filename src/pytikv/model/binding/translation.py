@@ -81,7 +81,10 @@ def older_names(record: Record) -> dict[str, str]:
 
 
 class RecordTranslation:
-    """Translates the members of one record. Immutable. The class may use the omitted fields `as_extras` as extras."""
+    """Translates the members of one record between the class's names and the stored names. Immutable.
+
+    `as_extras` names the omitted fields that the class reads and writes as extra fields, as with `extra="allow"`.
+    """
 
     def __init__(self, fit: RecordFit, context: Context, as_extras: Collection[str] = ()) -> None:
         context.translations[fit] = self
@@ -139,7 +142,11 @@ class RecordTranslation:
         return Renaming(self._context.library, names, inner, self._supplied, ignored=ignored)
 
     def quick_written(self, outer: _Outer = ()) -> Renaming:
-        """Like `quick_shown`, for `written`."""
+        """Return a precompiled `Renaming` from the class's field names to the stored names, for writes.
+
+        Raises NoFastPathError if the translation needs more than renaming. `outer` has the translations of the
+        enclosing records. If it is None, nested records are not translated.
+        """
         by_stored = self._inner_hints(RecordTranslation.quick_written, outer)
         inner = {shown: by_stored[name] for shown, name in self._stored_names.items() if name in by_stored}
         return Renaming(self._context.library, self._stored_names, inner, self._defaults, self.fills)
@@ -165,8 +172,9 @@ class RecordTranslation:
         return {name: value for name, value in stored.items() if name not in self._taken}
 
     def written(self, own: Members) -> Members:
-        """Return the class's members `own` in their stored form. Raises ValueError if an extra field has a reserved
-        name.
+        """Return the members `own`, as the class has encoded them, in their stored form.
+
+        Raises ValueError if an extra field has the name of a current or former field of the schema.
         """
         members = {}
         for shown, value in own.items():
@@ -219,7 +227,7 @@ class RecordTranslation:
             yield from inner.omitted_in(stored.get(name))
 
     def with_older_names(self, members: Members) -> Members:
-        """Also store each member under its former names. Until `finish`, an earlier release may read only those."""
+        """Return `members` with a copy of each under its former names, which the previous release may still read."""
         return with_old_names(members, self._older) if self._older else members
 
 
@@ -261,8 +269,9 @@ class _Nested:
         self._values = inner(_any_of(values)) if values else None
 
     def _record(self, value: Any, side: str) -> RecordTranslation | None:
-        """Return the translation for `value`, or None if it is no record. `side` is "stored" or "declared" for its
-        names.
+        """Return the translation for `value`, or None if it is not a record.
+
+        `side` says which field names `value` has: "stored" or "declared".
         """
         if type(value) is not dict or not self._records:
             return None
@@ -357,7 +366,11 @@ class _Nested:
         return [old[found[at]] if at in found else None for at in range(len(new))]
 
     def _refuse_loss(self, lost: Sequence[Any], staying: Sequence[Any], may_be_changed: bool) -> None:
-        """Raise AmbiguousElementError if an element of `lost` has omitted values and may not be meant as removed."""
+        """Raise AmbiguousElementError if dropping the list elements `lost` could lose omitted fields by accident.
+
+        That is possible if the write may have edited such an element (`may_be_changed`), or if the class cannot tell it
+        from an element in `staying`.
+        """
         alike = collections.defaultdict(list)
         for element in staying:
             alike[self._content(element)].append(element)
@@ -404,7 +417,7 @@ class Hints(NamedTuple):
     target: Any
 
     def within(self, container: type, *keys: Any) -> Hints:
-        """Return the types of a list or dict of such values."""
+        """Return the hints for a `container` (list or dict) of these values. `keys` is the key type of a dict."""
         return Hints(*(types.GenericAlias(container, (*keys, hint)) for hint in self))
 
 
@@ -459,7 +472,7 @@ class Renaming(NamedTuple):
         return decode
 
     def function(self, otherwise: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
-        """Return the function that renames a body, and leaves one that does not fit the structs to `otherwise`."""
+        """Return a function that renames the members of a body. It calls `otherwise` if msgspec rejects the body."""
         source, target = self.hints()
         decode, encode = new_decoder(self.library, source), self.library.Encoder().encode
         astuple, count, is_flat = msgspec.structs.astuple, len(self.names), not self.inner

@@ -86,7 +86,10 @@ class ValidatorCheck(RecordChecks):
             report(Hazard.CHANGED_BY_VALIDATOR, refusal, strict=backend.config.strict, text=str(error))
 
     def require_page(self, backend: TxnBackend, found: Sequence[tuple[bytes, bytes]], records: Sequence[Any]) -> None:
-        """Like `require`, for many rows. Nearly always, one comparison of the whole page is enough."""
+        """Raise RowError if validators have changed the key or an indexed value in any of `records`.
+
+        `found` has the stored key-value pairs of the records. With `strict=False`, this warns instead.
+        """
         plain = self._plain_codec.decode_page([value for _, value in found])
         if plain is not None:
             with contextlib.suppress(*_NOT_COMPARABLE):

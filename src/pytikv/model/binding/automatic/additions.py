@@ -69,7 +69,7 @@ def _added_fields(stored: StoredSchema, declared: StoredSchema) -> dict[str, lis
 
 
 def without_rules(schema: StoredSchema) -> StoredSchema:
-    """Return a schema without its indexes and constraints, so that `fit` compares only the fields and the key."""
+    """Return `schema` without its indexes and constraints, for a comparison of only the fields and the key."""
     return schema.replace(indexes={}, checks={}, refs=(), revision=None, updated=None, expires=None, ids=None)
 
 

@@ -224,7 +224,7 @@ class FirstUse:
 
 
 def _with_advice(error: SchemaError) -> SchemaError:
-    """Replace the advice of `fit`, which assumes that the table has migrations."""
+    """Return `error`, a mismatch of class and schema, with advice for a table that has no migrations yet."""
     text = str(error)
     if text.endswith(_AS_STORED):
         return error
@@ -244,7 +244,10 @@ def _start_anew(row: CatalogRow, declaration: Declaration) -> None:
 
 
 def _note_groups(row: CatalogRow, declaration: Declaration) -> None:
-    """Record new field groups without a wait of their own. The table is new, or their writers wait for `new_fields`."""
+    """Record the declared field groups in the catalog `row` as ready for use.
+
+    No wait is needed here: either the table is new, or writers of the groups already wait because their fields are new.
+    """
     if unsettled := groups.unsettled(row.rows, declaration.groups):
         row.rows = groups.settled(groups.announced(row.rows, declaration.groups), unsettled)
 

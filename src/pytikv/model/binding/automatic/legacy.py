@@ -70,12 +70,12 @@ class LegacyMetadata:
 
     @property
     def newer_classes(self) -> list[Description]:
-        """Those of `noted_classes` that were used after the description was stored."""
+        """The classes that differ from the table's description, and have used the table since it was stored."""
         return [cls for cls, is_replaced in self._noted if not is_replaced]
 
     @property
     def recorded_classes(self) -> list[Description]:
-        """The described class, if there is one, followed by `newer_classes`."""
+        """The class of the table's description, if there is one, followed by the classes that were used since."""
         return list(filter(None, [self.description, *self.newer_classes]))
 
 
@@ -232,7 +232,7 @@ def with_earlier_defaults(own: StoredSchema, past: LegacyMetadata) -> StoredSche
 def schema_mismatches(declaration: Declaration, own: StoredSchema, past: LegacyMetadata) -> Iterator[str]:
     """Yield a message for each reason why `own` cannot become the table's schema, although the class can read it.
 
-    Call this after `read_mismatches`, whose checks it does not repeat.
+    Whether the class can read the existing rows is not checked here.
     """
     yield from _of_indexes(declaration, past.row)
     yield from _of_links(declaration, past.row)
@@ -434,7 +434,7 @@ def _omitted_fields(own: StoredSchema, past: LegacyMetadata) -> list[str]:
 
 
 def upgraded_version(row: CatalogRow, described: Description | None) -> int:
-    """Return the highest version to which a release has upgraded the rows that it read, or 0."""
+    """Return the highest row version that the `upgrade=` functions of any release have produced, or 0."""
     sources = [*row.stored_memory.get("upgrades", ()), *(described.upgrades if described else ())]
     # A release that only reads leaves no other trace than these two.
     targets = [*map(int, row.noted), *row.upgraded.values()]
@@ -442,7 +442,7 @@ def upgraded_version(row: CatalogRow, described: Description | None) -> int:
 
 
 def migrated_version(row: CatalogRow) -> int:
-    """Return the highest version to which a `migrate` has begun, and may not have brought all rows, or 0."""
+    """Return the highest row version that a legacy `table.migrate` has begun and may not have finished, or 0."""
     # A write of an older release resets a version mark, whether its `migrate` had finished or was interrupted. Once the
     # table has a schema, such a mark is harmless: no pending conversion was found when the schema was stored.
     marks = [name for name, state in row.indexes.items() if state == BUILDING or (state != READY and not row.schema)]

@@ -33,10 +33,11 @@ class _Pair(NamedTuple):
 
 
 def message_differences(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
-    """Yield a message for each field of `classes[0]` that `schema` would misread, unless a later class matches it.
+    """Yield a message for each protobuf field whose stored values `schema` would misread.
 
-    A field number may have another name. Earlier versions let a class rename a field, and kept the old name in the
-    description.
+    `classes` has the table's description, followed by the classes that have used the table since. A difference is
+    accepted if one of those later classes agrees with `schema`. Fields are paired by number, because earlier versions
+    let a class rename a field and kept the old name in the description.
     """
     described, *later = (_differences(schema, one) for one in classes)
     for subject, difference in described.items():

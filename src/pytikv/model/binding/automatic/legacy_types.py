@@ -43,7 +43,10 @@ class _Pair(NamedTuple):
 
 
 class _FieldTypes(NamedTuple):
-    """The flattened types of one field in the schema and in the description. `stored_text` is for messages."""
+    """The types of one field in the schema and in the description, with placeholders for nested records.
+
+    `stored_text` is the described type as error messages show it.
+    """
 
     own: Type
     stored: Type
@@ -51,7 +54,11 @@ class _FieldTypes(NamedTuple):
 
 
 def conflicts(schema: StoredSchema, classes: Sequence[Description]) -> Iterator[str]:
-    """Yield a message for each field of `classes[0]` that `schema` would misread, unless a later class matches it."""
+    """Yield a message for each field whose stored values `schema` would misread because of their type.
+
+    `classes` has the table's description, followed by the classes that have used the table since. A difference is
+    accepted if one of those later classes agrees with `schema`.
+    """
     described, *later = (_field_types(schema, one) for one in classes)
     for path, types in described.items():
         reason = conflict(types.stored, types.own)
@@ -85,7 +92,7 @@ def described_names(schema: StoredSchema, described: Description) -> dict[str, s
 
 
 def without_records(type_: Type) -> Type:
-    """Return a schema's type with `ANY_RECORD` in place of each record."""
+    """Return `type_` with a placeholder for each nested record, so that the rest can be compared on its own."""
     return map_records(type_, lambda arm: ANY_RECORD)
 
 
@@ -155,7 +162,7 @@ def _records_in(own: Type, stored: Type, definitions: Mapping[str, Type]) -> Ite
 
 
 def _flattened(stored: Type, definitions: Mapping[str, Type]) -> Type:
-    """Return the legacy type `stored` with records replaced by `ANY_RECORD`, and other definitions inlined."""
+    """Return the described type `stored` with placeholders for records, and other `definitions` inlined."""
     name = field_types.record_name(stored)
     if "anyOf" in stored:
         return field_types.union([_flattened(arm, definitions) for arm in stored["anyOf"]])

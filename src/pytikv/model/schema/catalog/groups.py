@@ -38,7 +38,11 @@ def unsettled(rows: IndexForm, declared: Groups) -> frozenset[str]:
 
 
 def announced(rows: IndexForm, declared: Groups) -> IndexForm:
-    """Return the form `rows` with the declared groups added. New groups must not be written until `settled`."""
+    """Return `rows`, the form of a table's rows, with the `declared` field groups added.
+
+    Groups that are new or have gained a field are marked as new, and must not be written until all processes have seen
+    them.
+    """
     held = rows.get("groups", {})
     groups = held | {group: sorted({*names, *held.get(group, ())}) for group, names in declared.items()}
     return {**rows, "groups": groups, "new_groups": sorted(unsettled(rows, declared).union(rows.get("new_groups", ())))}

@@ -131,7 +131,7 @@ class IgnoredRules:
         return f"the foreign key {spec}: declare the table with {line}"
 
     def _of_parent(self, rule: Rule, fields: tuple[str, ...]) -> str:
-        """Return advice if the `Ref` over `fields` points to another table or key than the SQL foreign key, or ""."""
+        """Return advice if the `Ref` on `fields` has another target than the SQL foreign key `rule`, or else ""."""
         parent = next((one for link, one in self._declaration.parents.items() if link.fields == fields), None)
         if parent is None:
             return ""  # no row can be written until the parent is declared

@@ -40,7 +40,7 @@ _TYPES: Final = {scalar.cls: scalar.key_name for scalar in SCALARS} | {tuple: "t
 
 
 def row_form(schema: DeclaredTable, records: Records[Any], renamed: Mapping[str, str]) -> IndexForm:
-    """Return the form of a table's row keys. The module `groups` adds the field groups later."""
+    """Return the form of a table's row keys: their fields, types and shards. It has no field groups yet."""
     names = [names_of(field, records, renamed) for field in schema.key_fields]
     return without_empty({**_parts(schema, schema.key, records), "shards": schema.shards, "names": names})
 
@@ -155,7 +155,10 @@ def described_index(
 def _definition(
     form: IndexForm, records: Records[Any], renamed: Mapping[str, str]
 ) -> tuple[tuple[Part, ...], Expression | None] | str:
-    """Return the parts and the condition of `form` in the class's field names, or why it cannot compute them."""
+    """Return the key parts and the condition of the stored index `form`, using the field names of the class.
+
+    If the class cannot compute them, return the reason as a string.
+    """
     if "expressions" not in form:
         if form.get("partial") or form.get("computed"):
             return "it has a condition or a property"
@@ -251,7 +254,10 @@ def _cover_names(stored: IndexForm) -> list[list[str]]:
 
 
 def widened(stored: IndexForm, declared: IndexForm) -> IndexForm:
-    """Return `stored` extended with the types, field names and newer members of the compatible form `declared`."""
+    """Return the form `stored`, extended with the key types and field names that the form `declared` adds.
+
+    The two forms must be compatible.
+    """
     form = {**stored, **{name: declared[name] for name in ("elements", "computed") if name in declared}}
     if "names" in declared:
         known = stored.get("names") or [[field.lstrip("-")] for field in stored["fields"]]
@@ -283,7 +289,7 @@ def _have_no_common_type(one: str, other: str) -> bool:
 
 
 def _fits(name: str, old: Any, new: Any, has_field: Callable[[str], bool]) -> bool:
-    """Return True if `old` and `new`, two different values of the form's member `name`, are compatible."""
+    """Return True if a form stays compatible when its JSON member `name` changes from `old` to `new`."""
     if name not in ("fields", "types", "covers") or len(old) != len(new):
         return False
     if name == "covers":
@@ -345,7 +351,10 @@ def members(condition: Expression | None, names: _Names, types: Mapping[str, str
 
 
 def translated(form: _Form, own: _Names, renamed: Mapping[str, str]) -> Definition | str:
-    """Decode the expression index in `form`, using the class's `own` field names. On failure, return the reason."""
+    """Decode the expression index that `form` describes, or return a string that says why that is impossible.
+
+    The result uses the field names of the class. `own` maps each of these fields to all its known names.
+    """
     stored = form["expressions"]
     if stored.get("format") != FORMAT:
         return f"its expressions have the format {stored.get('format')!r}, which needs a later pytikv"

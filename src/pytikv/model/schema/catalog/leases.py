@@ -136,7 +136,7 @@ class Leases:
         self.read_beside: Sequence[bytes] = ()
         """Keys to fetch with the first read of the row, which saves a new process a round trip; see `value_at`."""
         self._beside: tuple[int, Mapping[bytes, bytes | None]] = (0, {})
-        """The `until` of the view with which `read_beside` was fetched, and the fetched values."""
+        """The expiry timestamp of the first view, and the values of the extra keys that were fetched with it."""
         self.last_schema: tuple[str, object] = ("", None)
         """The digest and the decoded value of the last stored schema read, shared by all classes and cascades."""
         self.bindings: Any = None
@@ -170,7 +170,8 @@ class Leases:
     async def view(self, backend: TxnBackend, moment: int, own: tuple[int, float] | None = None) -> View:
         """Return a view that is valid at the past timestamp `moment`. Concurrent callers share one read.
 
-        `own` is the caller's `timestamp_from_pd`. If it is fresh, the row is read at that timestamp.
+        `own` is a timestamp that the caller got from PD, with the local time of that request. If it is recent, the row
+        is read at that timestamp, which saves a request.
         """
         if (view := self.cached(moment)) is not None:
             return view
@@ -205,15 +206,18 @@ class Leases:
         return moment >= view.due or view.generation != self.generation
 
     def _has_aged(self, ts: int) -> bool:
-        """Return True if the view needs renewal at `ts` only because of its age, and was not revoked.
+        """Return True if the view is about to expire at the timestamp `ts`, or has expired, but was not revoked.
 
-        PD has then issued `ts` after the last `revoke`, so a read at `ts` sees the change that caused that call.
+        PD has then issued `ts` after the last revocation, so a read at `ts` sees the change that caused it.
         """
         view = self.latest
         return 0 < view.due <= ts and view.generation == self.generation
 
     def _note(self, view: View, began_s: float, replaced: View) -> View:
-        """Cache and return `view`, unless a concurrent read has replaced the view `replaced` with a newer one."""
+        """Cache the newly read `view` and return it. If a concurrent read has cached a newer view, return that one.
+
+        `replaced` is the view that was cached when the read began, at the local time `began_s`.
+        """
         with self._lock:
             latest = self.latest
             if latest is not replaced and (latest.generation, latest.until) >= (view.generation, view.until):
@@ -302,7 +306,7 @@ async def renewing(
 
 
 async def _error_of_renewal(txn: Reader, tables: Sequence[Leases]) -> TikvError | None:
-    """Like `renew`, but return the error. Raising it would cancel a read that may be taking locks."""
+    """Renew the views of `tables`, and return the error, if any. Raising it would cancel a concurrent locking read."""
     try:
         await renew(txn, tables)
     except TikvError as error:
@@ -318,7 +322,10 @@ async def renew(txn: Reader, tables: Sequence[Leases]) -> None:
 
 
 async def _read(backend: TxnBackend, tables: Sequence[Leases], own: tuple[int, float] | None) -> list[View]:
-    """Read catalog rows in one request. `own` is the result of the caller's `timestamp_from_pd`."""
+    """Read and cache the catalog rows of `tables` in one request, and return their views.
+
+    `own` is a timestamp that the caller got from PD, with the local time of that request. It is used if it is recent.
+    """
     before = [(leases.latest, leases.generation) for leases in tables]
     ts, began_s = own or (0, -math.inf)
     is_fresh = backend.rt.now() - began_s < LEASE_S * _SHORT_SHARE
@@ -378,11 +385,14 @@ class RowCondition(LeasedCondition):
         self._failure = failure
 
     def trust(self, view: View) -> None:
-        """Rely on `view` until it expires. The caller has already checked that it passes the test."""
+        """Allow commits until `view` expires. The caller has already checked that its catalog row is acceptable."""
         self._view = view
 
     async def look(self, moment: int) -> None:
-        """Apply the test to a view that is valid at `moment`. Raise TransactionAborted if the current row fails too."""
+        """Check the catalog row in a view that is valid at the timestamp `moment`, and rely on that view.
+
+        If the condition rejects the view, the current row is read. Raises TransactionAborted if it is rejected too.
+        """
         view = await self._leases.view(self._backend, moment)
         if not self._test(view):
             # The cached view may be older than the change that the test asks for.

@@ -33,10 +33,9 @@ class LinkTransitions:
         self._transitions = transitions or Transitions(declaration, backend)
 
     async def introduce(self) -> None:
-        """Before the first write, store the declared foreign keys as ready if the table is empty.
+        """Before the table's first write, store its declared foreign keys as ready if it is empty.
 
-        On a table with rows, only finish storing links whose announcement is incomplete. A migration must add the
-        others.
+        If the table has rows, this only completes links that are partly stored. A migration must add the others.
         """
         snapshot = snapshot_at(self._backend, None)
         stored = await read_links(snapshot, self._place)
@@ -103,7 +102,7 @@ class LinkTransitions:
                 await leases.wait_for_expiry(self._backend)
 
     async def wait_for_expiry(self, links: Sequence[Link], step: str = "known") -> None:
-        """Wait for one lease, unless `links` is empty. After `announce`, all writers then enforce the links."""
+        """Wait for one lease, so that all writers enforce the newly stored `links`, if there are any."""
         if links:
             await Leases.of(self._backend, self._place.catalog_key).wait_for_expiry(self._backend, (step, *links))
 
@@ -140,7 +139,10 @@ class LinkTransitions:
             await self._revoke(others)
 
     async def sever(self, txn: AsyncTransaction, row: CatalogRow) -> set[TableLocation]:
-        """Like `remove_all`, within `txn`. The caller writes `row`. Return the other tables that were linked."""
+        """Remove all links from and to the table in `txn`, and return the other tables that were linked with it.
+
+        `row` is the table's catalog row. It is modified in place, and the caller must write it.
+        """
         others = await self._keep(txn, row, []) | row.children
         for child in sorted(row.children - {self._place}):
             its = await _read(txn, child)

@@ -99,7 +99,7 @@ class Link(NamedTuple):
         return len(names) >= len(self.names) and not any(set(own).isdisjoint(other) for own, other in pairs)
 
     def with_names_of(self, other: Link) -> Link:
-        """Return this link with the field names of `other`, another version of it, added to `names`."""
+        """Return a copy of this link that also knows the field names in `other`, another version of the same link."""
         pairs = zip(self.names, other.names, strict=True)
         return self._replace(names=tuple(tuple(sorted({*own, *more})) for own, more in pairs))
 

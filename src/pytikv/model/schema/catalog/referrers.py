@@ -45,7 +45,10 @@ class Referrer:
 
     @staticmethod
     def of(link: Link, index: str | None, form: IndexForm, rows: IndexForm, *, is_declared: bool) -> Referrer:
-        """Create a referrer from the `form` of the index to search and the form of the child's `rows`."""
+        """Describe how to find the child rows of `link` through `index`, or through the primary key if it is None.
+
+        `form` is the form of that index or key, and `rows` is the form of the child table's rows.
+        """
         descending = tuple(field.startswith("-") for field in form["fields"])
         return Referrer(link, is_declared, index, descending, rows.get("shards", 0))
 

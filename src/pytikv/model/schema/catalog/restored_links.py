@@ -27,9 +27,10 @@ class Pair(NamedTuple):
 def torn_pairs(
     tables: Iterable[tuple[TableLocation, bytes | None]], is_whole: Callable[[TableLocation], bool]
 ) -> set[Pair]:
-    """Return the linked pairs of which at least one table is not restored completely, as `is_whole` reports.
+    """Return the child-parent pairs that may have orphans after a restore, because a table is not restored fully.
 
-    `tables` has the location and the encoded catalog row of each restored table.
+    `tables` has the location and the encoded catalog row of each restored table. `is_whole` returns True for a table
+    that is restored completely.
     """
     pairs: set[Pair] = set()
     for place, value in tables:
@@ -60,7 +61,10 @@ def before_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[by
 
 
 def after_restore(pairs: Collection[Pair], values: Values, now: int) -> dict[bytes, bytes]:
-    """Return the catalog rows to write after a restore: links of `pairs` are unchecked, and parents list them."""
+    """Return the catalog rows to write after a restore, for the child-parent `pairs` that may have orphans.
+
+    Their links become unchecked, and each parent's row lists its child again. `values` has the restored catalog rows.
+    """
     rows = _decoded(pairs, values)
     for child, parent in pairs:
         if child not in rows:

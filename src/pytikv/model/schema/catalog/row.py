@@ -175,7 +175,7 @@ class CatalogRow:
 
     @property
     def index_states(self) -> dict[str, str]:
-        """Like `indexes`, without the version marks."""
+        """The state of each index by name, without the version marks."""
         return {name: state for name, state in self.indexes.items() if not marked_version(name)}
 
     def live(self) -> list[str]:
@@ -221,9 +221,10 @@ class CatalogRow:
         return [link for link in self.links if link.child == place]
 
     def is_detached(self, declared: Link, *, is_parent_copy: bool) -> bool:
-        """Return True if `declared` is an unstored link from a restored copy to a table that is not a copy.
+        """Return True if `declared` is a foreign key that is not stored, and leads from a restored copy to an original.
 
-        A delete ignores such a link. Otherwise it would cascade into the copy, which may be needed to undo the delete.
+        A delete in the original table ignores such a link. Otherwise it would cascade into the copy, which may be
+        needed to undo the delete.
         """
         if declared.among(self.links) or declared.child == declared.target.place:
             return False
@@ -295,7 +296,10 @@ def lock_out(members: dict[str, Any], keys: str) -> None:
 
 
 def unlock(members: dict[str, Any]) -> str:
-    """Undo `lock_out` in `members`, and return the key style. Return "" if the row is not locked."""
+    """Remove from the JSON of a catalog row the edits that make pytikv 0.2 to 0.4 refuse the table.
+
+    Return the key style that was recorded with them, or "" if the row has no such edits.
+    """
     lockout = members.pop("lockout", None)
     if lockout is None:
         return ""

@@ -26,7 +26,10 @@ class Rules(Protocol):
         return
 
     def known_write_plan(self, view: View, write_plan: WritePlan) -> WritePlan | None:
-        """Return the write plan to use, or None if `prepare_writes` must run first. Every transaction calls this."""
+        """Return the write plan to use, or None if the catalog must be updated before the first write.
+
+        Every transaction that writes calls this, so it makes no request.
+        """
         return write_plan
 
     async def prepare_writes(self, backend: TxnBackend, view: View, write_plan: WritePlan) -> tuple[View, WritePlan]:
@@ -45,4 +48,7 @@ class RecordChecks(Protocol):
         """Raise RowError if `record`, which was decoded from the stored `values` of a row, must not be returned."""
 
     def require_page(self, backend: TxnBackend, found: Sequence[tuple[bytes, bytes]], records: Sequence[Any]) -> None:
-        """Like `require`, for the key-value pairs `found` and their `records`, in a table without field groups."""
+        """Raise RowError if one of `records`, decoded from the key-value pairs `found`, must not be returned.
+
+        This is only for tables without field groups, in which each row is one pair.
+        """

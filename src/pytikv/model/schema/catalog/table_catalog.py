@@ -72,9 +72,9 @@ class Catalog:
         self.record_checks: RecordChecks | None = None
         """Checks each record that is read. It is None unless the class has validators, so other tables pay nothing."""
         self._readable: tuple[Callable[[], object], Leases, int, int] = (lambda: None, Leases(b""), 0, 0)
-        """Cache for `may_read`: the backend, its leases, and `until` and `generation` of the last accepted view."""
+        """The last view that allowed reads: its backend, its cache, its expiry timestamp and its generation."""
         self._fitting: tuple[Callable[[], object], Leases, View | None] = (lambda: None, Leases(b""), None)
-        """Cache for `_view`: the backend, its leases, and the last view that was compatible with the declaration."""
+        """The last view that was compatible with the declaration, preceded by its backend and its cache."""
         names = (sorted(declaration.stored_names), declaration.renamed)
         self.identity = repr((declaration.rows, declaration.forms, declaration.version, declaration.upgrades_to, names))
         self.forget_write_plan()
@@ -134,7 +134,7 @@ class Catalog:
         return view
 
     def refuse_moved(self, change: str) -> None:
-        """Raise SchemaError if `change`, a result of `Declaration.moved`, reports other keys, shards or groups."""
+        """Raise SchemaError if `change`, a description of changed keys, shards or field groups, is not empty."""
         if change.startswith("groups"):
             error = SchemaError(
                 f"table {self._schema.name!r} has rows that another release stored with other field groups ({change}): "
@@ -201,7 +201,7 @@ class Catalog:
             conditions_of(txn)[self, index] = self._stays_ready(backend, view, index)
 
     def may_search(self, txn: Reader, index: str) -> bool:
-        """Return True if cached state proves that `txn` may use `index`, so that `require` can be skipped."""
+        """Return True if the cached view shows that `txn` may use `index`, so that no request is needed."""
         backend, leases, view = self._fitting
         moment = fixed_ts(txn, backend())
         if moment is None or view is None or leases.cached(moment) is not view or self.declaration.upgrades_to:
@@ -231,7 +231,10 @@ class Catalog:
         return condition
 
     def may_read(self, txn: Reader) -> bool:
-        """Return True if cached state proves that `require_table` would pass. Every read by key calls this."""
+        """Return True if the cached view shows that the declaration can read the rows at the timestamp of `txn`.
+
+        False means that the catalog must be asked. Every read by key calls this.
+        """
         backend, leases, until, generation = self._readable
         return reads_before(txn, backend(), until) and generation == leases.generation
 

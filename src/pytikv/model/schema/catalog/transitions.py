@@ -110,7 +110,7 @@ class Transitions:
                     self._leases.revoke()
 
     async def _first_row(self, txn: AsyncTransaction) -> CatalogRow:
-        """Return the initial catalog row. No lease must be awaited, because no writer works without that row."""
+        """Return the first catalog row of a table. It takes effect at once, as no writer works without one."""
         declaration, row = self._declaration, CatalogRow({}, {})
         has_no_rows = await is_empty(txn, self._layout.everything()[:1])
         if not has_no_rows and (wiped := self._leases.wiped_row()) is not None:

@@ -104,7 +104,7 @@ class Declaration:
     """
 
     digest = ""
-    """The digest of the stored schema that this declaration is bound to; see `rows.bindings`."""
+    """The digest of the stored schema that this declaration reads and writes by, or "" if there is none."""
     first_names: Mapping[str, str] = {}
     """The name under which each field is still stored, if a migration has renamed it."""
 
