@@ -178,7 +178,10 @@ def elements_of(values: Sequence[object]) -> Iterator[object]:
 
 
 def elements_or_values(values: Sequence[object]) -> Iterator[object]:
-    """Like `elements_of`, for a field without a type. Each row's value decides whether it has elements."""
+    """Yield the distinct elements of each list, set or dict in `values`, and other values as they are.
+
+    None is skipped. This is for a field without a declared type, which may hold a collection in only some rows.
+    """
     return elements_of([one if isinstance(one, (MutableSequence, Set, Mapping)) else [one] for one in values])
 
 
@@ -188,7 +191,7 @@ class Totals(NamedTuple):
     method: str
     """The name of the public method, for error messages."""
     aggregates: Mapping[str, Aggregate]
-    """The aggregates by their result names, as `checked_aggregates` returns them."""
+    """The validated aggregates, by the names that they have in the result."""
     groups: tuple[Part, ...] = ()
     """The fields to group by, which are also the order of the result. Without any, all rows are one group."""
     max_groups: int | None = None

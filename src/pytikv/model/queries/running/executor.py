@@ -136,15 +136,15 @@ class RowPages(Generic[R]):
         return (await self._next_rows()).rows
 
     def one_by_one(self, results: Sequence[object]) -> Sequence[object]:
-        """Wrap the `results` of the last page for an iterator, so that only the rows that it yields count as read."""
+        """Wrap the `results` of the last page, so that only rows that an iterator yields join the read set."""
         return results if self._usage is None else self._usage.counted(results)
 
     async def next_records(self) -> list[R]:
-        """Like `next_page`, for a query without `fields`."""
+        """Return the next records of a query without `fields`. An empty list is the end."""
         return list(cast("Sequence[R]", await self.next_page()))
 
     async def next_keys(self) -> Sequence[bytes]:
-        """Like `next_page`, but return the encoded keys of the rows."""
+        """Return the encoded primary keys of the next rows. An empty result is the end."""
         return (await self._next_rows()).encoded_keys()
 
     async def rest(self) -> list[object]:
@@ -156,7 +156,10 @@ class RowPages(Generic[R]):
         return rows
 
     async def take(self, count: int) -> tuple[list[Found], list[object], bytes | None]:
-        """Return the stored pairs and rows of the first `count` results, and the last one's position if more follow."""
+        """Read the first `count` results. Return their stored pairs, their rows, and a cursor position.
+
+        The position is that of the last returned row, or None if no more rows follow.
+        """
         # One more row shows whether there is a next page.
         self._left = count + 1
         self._reads_all = True
@@ -198,7 +201,7 @@ class RowPages(Generic[R]):
 
     @property
     def is_direct(self) -> bool:
-        """Whether each pair of `next_stored` is a stored row of the result, so that only its expiry must be checked."""
+        """Whether the scanned pairs are exactly the rows of the result, apart from expired ones."""
         plan, query = self.plan, self._query
         if plan.has_subqueries or plan.choices is not None or plan.sort is not None or query.offset:
             return False
@@ -213,7 +216,7 @@ class RowPages(Generic[R]):
         return await self.runs[0].next_stored()
 
     def accept(self, count: int) -> int:
-        """Record that the caller has made `count` rows from `next_stored`. Return how many are within the limit."""
+        """Count `count` rows that the caller has decoded itself. Return how many are within the query's limit."""
         if self._left is not None:
             count = min(count, self._left)
             self._left -= count
@@ -222,7 +225,7 @@ class RowPages(Generic[R]):
         return count
 
     async def decoded(self, pairs: Sequence[Found]) -> Sequence[object]:
-        """Decode `pairs` from `next_stored`, and return the rows that meet all conditions."""
+        """Decode the stored `pairs` that this query has read, and return the rows that meet all conditions."""
         page = await self.runs[0].decoded(pairs)
         self._errors.raise_any()
         return page.rows
@@ -256,7 +259,11 @@ class RowPages(Generic[R]):
         return self._left is not None and self._query.takes_any_rows and not self._query.order
 
     def _without_errors(self, page: RowBatch) -> RowBatch:
-        """Raise the error of a failed row within the limit, or drop failed rows if any others may replace them."""
+        """Handle the rows of `page` for which a condition could not be evaluated, and return the page.
+
+        If any matching rows may fill the limit, they are dropped. Otherwise the first one within the limit raises its
+        error.
+        """
         if self._takes_any_rows():
             return page.only([not has_failed for has_failed in self._errors.has_failed(page)])
         self._errors.raise_for(page.between(0, None if self._left is None else self._to_skip + self._left))
@@ -295,9 +302,10 @@ class RowPages(Generic[R]):
         return await self._make_steps(counts)
 
     async def _by_last_winner(self) -> RowBatch | None:
-        """Read all rows through the winner of the last plan race, if it is still short. Return None to run a race.
+        """Try to answer the query without a plan race, through the access path that won the last race.
 
-        That race reuses the page that was fetched here. It also runs after an error, which another path may not meet.
+        Return all rows if the path's first request reaches the end of its ranges. Otherwise return None, and the race
+        that follows reuses the fetched page. An error also gives None, because another path may not meet it.
         """
         txn, plan = self.txn, self.plan
         last = histories_of(self._rows).last.get(plan.shape)

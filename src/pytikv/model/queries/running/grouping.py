@@ -123,7 +123,10 @@ class Grouping(Generic[R]):
     async def _prepared_ends(
         self, txn: Reader, planner: AggregatePlanner[R], totals: Totals
     ) -> list[tuple[QueryPlan, Query]] | None:
-        """Return the one-row plans of `AggregatePlanner.ends`, or None if they need an index that is not built."""
+        """Return a one-row query with its plan for each `Min` or `Max`, which reads one end of an index.
+
+        Return None if the aggregates cannot be computed that way, for example because an index is not built.
+        """
         ends = planner.ends(list(totals.aggregates.values()))
         if ends is None:
             return None

@@ -116,7 +116,7 @@ class IndexScan(Generic[R]):
     rows_read = 0
     """The number of stored rows or index entries that were looked at."""
     last_pairs: Sequence[Found] = ()
-    """The last pairs that `next_stored` has returned."""
+    """The last non-empty page of stored pairs that the scan has read."""
     rows_found = 0
     projection = RECORDS
     usage: ReadUsage | None = None
@@ -224,7 +224,7 @@ class IndexScan(Generic[R]):
         return Estimate(left if self._stored.is_done else None, left if self._demand.takes_all else 0)
 
     async def decoded(self, pairs: Sequence[Found]) -> RowBatch:
-        """Decode `pairs` from `next_stored`, and return the rows that pass the plan's filters."""
+        """Decode the stored `pairs` that this scan has read, and return the rows that pass the plan's filters."""
         if self._loader is None:
             self._loader = Loader(self._txn, self._rows, self.plan, self.projection, self._reads)
         try:
@@ -242,7 +242,7 @@ class IndexScan(Generic[R]):
         return page
 
     def without_rows(self, pairs: Sequence[Found]) -> Sequence[Found]:
-        """Return `pairs` without the row values, keeping only what `read_again` needs."""
+        """Return `pairs` with the values of rows removed. What remains is enough to fetch the rows again."""
         return [(key, b"") for key, _ in pairs] if self.plan.index is None else pairs
 
     async def read_again(self, pairs: Sequence[Found]) -> RowBatch:
@@ -463,7 +463,7 @@ def _before_and_after_probing(
 ) -> tuple[list[Condition], list[Condition]]:
     """Split `filters` into those to apply before any subquery is probed, and the rest, to keep probes few.
 
-    `given` are the same conditions before `watched` has wrapped them.
+    `given` has the same conditions without the wrappers that report type mismatches.
     """
     before: list[Condition] = []
     after: list[Condition] = []

@@ -166,7 +166,7 @@ class Loader(Generic[R]):
         return RowBatch(pairs, records).only([not is_expired(get(record, expires), now) for record in records])
 
     async def _live_records(self, pairs: Sequence[Found], now: datetime.datetime) -> RowBatch:
-        """Like `_records`, but check the expiry on the stored values, so that expired rows are never decoded."""
+        """Decode the rows of `pairs` that have not expired at `now`. Expired rows are never decoded."""
         stored = [self._rows.stored.at(*pair) for pair in pairs]
         gone = await self._rows.expired(self._read, stored, now)
         pairs = [pair for pair in pairs if pair[0] not in gone]
@@ -212,7 +212,10 @@ class Loader(Generic[R]):
         return RowBatch(entries.pairs, loaded).only(counts)
 
     async def _counts(self, entries: EntryPage, at: int, record: object) -> bool:
-        """Return True if `record`, fetched for the entry with the index `at`, belongs in the result at that entry."""
+        """Return True if `record`, which was fetched for `entries[at]`, should be returned for that entry.
+
+        A stale entry counts only if its row still matches the query and will not be found through another entry.
+        """
         present = self._present_keys(entries, at, record)
         if entries.pairs[at][0] in present:
             return True

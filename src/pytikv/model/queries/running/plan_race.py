@@ -178,7 +178,10 @@ class RaceHistory:
         return place
 
     def note_short_again(self, paths: Sequence[AccessPath | None], searches: Mapping[str, Search]) -> None:
-        """Record a query that the `short_winner` has answered without a race. `paths` are those of `LastRace`."""
+        """Record a query that the last winner has answered alone, and the values that it has searched for.
+
+        `paths` has the access path of each candidate, or None for one without a single path, such as a union.
+        """
         self._until_full_race -= 1
         for place, path in enumerate(paths):
             seen = self._values[place]
@@ -237,7 +240,10 @@ class RaceHistory:
 
 
 class LastRace(NamedTuple):
-    """The outermost race of a shape's last query: its history, and each candidate's path, or None for a union."""
+    """The top-level plan race of the latest query of one shape.
+
+    `paths` has the access path of each candidate, or None for one without a single path, such as a union.
+    """
 
     history: RaceHistory
     paths: Sequence[AccessPath | None]
@@ -537,7 +543,7 @@ class _GivenRows:
 
     @property
     def is_full(self) -> bool:
-        """Whether no further rows are remembered, so that they must all come from one candidate."""
+        """Whether the limit of remembered rows is reached, so that all further rows must come from one candidate."""
         return self._count > MAX_HELD
 
     def add(self, source: object, page: RowBatch) -> RowBatch:
@@ -564,7 +570,10 @@ class _GivenRows:
 
 
 def early_winner(estimates: Sequence[Estimate], spare_rows: int) -> int | None:
-    """Return the index of the first candidate that is short, and at most `spare_rows` longer than the shortest."""
+    """Return the index of a candidate that wins without further racing, or None.
+
+    That is the first one with few rows left to fetch, and at most `spare_rows` more than any other candidate.
+    """
     left = _rows_left(estimates)
     most = min(FIRST_KEYS, min(left.values(), default=0) + spare_rows)
     return next((at for at, rows in left.items() if rows <= most), None)

@@ -77,7 +77,7 @@ class OpenRange:
         return sum([len(key) + len(value) for key, value in self._page[len(self._page) - self.last_fetched :]])
 
     def rank(self) -> tuple[bytes, bytes]:
-        """Return the key by which a merge sorts the next pair; see `QueryPlan.rank`."""
+        """Return the sort key of the next pair in a merge: its key after the ignored prefix, then that prefix."""
         if not self._at:
             # A merge takes single pairs, which is quickest from a list.
             self._page = list(self._page)
@@ -169,7 +169,7 @@ class CoalescedScan:
         self._run = run
         self.is_done = False
         self.entries = 0.0
-        """The average number of entries per value in the page, which `Density` learns from."""
+        """The average number of entries per searched value. Later queries use it to decide on combining scans."""
         self.rest: list[Span] = []
         """The ranges that the page did not reach."""
 
@@ -196,7 +196,10 @@ class CoalescedScan:
 
 
 class _Keys:
-    """Point lookups of `keys`, presented as a scan of one page. Their field groups (`along`) go into `extra`."""
+    """Reads the rows at `keys` with one batch get, behind the interface of a scan that has a single page.
+
+    `along` gives the keys of a row's field groups. They are read in the same request, and stored in `extra`.
+    """
 
     def __init__(
         self, reads: ParallelReads, keys: list[bytes], along: KeysAlong | None, extra: dict[bytes, bytes | None]
@@ -243,7 +246,7 @@ def open_pages(
 
 
 class OneRange(OpenRange):
-    """The `StoredPages` of a single range."""
+    """Reads the stored pairs of a plan that has a single range."""
 
     __slots__ = ("_reads", "_spec")
 
@@ -268,7 +271,7 @@ class OneRange(OpenRange):
 
 
 class _Waves:
-    """The `StoredPages` of a plan with several ranges or with points, which it opens in waves."""
+    """Reads the stored pairs of a plan with several ranges or with points, and opens these in waves."""
 
     def __init__(
         self, reads: Reads, keys_only: bool, along: KeysAlong | None, plan: QueryPlan, groups: _Groups, paging: Paging
@@ -284,7 +287,7 @@ class _Waves:
         self._open: collections.deque[OpenGroup] = collections.deque()
         self._density = plan.path.density if plan.may_coalesce and reads.own is None and reads.meter is None else None
         self._coalesced: dict[OpenGroup, CoalescedScan] = {}
-        """The open groups that are coalesced scans, which may end before their last range."""
+        """The open groups that read several nearby ranges with one scan, which may end before the last range."""
 
         first = paging.first
         self._most_keys = _FIRST_KEYS if paging.wanted is None else first + min(first, FIRST_PAGE)
@@ -373,7 +376,7 @@ class _Waves:
         return wave
 
     def _scans(self, group: Sequence[Span], groups: int, *, is_first: bool) -> OpenGroup:
-        """Open the scans of `group`, which shares the first page's budget with the other `groups` of its wave."""
+        """Open a scan for each range of `group`. The first page size is divided among the wave's `groups` groups."""
         plan, paging = self._plan, self._paging
         # The first group may have all rows that a query with a limit needs.
         if groups > 1 and not (is_first and paging.wanted is not None):
@@ -400,7 +403,10 @@ class _Waves:
             self._coalesced[self._open[-1]] = scan
 
     def _entries_per_value(self) -> float:
-        """Return the entries per value that the first pages of a wave show, or `MAX_ENTRIES` if a page was full."""
+        """Return the average number of entries per searched value in the first pages of the current wave.
+
+        If a page was full, the number is unknown, and the result is `MAX_ENTRIES`.
+        """
         found = [scan.entries for scan in self._coalesced.values()]
         ranges = [group.ranges[0] for group in self._open if group not in self._coalesced]
         if any(one.can_fetch for one in ranges):
@@ -408,7 +414,7 @@ class _Waves:
         return max([*found, sum([one.held for one in ranges]) / max(1, len(ranges))])
 
     def _open_rests(self) -> None:
-        """Open ordinary scans for the ranges that a finished coalesced scan has not reached."""
+        """Open a separate scan for each range that a combined scan of nearby ranges has ended before."""
         for group, scan in list(self._coalesced.items()):
             if scan.is_done:
                 del self._coalesced[group]
@@ -425,7 +431,7 @@ class _Waves:
         await _fetch(self._reads, due)
 
     def _early(self, pairs: int) -> list[OpenRange]:
-        """Return the ranges of later groups that should prefetch a page, as far as the next `pairs` pairs reach."""
+        """Return the ranges of later groups that should prefetch a page, to have the next `pairs` pairs ready."""
         due = []
         size = 0
         for group in itertools.islice(self._open, 1, None):

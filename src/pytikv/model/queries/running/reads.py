@@ -104,7 +104,7 @@ class Reads:
         self.run: Run = self.parallel.run
         """Runs jobs that use `parallel`."""
         self._bind: Callable[[ParallelReads], Read] | None = functools.partial(_direct_read, txn)
-        """Creates `read` for another `parallel`. None if other queries share `read`, so its reads cannot be trimmed."""
+        """Creates the function that reads keys for a copy with its own read set. None if other queries share it."""
         self.read: Read = _direct_read(txn, self.parallel)
         """Reads keys. It must be called outside the jobs of `run`."""
 
@@ -123,7 +123,10 @@ class Reads:
         return other
 
     def apart(self, unused: Callable[[], Unused]) -> Reads:
-        """Return a copy with a read set of its own in a serializable transaction, which `unused()` trims at commit."""
+        """Return a copy whose reads a serializable transaction tracks separately.
+
+        At commit, `unused()` returns the keys and ranges that the result did not depend on. They are not checked.
+        """
         is_void = None if self.meter is None else self.meter.is_void
         other = self._copy()
         other.parallel = self.parallel.apart(unused, is_void)
@@ -158,7 +161,10 @@ class Reads:
         return other
 
     def as_jobs(self, run: Run, meter: CostMeter | None) -> Reads:
-        """Like `through`, but point reads are jobs too, so that `meter` can be charged for each of them."""
+        """Return a copy that sends all requests, including point reads, as jobs through `run`.
+
+        The point reads are charged to `meter`, if there is one.
+        """
         bind = functools.partial(_read_by_job, run, meter)
         other = self.through(run, bind(self.parallel))
         other.meter, other._bind = meter, bind  # noqa: SLF001 (it is a copy of this one)
@@ -302,7 +308,7 @@ class PausedCall(Generic[T]):
         return value
 
     def take(self) -> T:
-        """Return the result, and let `advance` begin another call."""
+        """Return the result of the finished call, and reset this object so that the function can run again."""
         value = self.result
         self._call = self._stop = None
         return value
@@ -319,7 +325,7 @@ class PausedCall(Generic[T]):
         return self._stop.jobs if isinstance(self._stop, _Jobs) else None
 
     def note_sent(self) -> None:
-        """Let `advance` resume the call, now that its requests have their responses."""
+        """Record that the requests of the paused call have been answered, so that it can be resumed."""
         self._meter.requests += len(self.jobs or ())
         self._stop = None
 
@@ -350,9 +356,10 @@ async def send_together(reads: Reads, calls: Sequence[PausedCall[Any]], clock: C
 
 
 async def send_cheapest(reads: Reads, calls: Sequence[PausedCall[Any]], clock: Clock | None = None) -> None:
-    """Like `send_together`, but hold back the competing `calls` that have cost much more than the cheapest.
+    """Send the pending requests of the cheapest competing `calls` in one round trip. The other calls wait.
 
-    A request at most doubles the cost of its call. With this lead, k calls cost at most 2k times as much as the best.
+    A call waits if it has cost much more than the cheapest one. A request at most doubles the cost of its call, so k
+    calls cost at most 2k times as much as the best. With a `clock`, the requests are timed.
     """
     if len(calls) > 1:
         lead = (2 * len(calls) - 1) / (2 * len(calls) - 2)

@@ -160,7 +160,10 @@ class SemiJoin:
     async def bound_for(
         self, conditions: Sequence[Condition], rows: Sequence[Any], read: Callable[[Any, str], object]
     ) -> list[Condition]:
-        """Return the conditions with each subquery replaced by its values, as far as `rows` need them."""
+        """Return `conditions` with each subquery replaced by a list of values, for evaluating them on `rows`.
+
+        The list of a probed subquery has only values that occur in `rows`.
+        """
         is_negated = self._query.is_negated
         results = {use: await self._result(use, rows, read) for use in subqueries_of(conditions, is_negated)}
         return [bound(condition, results, is_negated) for condition in conditions]

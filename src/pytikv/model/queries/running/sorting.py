@@ -128,7 +128,7 @@ class Sort:
         return page
 
     async def sorted_rows(self) -> list[RankedRow]:
-        """Like `next_page`, but the rows keep the form in which the inner step gave them."""
+        """Read all input rows, and return them sorted and with their ranks, before any fields are removed."""
         while not self._inner.is_done and (page := await self._inner.next_page()).rows:
             self._add(page)
         rows, self._kept = self._best(), []
@@ -294,7 +294,7 @@ class RereadingSort:
         return RowBatch(self._path.without_rows(page.pairs), [None] * len(page.rows))
 
     async def _completed(self, rows: list[RankedRow]) -> RowBatch:
-        """Return a page of sorted rows, after reading those that were not held."""
+        """Return the sorted `rows` as a page. Rows of which only the key was kept are fetched again first."""
         if missing := [row.pair for row in rows if row.row is None]:
             again = await self._path.read_again(missing)
             found = dict(zip(again.encoded_keys(), again.rows, strict=True))

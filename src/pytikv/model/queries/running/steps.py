@@ -80,7 +80,7 @@ class RowErrors:
             self.raise_any()
 
     def has_failed(self, page: RowBatch) -> list[bool]:
-        """Return for each row whether it has an error."""
+        """Return a flag for each row of `page`, which is True if a condition could not be evaluated for it."""
         if not self.by_key:
             return [False] * len(page.rows)
         return [key in self.by_key for key in page.encoded_keys()]

@@ -46,7 +46,7 @@ class TiesByKey:
         self._run: list[tuple[bytes, Found]] = []
         """The pairs read so far of the current run of ties, each with the bytes that sort like its row's key."""
         self._bounds: Range = (b"", b"")
-        """The key range of the current run of ties, for `QueryPlan.within`."""
+        """The key range of the current run of ties."""
         self._after = after
         """The cursor's position. The pairs of the first run up to it were returned by an earlier page."""
         self._in_key_order: StoredPages | None = None
@@ -146,7 +146,10 @@ def _in_key_order(plan: QueryPlan, ties: Ties, bounds: Range) -> QueryPlan:
 
 
 def _merged_classes(plan: QueryPlan, ties: Ties, shared: bytes) -> QueryPlan:
-    """Return a plan that reads the run with the prefix `shared` by merging one range per number class."""
+    """Return a plan that reads one run of ties in key order, if it has equal numbers such as 1 and 1.0.
+
+    The index stores each number class in a range of its own after the prefix `shared`, and the plan merges these.
+    """
     starts = [shared + form for form in sorted(skipped_forms(plan, ties))]
     spans = [span for start in starts for group in plan.within(start, start + _END).spans for span in group]
     ignored = {span.start: len(span.start) for span in spans}

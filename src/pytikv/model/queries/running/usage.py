@@ -25,7 +25,10 @@ T = TypeVar("T")
 
 
 def followed(reads: Reads, usage: ReadUsage, rows: Rows[Any], projection: Projection) -> Reads:
-    """Return `Reads` whose read set is trimmed by `usage`, and limited to the fields of `projection`."""
+    """Return a copy of `reads` that adds only what the query has used to a serializable transaction's read set.
+
+    `usage` reports the last returned row, and `projection` has the decoded fields.
+    """
     # Related rows are read through `reads` too, and may lie in the same ranges.
     reads = reads.apart(usage.unused)
     if projection.fields is None or projection.from_entries:
@@ -79,7 +82,7 @@ class ReadUsage:
         return Unused(ranges, self._keys_of_rows_from([key for key, _ in page].index(last_key) + 1))
 
     def _keys_of_rows_from(self, start: int) -> set[bytes]:
-        """Return the keys of the rows that only the pairs from index `start` on in the latest page refer to."""
+        """Return the keys of the rows that occur in the latest page at or after index `start`, and not before it."""
         plan, layout, page = self.plan, self.plan.layout, self._page
         # With several entries of a row, an earlier page may have used the row.
         if start == len(page) or plan.has_repeats:

@@ -14,6 +14,10 @@ Terms:
 * A *plain row* is a new row in a compact form, for the fast path that skips the table's write hooks.
 * A *waiting row* refers to a parent in the same table that is not stored yet. A *draft* is a row that is written
   without some of its references at first, to break a cycle.
+* A row *resets* a field if it would replace a stored value that the source does not provide. The *reset check* stops
+  the load then, unless `reset_fields` allows it.
+* The *stock* holds ids that were reserved from the table's sequence for rows that have none.
+* A *bookmark* has the detected format of a text file, and points from which it can be read without its earlier lines.
 * A *note* is a warning in the report. It is also logged.
 
 For example, `load(db, users, "users.csv", checkpoint="users.state")` works like this:

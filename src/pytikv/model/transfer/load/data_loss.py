@@ -55,7 +55,7 @@ class DataLossGuard:
         """The fields that the source provides for the current row, or None if that row cannot reset a stored value."""
 
     def followed(self, source: SourceRows, look_ahead: Callable[[SourceRows], SourceRows]) -> SourceRows:
-        """Return the rows of `look_ahead(source)`, and set `given` to the provided fields of each as it is yielded.
+        """Yield the rows of `look_ahead(source)`, keeping `self.given` set to the provided fields of the current row.
 
         `look_ahead` may read ahead, but must yield one row for each row of `source`, in order.
         """
@@ -76,7 +76,7 @@ class DataLossGuard:
         return taken()
 
     def replayed(self, rows: Sequence[Numbered | BadRow], given: Sequence[Mapping[str, Any] | None]) -> SourceRows:
-        """Yield `rows` again, and set the attribute `given` to the matching item of the argument `given` for each."""
+        """Yield `rows` that were read earlier, and restore `self.given` for each from the parallel list `given`."""
         for row, members in zip(rows, given, strict=True):
             self.given = members
             yield row
@@ -98,7 +98,7 @@ class DataLossGuard:
             self.kept_times += sum(operation.row.is_time_kept for operation in written)
 
     def note_kept_times(self) -> None:
-        """Warn about the rows that `count_kept_times` has counted, if there are any."""
+        """Warn if some rows kept the stored time in their `updated=` field, because the source's time was older."""
         if self.kept_times:
             allowed = self._field_mapping.reset_fields
             needed = list(dict.fromkeys([*(() if isinstance(allowed, bool) else allowed), self._time_field]))
@@ -157,7 +157,10 @@ class DeferredFields:
                 )
 
     def put_operation(self, record: Any, id: int | None = None, replaces: bool = False) -> Operation:
-        """Like `Writer.put_operation`, but with None in the deferred fields. Raises InvalidArgument."""
+        """Return the put operation for `record`, with None in the deferred fields.
+
+        Raises InvalidArgument, for example if the row has no id of its own.
+        """
         records, new = self._rows.records, self._rows.writer.put_operation(record, id, replaces).row
         if new.has_new_id:
             raise InvalidArgument(

@@ -41,7 +41,7 @@ def pack_keys(keys: Iterable[bytes]) -> PackedKeys:
 
 
 def unpack_keys(packed: bytes) -> list[bytes]:
-    """Decompress `PackedKeys.packed`, and return the keys."""
+    """Decompress the keys of a step, and return them as a list."""
     if not packed:
         return []
     data = io.BytesIO(zlib.decompress(packed))
@@ -54,9 +54,9 @@ class _Range(NamedTuple):
     low: bytes
     high: bytes
     steps: range
-    """The indexes of the range's packed keys in `DuplicateDetector._steps`.
+    """The indexes of the steps whose keys lie in this range and are still compressed.
 
-    Empty if they were unpacked into `_parts`.
+    It is empty once those keys have been unpacked.
     """
 
 
@@ -65,7 +65,7 @@ _HIGH: Final = operator.attrgetter("high")
 
 
 class DuplicateKeys(NamedTuple):
-    """The duplicates of a step: `keys` is their count, and `key` is one that also occurs in the part `earlier`."""
+    """The keys of a step that earlier steps also had: their count (`keys`), one example, and its `earlier` part."""
 
     keys: int
     key: bytes

@@ -53,12 +53,12 @@ class IdAssigner(Generic[R]):
         self._stock: list[int] = []
         self._wanted = _FIRST_STOCK
         self.fills = False
-        """Whether the load assigns ids from the sequence. It is known once `decided` has yielded a record."""
+        """Whether the load assigns ids from the sequence. It is known once the first record has been passed on."""
         self.is_needed = self._ids is not None or bool(self._numbering)
-        """Whether the rows must pass `check`, because the table has a sequence or key fields that may be unset."""
+        """Whether each row's key must be checked, because the table has a sequence or key fields that may be unset."""
 
     def decided(self, source: Iterator[Numbered | BadRow], note: Callable[[str], None]) -> Iterator[Numbered | BadRow]:
-        """Pass on the rows of `source`, after reading ahead to set `fills`.
+        """Pass on the rows of `source`, after reading ahead to decide whether the load assigns ids.
 
         A row without a key becomes a `BadRow`, unless the load assigns ids.
         """
@@ -145,7 +145,7 @@ class IdAssigner(Generic[R]):
             )
 
     def are_all_set(self, records: Sequence[R]) -> bool:
-        """Return True if all records have their keys set, so that `check` can be skipped."""
+        """Return True if all `records` have their keys set, so that they need no individual check of their ids."""
         if self._ids is not None:
             return not self.fills and not any(map(self._ids.is_missing, records))
         return not any(self._records.get(record, name) is None for name in self._numbering for record in records)

@@ -92,7 +92,10 @@ class KeyCoverage:
         self.rows = [0] * len(parts)
 
     def admit(self, step: StepKeys) -> bool:
-        """Count a log entry and return True if it continues its part without a gap, and not beyond the position."""
+        """Accept the log entry `step` if it continues its part without a gap, and has only acknowledged rows.
+
+        Return True if it was accepted. Its rows then count as covered.
+        """
         if step.part >= len(self.rows):
             return False
         if not step.first <= self.rows[step.part] < step.end <= self._positions[step.part]:
@@ -155,7 +158,7 @@ async def store_keys(txn: AsyncTransaction, checkpoint: Checkpoint, step: StepKe
 
 
 async def stored_keys(txn: Reader, run: int) -> AsyncIterator[StepKeys]:
-    """Yield the key log entries that `store_keys` has stored for the job `run`."""
+    """Yield the key log entries that the database has for the job with the id `run`."""
     decoder = _Decoder()
     async for chunk in read_attachments(txn, run):
         for step in decoder.feed(chunk):
@@ -264,9 +267,9 @@ class EarlierRows:
         return False
 
     def incomplete(self, *, are_files: bool) -> dict[int, str]:
-        """Return the parts that were loaded without a column that now matches a field.
+        """Find the parts that an earlier run has loaded without a column that now matches a field.
 
-        Map their numbers to that column.
+        Return the name of that column by part number.
         """
         field_mapping = self.load.field_mapping
 
@@ -277,7 +280,10 @@ class EarlierRows:
         return {part.number: name for part in self.parts for name in left_out_of(part) if would_load(name)}
 
     async def redetected(self, reader: PartReader, new: Sequence[JobPart]) -> dict[int, set[str]]:
-        """Map the number of each started part to the options whose detected value has changed, if there are any."""
+        """Find the started parts for which file options, such as the date format, are now detected differently.
+
+        Return the names of those options by part number.
+        """
         by_extent = {extent_of(part): part for part in new}
         begun = [part for part in self.parts if rows_of(part) and extent_of(part) in by_extent]
 

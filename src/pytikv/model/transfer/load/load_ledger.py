@@ -84,7 +84,7 @@ class LoadLedger(FileLedger):
         )
         self.options: Mapping[str, str] | None = conditions.options
         self.earlier: Record | None = None
-        """The job record of the earlier run that `find` has found. It is set even if this run starts over."""
+        """The job record of the earlier run, if one was found. It is set even if this run starts over."""
         self._conditions = conditions
         self.keys = KeyLogFile(path)
         self._note = load.note
@@ -111,7 +111,7 @@ class LoadLedger(FileLedger):
         return parts
 
     async def load(self) -> State | None:
-        """Return the state that `find` has prepared, or None. Implements `Ledger.load`."""
+        """Return the job record and the parts to resume from, or None for a new load. Call `find` first."""
         return self._found
 
     def write(self, state: State) -> None:

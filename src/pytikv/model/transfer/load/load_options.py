@@ -113,7 +113,7 @@ def field_mapping_of(
     drop_columns: Allowed = False,
     reset_fields: Allowed = False,
 ) -> FieldMapping:
-    """Return a new `FieldMapping` for a load into `table`."""
+    """Return a new mapping from the columns of a source to the fields of `table`."""
     rows = table.rows
     oldest = (rows.stored.upgrades or rows.codec).version
     own = [one.owns[0] for one in rows.writer.pipeline.hooks if one.owns is not None]

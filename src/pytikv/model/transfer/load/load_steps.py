@@ -52,7 +52,7 @@ class LoadStep(NamedTuple):
 
 
 class _StepProgress:
-    """Implements the loader's `Progress` for one step, in memory. It collects the keys of the acknowledged rows."""
+    """Keeps the progress of one worker's step in memory, and collects the keys of the acknowledged rows."""
 
     def __init__(self, part: JobPart, is_resumed: bool, began_ts: int) -> None:
         # An executor may run a step twice, so even in the first run, a stored row may be this load's own.

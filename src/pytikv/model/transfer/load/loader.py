@@ -142,7 +142,7 @@ class Loader:
         self._added = WaveRows()
         """All rows of the current wave, including those that a later row with the same key has superseded."""
         self._latest: dict[Any, int] = {}
-        """For each key in the wave, the index in `_added` of the row that the writer will write."""
+        """For each key in the wave, the index of the last row with that key, which is the one to write."""
         self._held: list[Numbered] = []
         """The row, if any, that is held over to the next wave because the stock of ids ran out."""
         self._collected: list[Collected] = []
@@ -163,7 +163,10 @@ class Loader:
         """The error that has prevented reading the rest of the source, if any."""
 
     def run_blocking(self, db: TransactionClient) -> LoadReport:
-        """Like `run`, for a blocking client. The source is read in the calling thread."""
+        """Load all rows with a blocking client, and return the report. Raises IncompleteWrite if the load stops.
+
+        The source is read in the calling thread.
+        """
         with contextlib.closing(self._calls()) as calls:
             for call in calls:
                 runtime_of(db).run(call)
@@ -308,7 +311,10 @@ class Loader:
         return more
 
     def _take_runs(self, rows: Iterator[Numbered | BadRow]) -> object:
-        """Like `_take_rows`, but on the fast path: check and encode plain rows in groups."""
+        """Add `rows` to the wave as plain rows, a group at a time, until the wave is full.
+
+        Return _MORE if rows may be left, _ALL at the end of `rows`, and _STOP if the load must end.
+        """
         loss_guard = self._loss_guard
         while self._room_bytes > 0:
             count = min(self._room_bytes // self._row_bytes + 1, _RUN_ROWS)
@@ -388,13 +394,13 @@ class Loader:
         return operation.size
 
     def _collect(self, line: int, record: Any) -> int:
-        """Encode a record for a plain row, append it to `_collected`, and return its estimated size in bytes."""
+        """Encode the value of `record`, queue it to become a plain row, and return its estimated size in bytes."""
         row = self._plain.collect(line, record, self._loss_guard.given)
         self._collected.append(row)
         return len(row[1]) + self._key_bytes
 
     def _add_collected(self) -> bool:
-        """Add the rows in `_collected` to the wave as plain rows.
+        """Encode the keys of the queued rows, and add them to the wave as plain rows.
 
         Return False if a bad one among them stops the load.
         """
@@ -494,7 +500,7 @@ class Loader:
         return [Refused(self._added.lines[at], str(error)) for at, error in errors.items() if _is_refusal(error)]
 
     def _refusals_of_waiting(self, errors: dict[int, TikvError]) -> list[Refused]:
-        """Like `_refusals`, for a wave of waiting rows.
+        """Return the bad rows to report for `errors`, the failed writes of a wave of waiting rows.
 
         A row that fails only because its parent was rejected is listed only if the load goes on, so that the error of a
         stopped load names the real cause.
@@ -554,7 +560,7 @@ class Loader:
             self._on_progress(self.report)
 
     async def _flush(self) -> dict[int, TikvError]:
-        """Write the wave, and return the errors by index in `_added`.
+        """Write the wave, and return the error of each failed row by its index in the wave.
 
         If a row is rejected, the earlier row with the same key that it superseded is tried instead.
         """
@@ -594,9 +600,10 @@ class Loader:
         return errors
 
     async def _add_as_own(self, positions: list[int]) -> bool:
-        """Retry the rows at `positions` that failed the reset check, keeping values that this load generated earlier.
+        """Queue the rows at `positions` again, keeping the stored values that an earlier attempt has generated.
 
-        Return False if there was no earlier attempt, or if reading fails. See `plain_rows.with_stored_values`.
+        These rows have failed the reset check, perhaps only because a `default_factory` gave another value this time.
+        Return False if there was no earlier attempt, or if reading the stored rows fails.
         """
         if self._state is None or self._state.own_since is None:
             return False

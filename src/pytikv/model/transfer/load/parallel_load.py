@@ -382,7 +382,10 @@ class _PrescanSteps:
 async def prescan_on_workers(
     load: LoadContext, files: FileSet, parts: list[JobPart], earlier: Sequence[JobPart], executor: Executor
 ) -> list[JobPart]:
-    """Like `PartReader.prescanned`, but scan a large folder on the workers. Also raises WorkerFailed."""
+    """Scan the files of a folder to detect their formats, and return `parts` with the results.
+
+    The workers scan a large folder, and the caller scans a small one. Raises InvalidArgument or WorkerFailed.
+    """
     reader = PartReader(files, load.field_mapping)
     if sum(part.notes["bytes"] for part in parts) <= _CALLER_BYTES or not reader.must_prescan(parts, earlier):
         return reader.prescanned(parts, earlier)

@@ -135,9 +135,9 @@ class PartStream:
 
 
 class CheckpointedStream(PartStream):
-    """A `PartStream` that saves its positions in a progress file. It implements the loader's `Progress`.
+    """A stream of the rows of all parts, which saves the position of each part in a progress file.
 
-    `earlier` has the parts of the run to resume, as `LoadLedger.find` returns them, or None.
+    `earlier` has the parts of the run to resume, or is None for a new load.
     """
 
     def __init__(self, parts: PartSource, ledger: LoadLedger, earlier: list[JobPart] | None, rows: Rows[Any]) -> None:

@@ -33,10 +33,10 @@ from pytikv.model.transfer.load.wave_rows import EncodedRow, ProvidedFields
 Collected = tuple[int, bytes, tuple[Any, ...], ProvidedFields]
 """A row whose keys are not encoded yet.
 
-It has the line, the stored value, the values of `key_fields`, and the fields that the source provides.
+It has the line, the stored value, the values of the key and index fields, and the fields that the source provides.
 """
 PlainRow = tuple[Any, ...]
-"""The values of `key_fields`, the provided fields, and then the key and value of the row and of each index entry."""
+"""The values of the key and index fields, the provided fields, then the key and value of the row and each entry."""
 
 _PICKED, _GIVEN, _FIRST_KEY, _VALUE = range(4)
 
@@ -49,9 +49,9 @@ def value_of(operation: Operation) -> bytes:
 
 
 class PlainRows:
-    """Encodes the plain rows of one load, and implements `RowWriter` for them.
+    """Encodes the plain rows of one load, and writes them for the batch writer.
 
-    `prepare` is called for each plain row that is converted to a `NewRow`.
+    `prepare` is called for each plain row that is converted to a full `NewRow`.
     """
 
     def __init__(self, rows: Rows[Any], prepare: Callable[[Operation, ProvidedFields], None]) -> None:
@@ -86,7 +86,11 @@ class PlainRows:
         return line, value or codec.encode(record), self._pick(record), given
 
     def collect_all(self, run: Sequence[Numbered | BadRow], given: Sequence[ProvidedFields]) -> list[Collected]:
-        """Like `collect`, for many rows at once. Return an empty list if the caller must collect them one by one."""
+        """Validate the records of `run`, and encode all their values at once.
+
+        Return an empty list if that is not possible, for example because of a bad row. The caller must then encode them
+        one by one.
+        """
         if not run or BadRow in map(type, run):
             return []
         lines, records = zip(*run, strict=True)

@@ -153,9 +153,9 @@ def _parsed(given: Any) -> Any:
 
 
 def plain_outline(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Reduce a row's provided fields to dicts, lists and None.
+    """Return the structure of a row's provided fields, with None in place of each scalar value.
 
-    That is all `ResetFinder` needs, and it can be spilled.
+    The reset check needs only this structure, and it can be spilled to disk.
     """
     return {_key_text(name): _plain(_parsed(value)) for name, value in given.items()}
 

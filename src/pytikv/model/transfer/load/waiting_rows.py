@@ -48,7 +48,7 @@ class WaitingRows:
         self._rows = rows
         self._kept: SpillList[tuple[Any, ...]] = SpillList()
         self._latest = SpillMap()
-        """Maps each row key to the index of its last row in `_kept`.
+        """Maps each row key to the list index of the last waiting row with that key.
 
         The value is empty if a later row was written in its place, and ends with `_REFUSED` if its parent never
         appeared.
