@@ -101,7 +101,7 @@ class Cascade:
         self._deleted[-1][1].extend(rows)
 
     async def run(self) -> None:
-        """Add the cascaded changes to the pending writes. Raises ReferenceViolation and TransactionTooLarge."""
+        """Add the cascaded changes to the pending writes. Raises ReferenceViolation or TransactionTooLarge."""
         restricting: list[_Search] = []
         while self._deleted:
             for search in await self._searches(*self._deleted.popleft()):
@@ -183,7 +183,8 @@ class Cascade:
     async def _require_same_rule(self, link: Link, rows: Rows[Any]) -> None:
         """Raise TransactionAborted if a migration has changed or dropped the `on_delete` that was just applied.
 
-        `binding.binding` cannot refuse such a cascade, because it checks only rules that are still stored.
+        The write hooks of the child table cannot refuse such a cascade, because they check only rules that are still
+        stored.
         """
         present = link.among((await rows.catalog.write_plan(self._txn)).links)
         if present is None or present.on_delete != link.on_delete:
@@ -205,7 +206,10 @@ class Cascade:
                 hits, size = hits[size:], min(2 * size, _PAGE)
 
     def _rely_on(self, hit: Hit) -> None:
-        """Make a serializable commit check that the child `hit` exists, since it was read later and is not locked."""
+        """Make a serializable commit check that the child row `hit` still exists.
+
+        A pessimistic transaction needs this, because it found the row at a newer timestamp and has not locked it.
+        """
         is_own = hit.key in self._pending.writes or has_written(self._txn, hit.key)
         if self._txn.is_pessimistic and not is_own:
             note_presence(self._txn, hit.key, exists=True)

@@ -85,13 +85,16 @@ def refuse_unguarded(txn: AsyncTransaction, table: str) -> None:
 
 @dataclasses.dataclass(slots=True)
 class _Call:
-    """The state that the attempts of one call share. A conflict keeps the slot, as the retry queues on that guard."""
+    """The guard slot and the conflict history that all attempts of one call share.
+
+    A write conflict keeps the slot, because the retry waits in the queue of that guard.
+    """
 
     slot: int
     slow_losses: int = 0
     """How many slow attempts have conflicted with a later transaction on a guard, or with any on a mark."""
     former_slots: frozenset[int] = frozenset()
-    """The slots, modulo `FEW`, that the call has left. It may still hold their guards for other rows."""
+    """The slots that the call has used before, modulo 8. It may still hold their guards for other rows."""
     may_spread: bool = True
     last_lock: tuple[bytes, int] | None = None
     """The parent's mark and the lock holder's timestamp, for the last lock that made an attempt fail."""
@@ -99,7 +102,10 @@ class _Call:
 
     @property
     def locks_marks(self) -> bool:
-        """Whether the next attempt locks the mark. Slow calls can conflict there too, so mark and guard alternate."""
+        """Whether the next attempt locks the parent's mark instead of a guard.
+
+        Slow calls can conflict on the mark too, so their attempts alternate between the two.
+        """
         return self.slow_losses > 0 and self.slow_losses % 2 == 0
 
     def move_to(self, slot: int) -> None:
@@ -109,7 +115,10 @@ class _Call:
 
 
 def _slots_of(calls: Sequence[_Call]) -> set[int]:
-    """Return the slots, modulo `FEW`, that an inner transaction must leave to its outer `calls`; never all."""
+    """Return the slots that an inner transaction must avoid, because the enclosing `calls` use them.
+
+    The slots are given modulo 8, and at least one stays free.
+    """
     present = {call.slot % FEW for call in calls}
     used = present.union(*(call.former_slots for call in calls))
     return used if len(used) < FEW else present
@@ -152,7 +161,7 @@ class _Connection:
         return slot
 
     def is_in_use(self, slot: int) -> bool:
-        """Return True if an open transaction of this connection has reserved `slot`, modulo `FEW`."""
+        """Return True if an open transaction of this connection has reserved a slot equal to `slot` modulo 8."""
         holder = self._holders[slot % FEW]()
         return holder is not None and holder.is_open
 
@@ -228,7 +237,7 @@ class Guards:
         return sorted((slot for slot in following if slot % FEW not in taken), key=self._connection.is_in_use)
 
     def keep(self, slot: int, txn: AsyncTransaction) -> None:
-        """Adopt `slot`, one of `other_slots`, after the transaction has locked its guards."""
+        """Switch the call to `slot`, after `txn` has locked the guards at that slot."""
         self._call.move_to(slot)
         self._connection.reserve(slot, txn)
 

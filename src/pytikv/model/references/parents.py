@@ -51,7 +51,7 @@ def parent_at(link: Link, key: tuple[Any, ...]) -> Parent | None:
 
 
 def keys_to_read(parents: Iterable[Parent]) -> list[bytes]:
-    """Return the keys that `hold_parents` reads."""
+    """Return the row key and the mark key of each of `parents`, which a check of their existence reads."""
     return list(dict.fromkeys(key for parent in parents for key in (parent.row_key, parent.mark)))
 
 

@@ -11,6 +11,9 @@
   maintenance. A *call* is a write together with those that it causes, such as cascades.
 - A *write plan* lists the indexes and references that writes must maintain, according to the catalog row.
 - A *write hook* implements one feature of tables, such as indexes, ids or expiry, in the phases of a write.
+- A *batch* is a batch writer, which encodes records first and writes them later, in transactions of its own.
+- A *former key* is a row's key as an earlier version of pytikv stored it, without converting it to the declared type.
+- A *late note* lists index entries of rows that expire so soon that the sweep of expired rows may have passed them.
 - A *claim* is an entry of a unique index that a row is about to gain.
 
 For example, `users.insert(txn, User(id=None, email="a@b"))` runs as follows:

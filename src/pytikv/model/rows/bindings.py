@@ -96,7 +96,7 @@ class Bindings(Generic[T]):
         return (rows, view) if view.row.schema else None
 
     def known(self, txn: Reader) -> T | None:
-        """Return the cached result of `on` if it is valid for `txn` and needs no renewal. Otherwise return None."""
+        """Return the `Rows` of the last call if its view is valid for `txn` and needs no renewal, or else None."""
         backend, leases, view, due, rows = self._last
         if view is leases.latest and view.generation == leases.generation and reads_before(txn, backend(), due):
             return rows  # type: ignore[no-any-return]  # a cast would cost each call
@@ -120,9 +120,9 @@ class Bindings(Generic[T]):
         return rows
 
     async def for_writing(self, txn: Reader, builds: str | None = None) -> T:
-        """Like `on`, but first store the schema of the class or its additions. Raises SchemaError.
+        """Return the `Rows` with which `txn` writes. First store the class's schema, or its additions, if necessary.
 
-        `builds` names the index that the caller is about to build.
+        `builds` names the index that the caller is about to build. Raises SchemaError.
         """
         rows = self.known(txn) or await self.on(txn)
         attempts = 0
@@ -166,7 +166,10 @@ class Bindings(Generic[T]):
         return self._by_digest.get(_cache_key(view.row)) if view.until else None
 
     async def outdated(self, txn: Reader) -> T | None:
-        """If the lease is due for renewal, return the `probable` rows, which predict the first read. Otherwise None."""
+        """If the lease is due for renewal, return the `Rows` for the previous view. Otherwise return None.
+
+        The caller uses them to predict its first read, which it sends together with the renewal.
+        """
         if self.known(txn) is not None or not can_read_ahead(txn):
             return None
         # A new snapshot has had no timestamp yet.
@@ -178,7 +181,10 @@ class Bindings(Generic[T]):
     async def renew_beside(
         self, txn: Reader, read: Coroutine[Any, Any, object], if_found: Sequence[Leases] = ()
     ) -> None:
-        """Renew the lease concurrently with `read`, a prefetch; see `renewing`. Call `on` afterwards."""
+        """Renew the lease on the catalog row concurrently with the prefetch `read`. Call `on` afterwards.
+
+        The leases in `if_found` are renewed too, but are waited for only if `read` finds something.
+        """
         await renewing(txn, [self.leases(txn)], read, if_found)
 
     async def _bound(self, backend: TxnBackend, view: View) -> T:

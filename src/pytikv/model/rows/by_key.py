@@ -148,7 +148,10 @@ class Rows(Generic[R]):
     async def renew_to_write(
         self, txn: AsyncTransaction, encoded_keys: Sequence[bytes], wait: float | None = None
     ) -> None:
-        """Like `renew`, for rows that will be written. A pessimistic transaction locks them."""
+        """If the lease is due, renew it while prefetching the rows with `encoded_keys`, which `txn` will write.
+
+        A pessimistic transaction locks these rows.
+        """
         if (last := await self.bindings.outdated(txn)) is not None:
             await self.bindings.renew_beside(txn, read_ahead_to_write(txn, last.places(encoded_keys), wait))
 
@@ -229,7 +232,7 @@ class Rows(Generic[R]):
         return record
 
     def check_record(self, backend: TxnBackend, row_key: bytes, values: Sequence[bytes], record: R) -> None:
-        """Run the checks of the method `record` on a record that was decoded elsewhere. Raises RowError."""
+        """Raise RowError if validators have changed the key or an indexed value of the already decoded `record`."""
         if (checks := self.catalog.record_checks) is not None:
             checks.require(backend, row_key, values, record)
 
@@ -251,13 +254,13 @@ class Rows(Generic[R]):
     async def _rely_on(
         self, txn: Reader, encoded_keys: Sequence[bytes], records: Sequence[R | None], expiry: Expiry
     ) -> None:
-        """Make the commit of a serializable transaction fail if one of the `records` expires first; see `rely_on`."""
+        """Make the commit of a serializable transaction fail if one of `records` expires before it."""
         for key, record in zip(encoded_keys, records, strict=True):
             if record is not None:
                 rely_on(txn, self.layout.row_key(key), self.records.get(record, expiry.field))
 
     def records_of(self, txn: Reader, found: Sequence[tuple[bytes, bytes]]) -> list[R]:
-        """Like `record`, for a list of (row key, value) pairs of a table without field groups."""
+        """Decode the (row key, value) pairs `found` of a table without field groups. Raises RowError."""
         records = self.codec.decode_page(list(map(_value_of, found)))
         if records is None:
             return [self.record(txn, row_key, (value,)) for row_key, value in found]
@@ -270,7 +273,10 @@ class Rows(Generic[R]):
         return await self.load(txn, await self._encoded(txn, keys))
 
     async def load(self, txn: Reader, encoded_keys: Sequence[bytes], read: Read | None = None) -> list[R | None]:
-        """Like `get_many`, by encoded keys. A query passes its own `read` function in place of `txn.batch_get`."""
+        """Return the records with `encoded_keys` in the same order, with None for missing or expired rows.
+
+        A query passes its own `read` function in place of `txn.batch_get`.
+        """
         if not encoded_keys:
             return []
         if self.bindings.known(txn) is not self or not self.catalog.may_read(txn):
@@ -344,7 +350,7 @@ class Rows(Generic[R]):
     async def _fields_relied_on(
         self, txn: Reader, encoded: Sequence[bytes], fields: Sequence[str], expires: str
     ) -> list[dict[str, Any] | None]:
-        """Like `load_fields`, and make the serializable commit fail if one of the rows expires first."""
+        """Read `fields` of the rows with the keys `encoded`, and make the commit fail if one expires before it."""
         read = self._fields_reader(txn, fields)
         rows = await self.load_fields(txn, read, encoded, fields if expires in fields else (*fields, expires))
         for key, row in zip(encoded, rows, strict=True):
@@ -355,7 +361,7 @@ class Rows(Generic[R]):
     async def load_fields(
         self, txn: Reader, read: Read, encoded: Sequence[bytes], fields: Sequence[str]
     ) -> list[dict[str, Any] | None]:
-        """Like `get_fields`, by encoded keys."""
+        """Return a dict of `fields` for each of the keys `encoded`, or None for a missing or expired row."""
         await self.catalog.require_table(txn)
         groups = self._groups_to_read(fields)
         places = self._places_in(encoded, groups)

@@ -34,7 +34,7 @@ class RowChange(Generic[R]):
     is_expired = False
     """Whether the old row is expired."""
     is_time_kept = False
-    """See `NewRow.is_time_kept`."""
+    """Whether a load has kept the stored `updated` time, instead of the record's earlier one."""
     before: Sequence[Entry] = ()
     """The entries that the old row has."""
     deletes: Collection[bytes] = ()
@@ -99,13 +99,13 @@ class Write(Generic[R]):
     PLAIN: Final = Options()
 
     is_assumed_new = False
-    """Whether the write has used `may_assume_new`."""
+    """Whether the insert has skipped its read, and left it to the commit to check that its keys are free."""
     has_old_rows_at_hand = False
     """Whether the transaction has already read or written the rows, so that reading them takes no request."""
     stamps: Sequence[Stamp] = ()
-    """The `stamp` methods of the write hooks."""
+    """The functions of the write hooks that set the table's own fields in a record, such as the revision."""
     prefetch_hooks: Sequence[Callable[[Write[Any]], Iterable[bytes]]] = ()
-    """The `keys_ahead` methods of the write hooks."""
+    """The functions of the write hooks that name keys to prefetch with the first read."""
     start_ts = 0
     """The transaction's timestamp, or 0 while a batch collects its records."""
     now_ts = 0
@@ -203,8 +203,8 @@ Rule = Callable[[Write[Any]], None]
 def apply_updates(write: Write[R], limit_bytes: int | None = None, may_omit_entries: bool = False) -> None:
     """Compute the new rows of an update from the old ones, and remove the rows that `compute` does not change.
 
-    Raises TransactionTooLarge as soon as the rows exceed `limit_bytes`, since all of them may not fit into memory.
-    For `may_omit_entries`, see `Encoder.updated`.
+    Raises TransactionTooLarge as soon as the rows exceed `limit_bytes`, since all of them may not fit into memory. With
+    `may_omit_entries`, no index entries are computed for a row whose indexed fields do not change.
     """
     encoder, options, changed = write.encoder, write.options, []
     size_bytes = 0

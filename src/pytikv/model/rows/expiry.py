@@ -132,7 +132,8 @@ class Expiry(WriteHook):
     ) -> set[bytes]:
         """Return the row keys of those `rows` that are expired at `now`. Field groups are read only if needed.
 
-        `relier` is a transaction that has read these rows by key; see `rely_on`.
+        `relier` is a transaction that has read these rows by key. If it is serializable, its commit then fails once one
+        of the live rows has expired.
         """
         partial = [row for row in rows if self._stored.needs_groups(row, (self.field,))]
         whole = {row.row_key: row for row in await self._stored.whole(read, partial)}

@@ -38,9 +38,9 @@ class WriteHook:
     sees_unread_records = True
     """Whether the hook also looks at new records in a put that skips the read of the old rows."""
     allows_plain_rows = False
-    """Whether a load may insert new rows without this hook. `transfer.load.plain_rows` checks what remains."""
+    """Whether a load may insert new rows on its fast path, which skips this hook."""
     allows_plain_updates = False
-    """Whether an update that changes no key, entry or reference needs only `stamp`; see `plain_updates`."""
+    """Whether an update that changes no key, index entry or reference needs only this hook's `stamp`."""
 
     def applies_to(self, write_plan: WritePlan) -> bool:
         """Return True if writes under `write_plan` need this hook."""
@@ -76,7 +76,7 @@ class WriteHook:
         return ()
 
     def keys_ahead(self, write: Write[Any]) -> Iterable[bytes]:
-        """Return keys that `follow` will probably read. They are prefetched, and stay out of the read set."""
+        """Return keys that this hook will probably read later. They are prefetched, and stay out of the read set."""
         return ()
 
     async def examine(self, write: Write[Any], pending: Pending) -> None:
@@ -156,7 +156,10 @@ def read_to_write(txn: AsyncTransaction, keys: Sequence[bytes]) -> Awaitable[dic
 def read_ahead_to_write(
     txn: AsyncTransaction, keys: Sequence[bytes], wait: float | None = None
 ) -> Coroutine[Any, Any, dict[bytes, bytes]]:
-    """Fetch keys so that `read_to_write` needs no request. A pessimistic transaction keeps the values of its locks."""
+    """Prefetch `keys` that a write will read, so that its read needs no request.
+
+    A pessimistic transaction locks the keys, and keeps the values that the locks return.
+    """
     return txn.batch_get_for_update(keys, wait=wait) if txn.is_pessimistic else read_ahead(txn, keys)
 
 
@@ -182,7 +185,7 @@ class Pending:
         self._assumed: Collection[bytes] = ()
 
     async def read(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Like `read_to_write`, but as if the pending changes were already made."""
+        """Read `keys` as if the pending changes were already made. A pessimistic transaction locks them."""
         found = await read_to_write(self.txn, keys)
         if not self.writes:
             return found

@@ -91,7 +91,10 @@ async def _old_entries(write: Write[Any], pending: Pending, rows: list[RowChange
 
 
 def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[bytes, list[Entry]]:
-    """Like `_old_entries`, but only for rows with unchanged indexed fields, whose new entries can be reused."""
+    """Return the old entries by row key, for those `rows` whose indexed fields are unchanged.
+
+    Their new entries are the same, so nothing must be computed or read.
+    """
     write_plan, layout = write.write_plan, write.write_plan.layout
     # The application may have changed the record of a batch since its entries were computed.
     if (write.kind != UPDATE and not write.records) or not write.encoder.is_direct:
@@ -108,7 +111,7 @@ def _untouched_entries(write: Write[Any], rows: list[RowChange[Any]]) -> dict[by
 
 
 def _guard_kept_entries(write: Write[Any], pending: Pending) -> None:
-    """For unique entries that were read and belong to the written rows, let the commit check only the rows."""
+    """Let a serializable commit skip the unique entries that the written rows own, and check those rows instead."""
     for row in write.rows:
         for entry in row.before:
             is_read = write.seen.get(entry.key) == entry.value and entry.key not in pending.writes

@@ -103,18 +103,18 @@ class Encoder(Generic[R]):
         """Decodes the objects from which entries are computed."""
 
     def for_entries(self, row: StoredRow) -> StoredRow:
-        """Return `row` in the form that `entry_rows` decodes. Only subclasses change it."""
+        """Return the stored `row` reduced to what its index entries are computed from. Here, that is all of it."""
         return row
 
     def in_entry_names(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the changes `fields` under the field names of `entry_layout`. Only subclasses change them."""
+        """Return the changes `fields` under the field names that the indexes use. Here, these are the same names."""
         return fields
 
     def new_row(self, record: R, key: tuple[Any, ...] | None = None, replaced: R | None = None) -> NewRow[R]:
         """Check a record and encode it with the entries of the declared indexes. Raises RowError.
 
-        `key` keeps a row under its former key; see `former_keys`. If `replaced` is given and has the same indexed
-        values as the record, the row `omits_entries`.
+        If `key` is given, the row is stored under it instead of the record's own key. If the old record `replaced` is
+        given and has the same indexed values, the entries are left out.
         """
         layout, schema = self.layout, self.schema
         record, value = self.codec.check_for_write(record, layout.sees_records)

@@ -44,7 +44,7 @@ class _Visit(NamedTuple):
 
     position: int
     lowest: int
-    """The lowest position in `_open` that is known to be reachable from this row."""
+    """The lowest stack position of a row that is known to be reachable from this one (Tarjan's low link)."""
     parents: list[bytes]
     """The parents that were not looked at yet."""
 
@@ -55,7 +55,7 @@ class _Search:
         self._open: SpillList[bytes] = SpillList()
         """The rows that were reached, and are in no group yet."""
         self._positions = SpillMap()
-        """For each row that was reached, its position in `_open`, or `_FINISHED`."""
+        """For each row that was reached, its position on the stack, or `_FINISHED` once it is in a group."""
         self._path: SpillList[tuple[int, int, list[bytes]]] = SpillList()
 
     def groups_above(self, key: bytes) -> Iterator[Group]:

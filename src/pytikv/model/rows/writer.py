@@ -115,13 +115,16 @@ class Writer(Generic[R]):
         return write
 
     async def put_one(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
-        """Like `put`, for one record."""
+        """Write one record, and return it as it is stored. With `must_be_new`, an existing row raises RowExists."""
         return (await self.pipeline.run(txn, self.request(INSERT if must_be_new else PUT, PROGRAM, (record,))))[
             0
         ].record
 
     async def put_unread(self, txn: AsyncTransaction, record: R, must_be_new: bool = False) -> R:
-        """Like `put_one`, but an insert may skip its read. The caller must commit with `commit_if_new`."""
+        """Write one record, and return it as it is stored. An insert may skip the read that checks its key.
+
+        The commit then makes that check, so the caller must commit with `commit_if_new`.
+        """
         options = _UNREAD if must_be_new else Write.PLAIN
         write = self.request(INSERT if must_be_new else PUT, PROGRAM, (record,), options)
         try:
@@ -162,7 +165,10 @@ class Writer(Generic[R]):
     async def update(
         self, txn: AsyncTransaction, key: Any, changes: Mapping[str, Any], compute: Compute | None = None
     ) -> R | None:
-        """Change fields of a row. Return the new record, or None if the row is missing. Raises the errors of `put`."""
+        """Change fields of the row with `key`. Return the new record, or None if the row is missing.
+
+        `compute` returns further changes for the old record. Raises UniqueViolation or RowError.
+        """
         self.check_changes(changes)
         options = Write.Options(changes, compute and self._checking(compute), if_expired=False)
         updated = await self.pipeline.run(txn, self._of_keys(UPDATE, (key,), options))
@@ -174,7 +180,10 @@ class Writer(Generic[R]):
     async def update_each(
         self, txn: AsyncTransaction, updates: Sequence[tuple[Any, Mapping[str, Any], Compute | None]]
     ) -> list[R | None]:
-        """Like `update`, for several (key, changes, compute) in one write. The caller has checked the field names."""
+        """Apply several `updates`, each a (key, changes, compute), in one write. The caller has checked the names.
+
+        Return the new record for each, or None if its row is missing.
+        """
         write = self._of_keys(UPDATE, [key for key, _, _ in updates], Write.Options(if_expired=False))
         rows = list(write.rows)
         taken: set[bytes] = set()
@@ -228,13 +237,13 @@ class Writer(Generic[R]):
     async def delete_at(
         self, txn: AsyncTransaction, row_keys: Sequence[bytes], *, within: Pending | None = None
     ) -> int:
-        """Like `delete`, by row keys. Expired rows count too."""
+        """Delete the rows at `row_keys` with their entries. Return how many existed, including expired ones."""
         return len(await self._delete_at(txn, row_keys, False, within))
 
     async def delete_whole(
         self, txn: AsyncTransaction, encoded_keys: Sequence[bytes], within: Pending
     ) -> list[StoredRow]:
-        """Like `delete_at`, by encoded keys. Return the deleted rows with all their groups."""
+        """Delete the rows with `encoded_keys`, even expired ones. Return them with all their field groups."""
         write = self.request(DELETE, options=Write.Options(judges_expiry=False, reads_groups=True))
         write.rows = list(map(RowChange, encoded_keys, self._layout.row_keys(encoded_keys)))
         await self.pipeline.run(txn, write, within)
@@ -257,7 +266,10 @@ class Writer(Generic[R]):
         return write.rows
 
     async def move(self, txn: AsyncTransaction, row_key: bytes) -> bool:
-        """Move a row from its former key to the converted one (`former_keys`). Return False if another row is there."""
+        """Move a row whose stored key has another numeric type than the class declares to its proper key.
+
+        Return False if another row is already there.
+        """
         stored = self.encoder.stored
         seen = await read_to_write(txn, stored.places(self._layout.encoded_of_row(row_key)))
         if row_key not in seen:
@@ -397,7 +409,7 @@ class Writer(Generic[R]):
         return Operation(self, place, (self.table_id[1], key), len(encoded), None, row_key)
 
     async def put_rows(self, txn: AsyncTransaction, rows: Sequence[NewRow[R]]) -> bool:
-        """Write the rows of `put_operation` like `put`. Return whether that removed index entries of older rows."""
+        """Write the encoded `rows` of a batch or a load. Return True if that removed index entries of older rows."""
         checks = {new.row_key: new.check_old for new in rows if new.check_old is not None}
         write = self._of_rows(PUT, LOAD if rows and rows[0].is_loaded else PROGRAM, rows, reads_groups=bool(checks))
         await self.pipeline.run(txn, write)

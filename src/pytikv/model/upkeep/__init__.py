@@ -9,6 +9,7 @@
 - A *link* is a stored foreign key. An *orphan* is a row whose parent is missing.
 - A *sweep* deletes expired rows. Its *position* says up to which time it is done. A *late note* lists entries that were
   written with a time behind or near that position.
+- The *table's note* is a record about the table that is stored outside its keys, so that copies leave it out.
 - A table's *footprint* is the set of key ranges that it occupies. A `TableLocation` (`place` in signatures) is its
   name, key prefix and key style.
 

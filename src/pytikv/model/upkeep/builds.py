@@ -170,7 +170,7 @@ class Build(TableJob):
         return count
 
     async def _step_again(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        """Like `_step`, for rows that were already indexed. It skips the rows whose entries are correct."""
+        """Index the rows `found` again, skipping those with correct entries. Return the number of new entries."""
         rows = [self._stored.at(*pair) for pair in found]
         held = await self._stored.held(txn.batch_get, self._layout, rows, [self._name])
         keys = [one.key for of_row in held for one in of_row.entries if len(one.key) <= MAX_KEY]
@@ -203,9 +203,10 @@ class Build(TableJob):
         return found
 
     async def _put_new_entries(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> int | None:
-        """A faster `_put_entries` for the usual case: each row has one entry, and no unique value is taken.
+        """Write the index entries of `rows` and lock the rows, on a fast path. Return the number of entries.
 
-        In any other case, write no entry and return None.
+        This works if each row has one entry and no unique value is taken. Otherwise it writes no entry and returns
+        None.
         """
         index = self._schema.indexes[self._name]
         if self._has_leftovers or any(row.record is None for row in rows):

@@ -308,7 +308,11 @@ class Check(TableJob):
         snapshot: AsyncSnapshot,
         found: list[Found],
     ) -> Findings:
-        """Find the dangling entries of `found` that hash to `buckets`. With None, check and count all entries."""
+        """Find the dangling entries among `found`, a batch of the index `name`.
+
+        Only entries whose hash falls into one of the checksum `buckets` are examined. With None, all are examined and
+        counted.
+        """
         doubted = found if buckets is None else [entry for entry in found if _digest(entry) % _BUCKETS in buckets]
         keys = await EntryOwners(self._rows, snapshot, name).dangling(doubted, trusts_unknown=True)
         problems = [Problem("dangling", name, key, None) for key in keys if key not in self._known]

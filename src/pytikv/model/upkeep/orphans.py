@@ -118,7 +118,7 @@ class LinkCheck(TableJob):
             self._on_progress(Progress(progress.rows, 0, progress.position or b""))
 
     async def _step(self, txn: AsyncTransaction, found: Sequence[Found], position: bytes | None) -> int:
-        """Return the number of orphans. The walk adds it to the part's count "changed"."""
+        """Return the number of orphans among the rows `found`, which the job records as its count "changed"."""
         return len(await self._orphans(snapshot_at(backend_of(txn), txn.start_ts), found))
 
     async def _orphans(self, snapshot: AsyncSnapshot, found: Sequence[Found]) -> list[Orphan]:

@@ -233,9 +233,7 @@ class Sweep(TableJob):
         return self._layout.spans(self._name, *self._layout.encoding.between(index, (), low, high))
 
     async def _follow_notes(self, after: int, upto: int) -> None:
-        """Delete the expired rows that late notes list, and then these notes. Notes after `upto` wait for a later
-        sweep.
-        """
+        """Delete the expired rows that the late notes from timestamp `after` to `upto` list, and then these notes."""
         recent = self._layout.late_ranges(self._name, max(0, after - Timestamp.compose(LATE_S * 1000)))
         later = self._layout.late_ranges(self._name, upto + 1)
         ranges = [(start, end) for (start, _), (end, _) in zip(recent, later, strict=True)]
