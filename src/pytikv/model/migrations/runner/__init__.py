@@ -2,7 +2,8 @@
 
 - A *task* is a step, or work that the runner adds, such as marking a migration as applied. A *plan* is the ordered list
   of tasks that a command still has to do.
-- A parameter or attribute called `file` is the index of a migration in the folder, from 0.
+- A *folder* is the sequence of migrations. A *command* is `apply`, `apply --stopped` or `finish`.
+- A parameter or attribute called `file` is the index of a migration in the folder, from 0. `place` locates a table.
 - The database stores a *record* of progress for each table, and one for the folder. A record's *position* lists the
   migrations that have begun, and counts those that are applied and finished.
 - The *state* is these records and the stored schemas, read from one snapshot.
@@ -11,6 +12,15 @@
 - A *conversion* is a data migration that computes new values from old ones, which a later step drops.
 - A *schema lease* is the time for which a process may use its cached schema. Waiting for it to end ensures that all
   processes see a change.
+- A *catalog row* holds a table's key layout, and the states of its indexes and references.
+- A migration is *applied* when `apply` has completed it, and *finished* when `finish` has. Here, a task is *pending*
+  until it is done or skipped. A step's *key* identifies it in the records. A *drop* removes a field or a table.
+- A *stopped run* (`apply --stopped`) keeps a record of its own in each table, and *checksums* of the rows that it has
+  converted. After an interruption, they show whether the application has written these rows since.
+- A *squash* replaces the first migrations of a folder by one. A *merge* joins two branches of migrations, so a database
+  may have applied them in another order than the folder's.
+- A *declared* table is a `Table` of the application in this process. A *description* is what a table without migrations
+  stores about its class.
 - A *link* is a reference as the catalog stores it. An *owned* table is one that migrations have created or adopted.
 
 For example, `apply` runs `before = [AddIndex("user", "email")]`:

@@ -75,14 +75,20 @@ _REPAIRS: Final = (Backfill, Run, AlterField, SetMissing, DropField)
 
 
 async def read_past(reader: Reader, schema: StoredSchema) -> LegacyMetadata:
-    """Read the catalog row, the description and any automatic schema of a table. Raises SchemaError."""
+    """Read what the database stores about a table without migrations: catalog row, class description and schema.
+
+    `schema` only locates the table. Raises SchemaError.
+    """
     row, stored = CatalogRow.decode(await reader.get(schema.place.catalog_key)), await read_stored(reader, schema.place)
     automatic = await read_schema(reader, schema.place) if row.is_automatic else None
     return LegacyMetadata(schema.place, row, stored, automatic)
 
 
 def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
-    """Return the first step in `before` of the adopting migration that may correct invalid rows, or None."""
+    """Return the first step that may correct invalid rows of the table that `adoption` adopts, or None.
+
+    Only the steps among `tasks` that are in `before` of the same migration count.
+    """
     for task in tasks:
         is_in_time = task.kind is Kind.STEP and task.file == adoption.file and not task.is_after
         if is_in_time and adoption.place in task.places and isinstance(task.step, _REPAIRS):
@@ -95,8 +101,8 @@ async def check_adoption(
 ) -> bool:
     """Raise SchemaError unless `step` can adopt the existing table. Return True if rows need its `upgrade` first.
 
-    In that case the checks apply to the converted rows. `repair` is the result of `first_repair`, and `is_last` says
-    that no migration follows.
+    In that case the checks apply to the upgraded rows. `repair` is a step of the same migration that may correct
+    invalid rows, so that fewer rows are refused. `is_last` says that no migration follows.
     """
     schema = step.schema
     past = await read_past(await db.snapshot(), schema)
@@ -158,7 +164,7 @@ def _after_upgrade(
 async def _unconverted_rows(
     db: AsyncTransactionClient, schema: StoredSchema, past: LegacyMetadata, upgrade: Functions, pace: Pace
 ) -> str:
-    """Describe the rows that still await a conversion after `upgrade`, or return an empty string."""
+    """Describe the rows that would still have an old version after the functions `upgrade`, or return ""."""
     test = functools.partial(PendingConversions, schema)
     if not upgrade and not test(past).are_expected:
         return ""
@@ -171,7 +177,10 @@ def _of_writers(past: LegacyMetadata) -> Description | None:
 
 
 def _warn_of_new_fields(schema: StoredSchema, described: Description | None) -> None:
-    """Warn of required fields that the table's class has lacked so far. A scan of an empty table would miss them."""
+    """Warn of each field that `schema` requires, but that the running application's class, `described`, lacks.
+
+    A scan would not reveal such a field if the table is empty.
+    """
     if described is None:
         return
     known = {field.name for field in fields_for(schema, described).values()}
@@ -193,7 +202,7 @@ async def _faults_of_rows(
     repair: MigrationStep | None,
     pace: Pace,
 ) -> str:
-    """Describe the rows that prevent an adoption. Warn of those that only have to be corrected until `finish`."""
+    """Describe the rows that prevent an adoption, or return "". Only warn of rows that can wait until `finish`."""
     now = (await db.current_timestamp()).datetime
 
     async def faults(requirement: Requirement) -> str:
@@ -227,7 +236,7 @@ def _least_requirement(schema: StoredSchema, past: LegacyMetadata, repair: Migra
 
 
 def _fits_running_release(schema: StoredSchema, past: LegacyMetadata) -> bool:
-    """Return True if a schema requires no field that the description lacks, and narrows no type of the newest class."""
+    """Return True if `schema` accepts the rows that the running release writes, judging by its stored class."""
     written_by = _of_writers(past)
     if written_by is None:
         return False
@@ -249,7 +258,10 @@ def _fits_running_release(schema: StoredSchema, past: LegacyMetadata) -> bool:
 
 
 def _matches(known: Mapping[tuple[str, str], FieldDescription], record: str, field: Field) -> list[FieldDescription]:
-    """Return the descriptions in `known` that may refer to `field` of the record called `record`."""
+    """Return the stored descriptions that may refer to `field` of the class called `record`.
+
+    `known` maps (class name, stored field name) to a description.
+    """
     names = {name for name, _ in known}
     # A nested class may have been renamed, so that only the names of its fields are left to compare.
     records = {record} if record in names else names - {TOP}
@@ -353,9 +365,10 @@ def _of_automatic_schema(schema: StoredSchema, stored: StoredSchema) -> Iterator
 
 
 class EarlierRows:
-    """A `RowTest` for adoption: the schema must declare every field of a row, and read it as before.
+    """A callable that tests whether an existing row allows the adoption of its table with `schema`.
 
-    The values must also meet `requirement`, unless the row has expired by `now`. Nobody could correct such a row.
+    The schema must declare every field of the row, and read it as before. The values must also meet `requirement`,
+    unless the row has expired by `now`, because nobody could correct such a row.
     """
 
     def __init__(
@@ -377,7 +390,7 @@ class EarlierRows:
             self._nested = list(filter(nested_records, schema.fields.values()))
 
     def __call__(self, row: StoredRow) -> None:
-        """Raise RowError for a row that fails."""
+        """Raise RowError if `row` prevents the adoption."""
         self._check_converted(row)
         if self._schema.codec == "protobuf" and not self._schema.has_extras:
             check_numbers(self._known, map(self._rows.codec.unframed, row.values))

@@ -101,7 +101,10 @@ def _functions_after_restore(folder: Folder, state: State, planned: Sequence[Tas
 
 
 def _interrupted_stops(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
-    """Warn of an interrupted migration with `stopped = True`. A refusal would keep replicas from starting."""
+    """Warn of a migration with `stopped = True` whose `after` steps were interrupted.
+
+    This is not an error, because the application's processes run `apply` when they start, and must be able to.
+    """
     for file in sorted({task.file for task in pending if task.step and task.step.narrowed_field}):
         steps = [task for task in folder.tasks if task.file == file and task.is_after and task.places]
         has_begun = any(state.is_running(one) or state.error_of(one) or not state.is_pending(one) for one in steps)
@@ -159,7 +162,7 @@ def refuse_past_expiry(folder: Folder, state: State, now: datetime.datetime) -> 
 
 
 def within_step(error: str) -> str:
-    """Adapt a message raised inside a data migration, where the usual advice to run `apply` makes no sense."""
+    """Return the message `error` of a failed data migration, without its usual advice to run `apply`."""
     own_table = (
         "a data migration gets the schema of its own step, so declare its Table in the migration, with only the "
         "fields that it needs, and do not import that of the application"
@@ -184,7 +187,7 @@ def after_failure(folder: Folder, state: State, task: Task) -> str:
 
 
 def _usable_declaration(folder: Folder, state: State, task: Task) -> str:
-    """Return a phrase that says which release's classes can be used to correct the rows, or an empty string.
+    """Return a phrase that tells the user which release's classes can correct the rows that failed `task`, or "".
 
     The newest classes cannot use a table until all its steps in `before` have succeeded.
     """

@@ -48,7 +48,7 @@ _PLAIN_NAME: Final = re.compile(r"[\w.-]{0,80}")
 
 
 def _copied(value: Any) -> Any:
-    """A quick deep copy for the values of generated structs, in which only containers can change."""
+    """Return a deep copy of a field's value. Only containers are copied, since all other values are immutable."""
     kind = type(value)
     if kind is dict:
         return {key: _copied(one) for key, one in value.items()}
@@ -60,7 +60,10 @@ def _has_fills(type_: Type) -> bool:
 
 
 def _with_fills(type_: Type, value: Any) -> Any:
-    """Add the `fill` of nested fields with a pending drop to `value`, because the function does not know them."""
+    """Return a backfill function's result `value`, with the `fill` values of nested fields whose drop is pending.
+
+    The function does not know these fields, but the old release still requires them.
+    """
     arms = [arm for arm in arms_of(type_) if is_record(arm) or inner_types(arm)]
     # A fill could make one record of a union pass for another.
     if len(arms) != 1:
@@ -132,7 +135,7 @@ class _OnDicts:
 
 
 def _job_name(job: str) -> str:
-    """Return the name that `pytikv jobs ls` shows for the `Task.job` of a step."""
+    """Return the name under which `pytikv jobs ls` shows the backfill `job`, given as `MIGRATION/TABLE.FUNCTION`."""
     name = job.replace("/", ".")
     if _PLAIN_NAME.fullmatch(name):
         return name
@@ -230,7 +233,7 @@ class BackfillSteps(StepwiseChange[Any]):
     """Applies a backfill function to batches of rows, which it reads as structs generated from the stored schema."""
 
     checksums: Checksums | None = None
-    """In a stopped run, where each batch stores the checksums of its rows, in the same transaction."""
+    """Where each batch stores the checksums of its rows, in the same transaction. None outside a stopped run."""
 
     async def _step(self, txn: AsyncTransaction, pairs: Sequence[Found], position: bytes | None) -> int:
         count = await super()._step(txn, pairs, position)

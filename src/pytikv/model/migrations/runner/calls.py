@@ -23,7 +23,10 @@ from pytikv.model.schema.catalog.leases import Leases
 
 
 def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> list[StepStatus]:
-    """Run the command, and return the completed steps. Plain functions run in this thread, so Ctrl-C reaches them."""
+    """Run `apply` or `finish` with a blocking client, and return the completed steps.
+
+    The non-async functions of `Run` steps are called in this thread, so that Ctrl-C reaches them.
+    """
     if not folder.places:
         return []
     runner, run = Runner(core_of(db), folder, options), runtime_of(db).run
@@ -49,7 +52,10 @@ def run_blocking(db: TransactionClient, folder: Folder, options: Options) -> lis
 
 
 async def run_async(db: AsyncTransactionClient, folder: Folder, options: Options) -> list[StepStatus]:
-    """Like `run_blocking`. A plain function runs in another thread."""
+    """Run `apply` or `finish` with an asyncio client, and return the completed steps.
+
+    The non-async functions of `Run` steps are called in another thread.
+    """
     if not folder.places:
         return []
     runner = Runner(db, folder, options)

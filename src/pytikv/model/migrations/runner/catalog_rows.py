@@ -30,7 +30,11 @@ def parent_of(schema: StoredSchema, ref: Reference) -> TableLocation:
 
 
 def link_of(schema: StoredSchema, ref: Reference, parent: CatalogRow | None = None) -> Link:
-    """Convert `ref` to a link. Without `parent`, the parent's catalog row, the result is only good for lookups."""
+    """Return the reference `ref` of the table `schema` as a link.
+
+    `parent` is the catalog row of the parent table. Without it, the link lacks the layout of the parent's key, and
+    serves only to find the stored link.
+    """
     key = parent.rows if parent else {}
     descending = tuple(part.startswith("-") for part in key.get("fields", ()))
     names = tuple(tuple(sorted(schema.fields[field].stored_names)) for field in ref.fields)
@@ -100,7 +104,7 @@ class CatalogEdit:
         await write_schema(self._txn, row, schema)
 
     async def _create(self, schema: StoredSchema, declaration: Declaration, *, is_closed: bool) -> CatalogRow:
-        """Start a new catalog row for a new table, replacing any left by a query or by earlier steps of this run."""
+        """Return the catalog row of a new table. It replaces any row that a query or an earlier step has left."""
         await claim_index_keys(self._txn, declaration.schema, schema.indexes)
         children = self._rows[schema.place].children
         row = self._rows[schema.place] = CatalogRow(dict.fromkeys(schema.indexes, READY), {}, children=children)
@@ -147,7 +151,10 @@ class CatalogEdit:
 
 
 def _share_forms(row: CatalogRow, declaration: Declaration) -> None:
-    """Add key and index definitions during an adoption. Earlier versions of pytikv still read the existing ones."""
+    """Add the key and index definitions of `declaration` to the catalog `row` of a table that is being adopted.
+
+    The definitions of existing indexes are kept, because earlier versions of pytikv still read them.
+    """
     row.rows = widened(row.rows, declaration.rows) if row.rows else declaration.rows
     if declaration.groups:
         row.rows = groups.settled(groups.announced(row.rows, declaration.groups), declaration.groups)

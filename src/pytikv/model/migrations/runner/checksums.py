@@ -38,7 +38,7 @@ class Checksums(NamedTuple):
         return self.head + row.row_key.removeprefix(self.place.rows_head)
 
     async def write(self, txn: AsyncTransaction, rows: Sequence[StoredRow]) -> None:
-        """Store the checksums of consecutive rows with all their field groups."""
+        """Store the checksums of one batch of consecutive `rows`, which must include all their field groups."""
         if rows:
             last = max(rows, key=lambda row: row.row_key)
             await write_all(txn, {self._key(last): b"".join(map(checksum_of, rows))})

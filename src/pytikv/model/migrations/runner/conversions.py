@@ -19,7 +19,7 @@ _PUT_CONVERTED: Final = "The table has migrations by now, so convert each such r
 
 
 class PendingConversions:
-    """A `RowTest` that fails for a row which has missed an upgrade function or a `migrate` of an earlier pytikv.
+    """A callable that raises RowError for a row that an upgrade function or `Table.migrate` has yet to convert.
 
     The catalog does not record whether a `migrate` had `convert`, so each unfinished one counts as a conversion.
     """

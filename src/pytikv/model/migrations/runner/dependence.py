@@ -63,9 +63,9 @@ def schemas_after(state: State, due: Sequence[Task]) -> dict[str, StoredSchema]:
 
 
 def may_reorder(state: State, due: Sequence[Task], reordered: Sequence[Task]) -> bool:
-    """Return True if one deployment of `reordered` gives the same schemas as `due`, and no additional error.
+    """Return True if the pending tasks `due` may run in one deployment, in the order `reordered`.
 
-    `due` has the same tasks in the folder's order, and is simulated with one deployment for each migration.
+    That must give the same schemas as one deployment for each migration in the folder's order, and no additional error.
     """
     schemas = _schemas_in(state)
     return _Simulation(schemas, [_steps_among(reordered)]).is_as_good_as(
@@ -166,7 +166,10 @@ def has_release(folder: Folder, state: State, task: Task) -> bool:
 def _blockers_in_schemas(
     schemas: Mapping[str, StoredSchema], due: Sequence[Task], opening: Collection[int]
 ) -> Iterator[tuple[Task, int]]:
-    """Yield the blocking tasks of the first migration whose simulated result depends on the order of steps."""
+    """Find the first migration in `opening` that one deployment of all tasks `due` would get wrong.
+
+    Yield (task, index of that migration) for each task that must finish before it is applied.
+    """
     steps = _steps_among(due)
     if not _order_matters(schemas, steps):
         return

@@ -123,7 +123,11 @@ def _function_after_deletion(folder: Folder, state: State, deletion: Task, funct
 
 
 class _Release(NamedTuple):
-    """A migration whose release may be the first to read the result of a data migration; the second of a conversion."""
+    """A migration whose release may be the first to read the result of a data migration.
+
+    Until that migration is finished, a running release may read the old values. If `is_likely`, dropping them is
+    refused; otherwise it only gives a warning.
+    """
 
     file: int
     is_likely: bool
@@ -140,7 +144,7 @@ def _refuse_skipped_release(folder: Folder, state: State, drop: Task) -> None:
 
 
 def drop_warnings(folder: Folder, state: State, pending: Sequence[Task]) -> Iterator[str]:
-    """Yield a warning for each new drop that might be too early for a conversion, which has probably ended long ago."""
+    """Warn of each pending drop whose values a running release might still read, though that is unlikely."""
     for drop in pending:
         if drop.is_drop and not state.is_applied(folder, drop.file) and drop.place in state.existing:
             for release, text in itertools.islice(_skipped_releases(folder, state, drop), 1):
@@ -149,7 +153,7 @@ def drop_warnings(folder: Folder, state: State, pending: Sequence[Task]) -> Iter
 
 
 def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tuple[_Release, str]]:
-    """Yield each unfinished release that must precede `drop`, with an explanation.
+    """Yield (release, explanation) for each release that may have to be deployed and finished before `drop`.
 
     The release that converts a field still reads it, so it must not run beside a release that no longer writes it.
     """
@@ -164,7 +168,10 @@ def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tupl
 
 
 def awaited_releases(folder: Folder, state: State, passed: Sequence[Task]) -> set[int]:
-    """Return the unfinished migrations that block later drops, because of the data migrations among `passed`."""
+    """Return the indexes of the migrations that need `finish` before a later migration may drop a field or table.
+
+    Their releases are likely the first to read the results of the data migrations among the completed tasks `passed`.
+    """
     releases = [one for task in passed for one in _second_releases(folder, state, task)]
     return {one.file for one in (*releases, *_after_squash(folder, state)) if one.is_likely}
 
@@ -193,7 +200,10 @@ def _second_releases(folder: Folder, state: State, function: Task) -> list[_Rele
 
 
 def _empty_files(folder: Folder, state: State, file: int) -> list[_Release]:
-    """Return the unfinished empty migrations after `file`. All count, since none says what it waits for."""
+    """Return the unfinished migrations without steps that follow `file`.
+
+    Each may mark the release that first reads a data migration's result, since none says what it is for.
+    """
     empty = [later for later in range(file + 1, len(folder.names)) if folder.migrations[later].is_empty]
     return [_Release(later, is_likely=True) for later in empty if not _has_ended(folder, state, later)]
 

@@ -76,7 +76,10 @@ async def _refuse_unreadable(db: AsyncTransactionClient, folder: Folder, state: 
 
 
 def due_narrowings(folder: Folder, state: State, files: Container[int]) -> list[Task]:
-    """Return the pending `AlterField` tasks that narrow a type in `files`, or that replace such a cancelled task."""
+    """Return the pending `AlterField` tasks that narrow a field's type in the migrations `files`.
+
+    If a later `AlterField` cancels such a task, the later one is returned in its place.
+    """
     pending = {task.key: task for task in pending_tasks(folder, state, len(folder.names))}
     narrowings = [task for task in folder.tasks if task.file in files and task.step and task.step.narrowed_field]
     found = []
@@ -103,7 +106,7 @@ async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequ
 
 
 class _ReadableRows:
-    """A `RowTest` that checks the type of one field. Expired rows pass, because no read returns them."""
+    """A callable that raises RowError if a row's `field` does not have its type in `schema`. Expired rows pass."""
 
     def __init__(self, schema: StoredSchema, field: str, now: datetime.datetime) -> None:
         self._constraints = Constraints(schema.replace(checks={}), [field])
@@ -162,7 +165,7 @@ def stopped_by_finish(folder: Folder, state: State, tasks: Iterable[Task], table
 
 
 def other_prefixes(migrated: Iterable[TableLocation], declared: Collection[TableLocation]) -> Iterator[str]:
-    """Describe the tables of a folder that are declared only under other prefixes."""
+    """Yield a message for each table whose prefix in the migrations, `migrated`, is in none of its declarations."""
     for name, prefix in {place.name: place.prefix for place in migrated}.items():
         prefixes = {place.prefix for place in declared if place.name == name}
         if prefixes and prefix not in prefixes:

@@ -41,7 +41,11 @@ class EarlierDefaults:
         return ""
 
     def _strict(self, arm: Type) -> Type:
-        """Return the record type `arm` with each field whose default has changed made required, to find its absence."""
+        """Return a copy of the record type `arm` that requires each field whose default would change.
+
+        Validating a value against the copy then reveals whether it lacks such a field. Other types are returned
+        unchanged.
+        """
         if not is_record(arm):
             return arm
         record, fields = Record.of(arm), []

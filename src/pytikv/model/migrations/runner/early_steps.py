@@ -90,7 +90,7 @@ class _Table:
     """The checks on new fields. None stands for one that was skipped."""
     skipped_types: list[AlterField] = dataclasses.field(default_factory=list)
     held: set[tuple[str, str]] = dataclasses.field(default_factory=set)
-    """What early steps must not change, because a step left to `finish` depends on it; see `_needs_of`."""
+    """The (kind, name) of each field, rule or option that no early step may change, as a pending step depends on it."""
     has_data_migration: bool = False
     has_run: bool = False
 
@@ -159,7 +159,7 @@ class _Deployment:
                 pass
 
     def skip(self, step: MigrationStep) -> None:
-        """Record a cancelled step. The step that cancels it then meets another schema than its migration assumes."""
+        """Note that `step` is skipped, so that the step which cancels it meets a schema without its change."""
         table = self._tables[step.tables[0]]
         if isinstance(step, AlterField):
             table.skipped_types.append(step)
@@ -258,9 +258,9 @@ def _may_change_options(table: _Table, step: AlterTable) -> bool:
 def _needs_of(step: MigrationStep) -> list[tuple[str, tuple[str, str]]]:
     """Return (table, (kind, name)) for everything that early steps must not change while `step` is pending.
 
-    The kinds are those of `Subject`, and three more: `changed` for the field that the step changes, `around` for that
-    field and those that enclose it, and `reference` for the fields of its reference. Nested fields count by their last
-    name.
+    Besides the kinds of schema objects, such as "field" and "index", there are three: "changed" for the field that the
+    step changes, "around" for that field and those that enclose it, and "reference" for the fields of its reference.
+    Nested fields count by their last name.
     """
     if isinstance(step, FieldStep):
         needs = [("changed", step.path[-1]), *(("around", name) for name in step.path)]

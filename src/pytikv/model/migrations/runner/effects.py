@@ -60,7 +60,7 @@ def is_being_created(folder: Folder, state: State) -> bool:
 
 
 def work_of(state: State, task: Task) -> RowWork:
-    """Return the work that the step of `task` needs on its table."""
+    """Return the kind of work that the step of `task` needs on its table, such as a scan or an index build."""
     schema = schema_before(state, task.place)
     return step_for(schema, task).work(schema)
 
@@ -107,7 +107,7 @@ def withdrawn(state: State, task: Task) -> State:
 
 
 def failed(state: State, task: Task, error: str) -> State:
-    """Like `withdrawn`, and record `error` as the reason why `task` has failed."""
+    """Return the state in which the running `task` is withdrawn, and `error` is recorded as the reason."""
     errors = {**_lasting_errors(state.records[task.place], task), task.key: error}
     return withdrawn(state, task).with_record(task.place, failed=errors)
 
@@ -173,7 +173,7 @@ def _moved(state: State, moved: Callable[[Position], Position]) -> State:
 
 
 def _no_longer_new(folder: Folder, state: State) -> State:
-    """Clear `initial`, which marks a new database, once its first `apply` has done everything."""
+    """Return `state` with the database no longer marked as new, if its first `apply` has done everything."""
     is_done = state.folder.position.finished >= state.folder.initial and not is_being_created(folder, state)
     if is_done and not any(record.needs_purge for record in state.records.values()):
         return state.with_folder(initial=0)
@@ -209,7 +209,7 @@ def _recorded(state: State, task: Task, attribute: str) -> State:
 
 
 def _lasting_errors(record: TableRecord, ended: Task) -> dict[str, str]:
-    """Return the errors of the other steps that still wait for `finish`. Later plans depend on these errors."""
+    """Return the errors to keep in `record` when the task `ended` ends: those of other steps that wait for `finish`."""
     return {key: error for key, error in record.failed.items() if key in record.waiting and key != ended.key}
 
 
@@ -272,7 +272,10 @@ def announced(folder: Folder, state: State) -> State:
 
 
 def _files_in_force(folder: Folder, record: TableRecord) -> int:
-    """Return how many migrations have completed `before`. Early steps can delay marking them as applied."""
+    """Return how many migrations have completed their `before` steps in the table of `record`.
+
+    This can exceed the count of applied migrations, which advances only after the last early step.
+    """
     files, applied, _ = record.position
     return max(applied, len(files) - 1) if files == folder.names[: len(files)] else applied
 

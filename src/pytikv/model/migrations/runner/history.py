@@ -111,7 +111,7 @@ def _other_file(folder: Folder, stored: str, own: str) -> SchemaError:
 
 
 def _unless_changed(folder: Folder) -> str:
-    """Return a hint for an ambiguous error: two folders with the same first table look like edits of each other."""
+    """Return a hint that a migration which seems edited may really be from another folder with the same first table."""
     return f"If you have not changed that migration, table {folder.name!r} belongs to another folder of migrations"
 
 
@@ -153,14 +153,14 @@ def _edited(folder: Folder, file: str, step: str) -> SchemaError:
 
 
 def _before_drop(tasks: list[Task], record: TableRecord) -> list[Task]:
-    """Return those `tasks` that precede the drop of the table, and so not those of a later table of the same name."""
+    """Return the `tasks` that precede the drop of the table of `record`. The rest are for a new table of that name."""
     return tasks[: max((at for at, task in enumerate(tasks) if task.key in record.done), default=0)]
 
 
 def _new_steps(
     folder: Folder, tasks: list[Task], record: TableRecord, position: Position
 ) -> Iterator[tuple[Task, str]]:
-    """Yield (task, description of the edit) for each step that was added to a migration the table has passed."""
+    """Yield (task, description of the edit) for each step that was added to a migration after it ran on the table."""
     _, applied, finished = position
     for task in tasks:
         is_overtaken = task.file < finished or (not task.is_after and task.file < applied - 1)
@@ -169,9 +169,9 @@ def _new_steps(
 
 
 def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Collection[str]) -> None:
-    """Raise SchemaError for the edited or added `task`, unless it is a data migration that `skip` may leave out.
+    """Raise SchemaError with the text `edit` for a `task` that was edited or added after its migration had run.
 
-    That is allowed only if the database has already passed the step's position.
+    A data migration is accepted if `skip` names it, and its tables have completed the list of steps that contains it.
     """
     name = skip_name(task)
     # The name covers each use of the function in its migration, and the database may still need one of them.
@@ -184,7 +184,7 @@ def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Co
 
 
 def is_later_use(folder: Folder, state: State, task: Task) -> bool:
-    """Return True if `task` is a pending `after` use of a function that was corrected since it ran in `before`."""
+    """Return True if `task` is a pending step of `after` whose function also ran in `before`, and was edited since."""
     if not (task.is_data and task.is_after) or _is_behind(state, task):
         return False
     uses = [one for one in folder.tasks if task.is_recorded_as(one.key, str(one))]
@@ -193,7 +193,7 @@ def is_later_use(folder: Folder, state: State, task: Task) -> bool:
 
 
 def _is_behind(state: State, task: Task) -> bool:
-    """Return True if all tables of `task` have completed the list, `before` or `after`, in which it stands."""
+    """Return True if all tables of `task` have completed the list, `before` or `after`, that contains `task`."""
     positions = [_position_of(state, place) for place in task.places]
     return all(task.file < (one.finished if task.is_after else one.applied) for one in positions)
 
@@ -209,7 +209,10 @@ def _is_cancelled(folder: Folder, task: Task) -> bool:
 
 
 def _applied_rename(folder: Folder, state: State, task: Task) -> Task | None:
-    """Return the step of a later migration that has already renamed a field in a table of a pending step."""
+    """Return a `RenameField` of a later migration that has overtaken the pending `task` on one of its tables, or None.
+
+    The caller then refuses `task`, whose function would use the field's old name.
+    """
     for later in folder.tasks:
         is_rename = later.file > task.file and isinstance(later.step, RenameField) and later.place in task.places
         if is_rename and not state.is_pending(later) and later.place not in state.passed_by(task):

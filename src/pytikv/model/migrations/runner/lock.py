@@ -30,7 +30,7 @@ _in_process: Final[set[tuple[object, int]]] = set()
 
 
 class FolderLock:
-    """One runner's handle on the lock of a folder. Its key is among the keys of jobs, which backups leave out."""
+    """One runner's handle on the lock of a folder. The lock is stored with the keys of jobs, so backups omit it."""
 
     def __init__(self, db: AsyncTransactionClient, folder_key: bytes) -> None:
         self._backend = backend_of(db)

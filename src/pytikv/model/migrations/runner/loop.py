@@ -58,7 +58,7 @@ _REFUSALS: Final = (SchemaError, RowError, UniqueViolation, TransactionTooLarge,
 
 
 class Options(NamedTuple):
-    """The checked arguments of a call."""
+    """The validated arguments of one `apply` or `finish`."""
 
     command: Command
     pace: Pace
@@ -78,11 +78,14 @@ class FunctionCall(NamedTuple):
     later: Sequence[Task]
     """The tasks that follow `task` in the plan."""
     ending_cascades: Mapping[TableLocation, Collection[tuple[str, ...]]]
-    """The references that the function's deletes must not follow; see `dependence.ending_cascades`."""
+    """For each child table, the fields of the references whose cascade an earlier migration is about to remove."""
 
 
 def _inputs_of(folder: Folder, state: State) -> object:
-    """Return the inputs on which a `Validation` depends. Schemas are left out, as they change only with the records."""
+    """Return the values on which the validation of a command depends, to detect when it must be repeated.
+
+    Schemas are left out, because they change only together with the records.
+    """
     return folder, state.folder, state.records, state.stopped_runs, state.existing.difference(state.records)
 
 
@@ -107,7 +110,7 @@ class Runner:
         self._repairs = Counter[Task]()
         self._validation: Validation | None = None
         self._validated_inputs: object = None
-        """The result of `_inputs_of` for the state on which `_validation` was computed."""
+        """The folder and the parts of the state for which `_validation` was computed."""
         self._tasks: list[Task] = []
         """The last plan."""
         self.close = self._lock.release
@@ -133,7 +136,10 @@ class Runner:
         return state, self._tasks
 
     def _keep_validation(self, old: State, new: State) -> None:
-        """Keep the validation across this runner's own commit, so that a long plan is not checked after each step."""
+        """Keep the command's validation after this runner has committed the state `new`, if it still holds.
+
+        Otherwise a long plan would be validated again after each step.
+        """
         is_lasting = self._validation is not None and self._validation.is_lasting
         has_same_errors = _errors_in(old) == _errors_in(new)
         if is_lasting and has_same_errors and self._validated_inputs == _inputs_of(self._folder, old):
@@ -239,14 +245,17 @@ class Runner:
         return None
 
     def _has_work(self, state: State, task: Task) -> bool:
-        """Like `effects.has_work`, but a new database postpones building non-unique indexes, which cannot fail."""
+        """Return True if `task` needs more than a commit now, such as a scan or a wait.
+
+        A new database postpones building its non-unique indexes, because that cannot fail.
+        """
         if not effects.has_work(state, task):
             return False
         is_plain = isinstance(task.step, AddIndex) and not task.step.index.is_unique and not state.is_running(task)
         return not (is_plain and self._skips_waits(state, task) and self._folder.canceller_of(task) is None)
 
     async def _build_postponed(self, state: State) -> bool:
-        """Build the indexes that `_has_work` has postponed, for the next task. Return True if there were any."""
+        """Build the indexes that were postponed while a new database is created. Return True if there were any."""
         for place in state.incomplete if effects.is_being_created(self._folder, state) else ():
             task = Task(Kind.REPAIR, 0, (place,))
             work = Work(self._db, state, task, self._options.pace, None)
@@ -313,7 +322,7 @@ class Runner:
         self._report(state, done, NO_ROWS)
 
     def _up_to_work(self, state: State, tasks: Sequence[Task]) -> tuple[State, list[Task]]:
-        """Complete the leading `tasks` that need no work, in memory. Return the new state and these tasks."""
+        """Complete in memory the leading `tasks` that need only a commit. Return the new state and these tasks."""
         done = []
         for task in tasks:
             if self._has_work(state, task):
@@ -427,7 +436,10 @@ class Runner:
         return any(checksums_for(call.state, call.task, place) for place in call.task.places)
 
     async def _record_unfinished_call(self, call: FunctionCall, error: BaseException) -> None:
-        """In a stopped run, store checksums, so that the failed function's writes do not count as foreign ones."""
+        """In a stopped run, store checksums of the rows after the function of a `Run` step has raised `error`.
+
+        The next run can then tell the function's writes from those of the application.
+        """
         if not self._has_checksums(call):
             return
         logger.warning(

@@ -72,7 +72,10 @@ def _files_to_apply(folder: Folder, state: State, command: Command) -> int:
 def tasks_for(
     folder: Folder, state: State, command: Command, skip: Collection[str], validation: Validation | None
 ) -> list[Task]:
-    """Like `plan`, but reuse `validation`. It must be for `state`, or be a lasting one of the same call."""
+    """Return the ordered tasks of `command`, given its `validation`. With None, there are no tasks.
+
+    The validation must be for `state`, or be from earlier in the same call and have `is_lasting`.
+    """
     if validation is None:
         return []
     applies = _files_to_apply(folder, state, command)
@@ -95,9 +98,9 @@ def tasks_for(
 
 
 def rest_of(tasks: Sequence[Task], state: State) -> list[Task]:
-    """Return the plan `tasks` without those that are completed in `state`, or an empty list if it must be made again.
+    """Return what is left of the plan `tasks` in `state`, or an empty list if the caller must plan again.
 
-    That is so when no step is left, because the steps may have changed which maintenance tasks are needed.
+    A new plan is needed when no step is left, because the steps may have changed which maintenance tasks are due.
     """
     applied, finished = _reached_by_all(state)
     for at, task in enumerate(tasks):
@@ -150,7 +153,10 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
 
 
 def functions_that_keep(folder: Folder, state: State, task: Task) -> list[Task]:
-    """Return the pending `Run` tasks that may need the cascade that `task` adds, before a later step cancels it."""
+    """Return the pending `Run` tasks that keep a cancelled `AddReference`, `task`, from being skipped.
+
+    They come between `task` and the step that cancels it, and may rely on its cascade.
+    """
     canceller = folder.canceller_of(task)
     between = folder.between(task, canceller) if canceller else []
     functions = [one for one in between if needs_cascade(one, task)]
@@ -187,7 +193,7 @@ def _in_order(folder: Folder, state: State, pending: Sequence[Task], applies: in
 
 
 def _rescheduled(pending: Sequence[Task], validation: Validation) -> list[Task]:
-    """Return `pending` with the early and moved tasks of `validation` turned into tasks of `before`."""
+    """Return the `pending` tasks, with those of `after` that `validation` assigns to `apply` moved to `before`."""
     tasks = []
     for task in pending:
         if task.kind is Kind.STEP and task.key in validation.early:
@@ -221,7 +227,10 @@ def _reached_by_all(state: State) -> tuple[int, int]:
 
 
 def _validate_apply(folder: Folder, state: State, pending: Sequence[Task]) -> Validation:
-    """Validate `apply`. Use early steps if the schemas stay the same; otherwise leave them to `finish`, or refuse."""
+    """Decide which of the `pending` steps of `after` this `apply` runs. Raises SchemaError for an unsafe deployment.
+
+    Early steps are used only if the resulting schemas are the same as without them.
+    """
     first = min(state.folder.initial, len(folder.names))
     moved = blocking_checks(folder, state, pending)
     pending = _rescheduled(pending, Validation(first, moved))
@@ -271,7 +280,7 @@ def _blocking_restored_drop(folder: Folder, state: State, due: Sequence[Task], c
 
 
 def _is_repeated(folder: Folder, state: State, task: Task) -> bool:
-    """Return True if `apply` must redo `task`, which a restore has undone. Drops are not redone without need."""
+    """Return True if a restore has undone the pending `task`, and `apply` must repeat it. Drops are excluded."""
     return state.is_finished(folder, task.file) and not task.is_drop
 
 

@@ -87,9 +87,10 @@ def _reordered(folder: Folder, position: Position, tables: Mapping[str, set[str]
 
 
 def _reached(order: Sequence[str], passed: Collection[str], own: Collection[str]) -> int:
-    """Return how many migrations of `order` count as passed. `own` has those that change the table in question.
+    """Return a table's count of applied or finished migrations, translated into the sequence `order`.
 
-    The count ends before the first of these that is not in `passed`. The table's record keeps the steps of later ones.
+    `passed` has the migrations that were counted so far, and `own` those that change the table. The count ends before
+    the first migration of `own` that is not in `passed`.
     """
     common = len(list(itertools.takewhile(passed.__contains__, order)))
     lacking = next((at for at, file in enumerate(order) if file in own and file not in passed), len(order))
@@ -140,7 +141,7 @@ def squashed_table(folder: Folder, record: TableRecord) -> TableRecord:
 
 
 def squashed_folder(folder: Folder, record: FolderRecord) -> FolderRecord:
-    """Like `squashed_table`, for the folder's own record."""
+    """Translate the folder's stored record, as if the squashed migration had run instead of those that it replaces."""
     replaced = replaced_in(folder, record.position)
     if not replaced:
         return record
@@ -174,7 +175,10 @@ def _squashed_drop(folder: Folder, record: TableRecord) -> TableRecord:
 
 
 def stored_table(folder: Folder, record: TableRecord, replaced: tuple[str, ...]) -> TableRecord:
-    """The reverse of `squashed_table`, for a database that has run the `replaced` migrations."""
+    """Return a table's `record` as it is stored: with the migrations `replaced` instead of the squashed one.
+
+    `replaced` is empty unless the database has run the original migrations.
+    """
     # A table that the squashed migration has just created again keeps that name until the migration is finished.
     if not replaced or not record.position.finished:
         return record
@@ -183,7 +187,10 @@ def stored_table(folder: Folder, record: TableRecord, replaced: tuple[str, ...])
 
 
 def stored_folder(folder: Folder, record: FolderRecord, replaced: tuple[str, ...]) -> FolderRecord:
-    """The reverse of `squashed_folder`."""
+    """Return the folder's `record` as it is stored: with the migrations `replaced` instead of the squashed one.
+
+    `replaced` is empty unless the database has run the original migrations.
+    """
     if not replaced or not record.position.finished:
         return record.replace(replaces=folder.migrations[0].replaced)
     dropped = {name: _without_first(folder, one) for name, one in record.dropped.items()}

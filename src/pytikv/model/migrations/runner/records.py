@@ -44,7 +44,7 @@ def folder_key(first_table: str, prefix: bytes) -> bytes:
 
 
 def file_of(key: str) -> str:
-    """Return the name of the migration in the key of a step, or in the name of its job."""
+    """Return the migration's name with which a step's `key`, or the name of a backfill job, begins."""
     return key.partition("/")[0]
 
 
@@ -121,7 +121,7 @@ class TableRecord:
 
     @classmethod
     def from_json(cls, held: Mapping[str, Any]) -> Self:
-        """The reverse of `to_json`."""
+        """Build a table's record from its stored JSON object."""
         record = cls(**{**held, "position": _position(held["position"])})
         running = Running(**held["running"]) if "running" in held else None
         return record.replace(running=running, backfills=tuple(record.backfills))
@@ -164,7 +164,7 @@ class FolderRecord:
 
     @classmethod
     def from_json(cls, held: Mapping[str, Any]) -> Self:
-        """The reverse of `to_json`."""
+        """Build a folder's record from its stored JSON object."""
         dropped = {name: TableRecord.from_json(one) for name, one in held.get("dropped", {}).items()}
         versions = tuple(held.get("versions", ()))
         record = cls(**{**held, "position": _position(held["position"]), "dropped": dropped, "versions": versions})
@@ -192,7 +192,7 @@ class StoppedRun:
 
     @classmethod
     def from_json(cls, held: Mapping[str, Any]) -> Self:
-        """The reverse of `to_json`."""
+        """Build the record of a stopped run from its stored JSON object."""
         return cls(tuple(held["files"]), dict(held["steps"]))
 
 

@@ -138,7 +138,7 @@ async def _compare_first_rows(db: AsyncTransactionClient, declared: Rows[Any]) -
 
 
 def _misreading(rows: Rows[Any], row: StoredRow) -> str:
-    """Describe how the class rejects `row`, or changes its key or an indexed value, or return ""."""
+    """Describe how the table's class rejects `row`, or changes its key or an indexed value, or return ""."""
     try:
         change = rows.validator_error(row, rows.stored.record_of(row))
     except Exception as error:  # a validator may raise anything

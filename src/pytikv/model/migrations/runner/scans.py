@@ -41,7 +41,11 @@ def scan_label(place: TableLocation) -> Label:
 
 
 class Scan(TableJob):
-    """Tests all rows of a table. `make_test` must be picklable, because each worker makes its own test."""
+    """A job that tests all rows of a table.
+
+    `make_test` returns a function that raises RowError for an invalid row. It must be picklable, because each worker
+    calls it.
+    """
 
     _OF_CALLER = ("_test",)
 

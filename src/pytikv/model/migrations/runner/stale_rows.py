@@ -33,7 +33,10 @@ def checksums_for(state: State, task: Task, place: TableLocation) -> Checksums |
 
 
 async def record_rows(db: AsyncTransactionClient, folder: Folder, state: State, task: Task, pace: Pace) -> None:
-    """Store the checksums of the tables of a `Run` whose function has returned or raised. Raises StateChanged."""
+    """In a stopped run, store checksums of all rows in the tables of the `Run` step `task`, after its function ends.
+
+    Raises StateChanged if `state` is outdated.
+    """
     for place in task.places:
         if checksums := checksums_for(state, task, place):
             await _record_table(db, folder, state, checksums, pace)
@@ -64,7 +67,10 @@ async def _record_table(
 async def refuse_stale_conversions(
     db: AsyncTransactionClient, folder: Folder, state: State, batch: int, skip: Collection[str]
 ) -> None:
-    """Raise SchemaError if a stopped run's converted rows were written since, unless `skip` waives that."""
+    """Raise SchemaError if rows were written after an interrupted stopped run had converted them.
+
+    The user can waive this check for a data migration in `skip`.
+    """
     # A table that is being dropped is closed to writers.
     closed = {task.place for task in folder.tasks if task.is_drop and state.is_running(task)}
     for place in state.records:

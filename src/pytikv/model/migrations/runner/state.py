@@ -46,7 +46,7 @@ class State:
         return file < self.folder.position.applied or folder.names[file] in self.folder.merged
 
     def is_finished(self, folder: Folder, file: int) -> bool:
-        """Like `is_applied`, for `finish`."""
+        """Return True if the migration `file` is finished. After a merge, earlier ones may still be unfinished."""
         return file < self.folder.position.finished or self.folder.merged.get(folder.names[file], False)
 
     def history_of(self, place: TableLocation) -> TableRecord | None:
@@ -67,7 +67,7 @@ class State:
         return False
 
     def finished_uses(self, task: Task, place: TableLocation) -> set[str]:
-        """Return the keys under which any version of the function of `task` has run on the table."""
+        """Return the keys of the table's completed steps that ran any version of the function of `task`."""
         done = self.records[place].done if place in self.records else {}
         return {key for key, text in done.items() if task.is_recorded_as(key, text)}
 
@@ -107,7 +107,7 @@ class State:
         return self.replace(records={**self.records, place: self.records[place].replace(**changes)})
 
     def with_schema(self, schema: StoredSchema) -> State:
-        """Return a copy in which the table has `schema`. If that is a change, the table's `needs_wait` is set."""
+        """Return a copy with `schema` for its table. A changed schema is marked as needing a wait for schema leases."""
         if self.schemas.get(schema.place) == schema:
             return self
         return self.replace(schemas={**self.schemas, schema.place: schema}).with_record(schema.place, needs_wait=True)

@@ -21,17 +21,17 @@ from pytikv.model.migrations.steps.data import DataStep
 from pytikv.model.storage.location import TableLocation
 
 AGAIN: Final = "_again"
-"""The suffix of a function that converts the rows of another function again."""
+"""The suffix in the name of a function that repeats another function's conversion, as in `to_cents_again`."""
 _NO_RUN: Final = StoppedRun((), {})
 
 
 def name_of(task: Task) -> str:
-    """Return the key of a data migration in `StoppedRun.steps`. It stays the same if the function is corrected."""
+    """Return the name under which a stopped run records the data migration `task`. It survives edits of the code."""
     return task.job or f"{file_of(task.key)}/{'after' if task.is_after else 'before'}.{_function_name(task)}"
 
 
 def unfinished_run(folder: Folder, state: State, place: TableLocation) -> StoppedRun | None:
-    """Return the stopped run of a table, if it has begun and has yet to finish a migration of this folder."""
+    """Return the record of the table's stopped run, or None unless that has begun and has migrations left to finish."""
     run = state.stopped_runs.get(place) or _unrecorded_run(folder, state, place)
     migrations = _migrations_of(run)
     has_begun = any(name in state.folder.position.files or name in state.folder.merged for name in migrations)
@@ -60,13 +60,16 @@ def _is_applied(folder: Folder, state: State, place: TableLocation, file: int) -
 
 
 def _is_finished(folder: Folder, state: State, place: TableLocation, file: int) -> bool:
-    """Like `_is_applied`, for `finish`."""
+    """Return True if the migration `file` is finished, and no restore of the table at `place` has undone that."""
     own = state.records[place].position
     return state.is_finished(folder, file) and not own.finished <= file < state.folder.position.finished
 
 
 def _unrecorded_run(folder: Folder, state: State, place: TableLocation) -> StoppedRun:
-    """Recognize a run of pytikv 0.6.0, which stored no `StoppedRun`, by a conversion that plain `apply` refuses."""
+    """Reconstruct the record of an interrupted stopped run of pytikv 0.6.0, which stored none, or return an empty one.
+
+    Such a run shows in a conversion that has begun, although `apply` without `--stopped` would have refused it.
+    """
     first = max(state.folder.position.finished, state.folder.initial)
     if first >= len(folder.names):
         return _NO_RUN
@@ -98,7 +101,7 @@ def has_converted(state: State, task: Task, place: TableLocation) -> bool:
 
 
 def recorded(folder: Folder, old: State, new: State, command: str) -> State:
-    """Return the state `new` with its stopped runs updated for the change from `old`, which `command` makes."""
+    """Return the state `new` with the progress of its stopped runs updated, before `command` commits it over `old`."""
     runs = {place: run for place, run in new.stopped_runs.items() if place in new.records}
     for place in () if old.folder.initial else new.records:
         # A plain `apply` compares no rows, so new checksums could hide a write.
@@ -116,7 +119,10 @@ def recorded(folder: Folder, old: State, new: State, command: str) -> State:
 
 
 def _new_step(folder: Folder, old: State, new: State, place: TableLocation) -> dict[str, int]:
-    """Return {name: timestamp} for a data migration that starts from the first row between `old` and `new`, or {}."""
+    """Return {name: timestamp} of a data migration that begins on the table in the state `new`, or {}.
+
+    A backfill that only continues does not count.
+    """
     running, before = new.records[place].running, old.records.get(place)
     if running is None or before is None or running == before.running:
         return {}
@@ -125,7 +131,7 @@ def _new_step(folder: Folder, old: State, new: State, place: TableLocation) -> d
 
 
 def ended_runs(folder: Folder, state: State) -> list[TableLocation]:
-    """Return the tables whose `StoppedRun` can be deleted."""
+    """Return the tables whose record of a stopped run can be deleted, because the run's migrations are finished."""
     return [place for place in state.stopped_runs if _has_ended(folder, state, place)]
 
 
@@ -187,7 +193,7 @@ def conversions(folder: Folder, state: State, place: TableLocation) -> list[Task
 
 
 def with_dependents(folder: Folder, state: State, stale: Sequence[Task]) -> list[Task]:
-    """Return the tasks `stale`, and the later conversions in any table that repeating them could affect."""
+    """Return the conversions to repeat: the outdated ones, `stale`, and later ones that these affect."""
     converted = {task.key for place in state.records for task in conversions(folder, state, place)}
     found, changed = list[Task](), set[TableLocation]()
     for task in folder.tasks:
@@ -209,7 +215,7 @@ def _function_name(task: Task) -> str:
 
 
 def waiver_of(task: Task) -> str:
-    """Return the name by which the user says in `skip` that the results of `task` are up to date."""
+    """Return the name that the user passes to `--skip` to declare that the results of `task` are up to date."""
     return skip_name(task) + AGAIN
 
 
@@ -235,9 +241,9 @@ def stale_conversion(folder: Folder, state: State, stale: Sequence[Task], eviden
 
 
 def _position_behind(folder: Folder, state: State, task: Task) -> tuple[str, str]:
-    """Return the migration after `task` to which a step can still be added, and a phrase that says where in it.
+    """Tell the user where to add a step that repeats `task`: return a migration's name, and a position in words.
 
-    The earliest such position is chosen, because any pending step may need the new step's results.
+    The earliest possible position is chosen, because any pending step may need the new step's results.
     """
     place = next(place for place in task.places if place in state.records)
     later = range(task.file, len(folder.names))

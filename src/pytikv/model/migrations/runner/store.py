@@ -76,7 +76,10 @@ async def read_state(reader: Reader, folder: Folder) -> State:
 
 
 async def folder_and_state(db: AsyncTransactionClient, folder: Folder) -> tuple[Folder, State]:
-    """Read the state, and return it with the folder to use: the unsquashed one if the database still needs that."""
+    """Return the folder to run and its state.
+
+    If the database has not finished the migrations that a squash replaces, the returned folder has those instead.
+    """
     while True:
         try:
             return folder, await read_state(await db.snapshot(), folder)
@@ -143,7 +146,10 @@ def _folder_record(
 
 
 def _is_outdated(folder: Folder, own: FolderRecord, found: Mapping[TableLocation, TableRecord]) -> bool:
-    """Return True if the folder's record, `own`, lists a migration that neither the folder nor any table has there."""
+    """Return True if the folder's record, `own`, must be rebuilt from the tables' records, `found`.
+
+    That is so if its position lists a migration that neither the folder nor any table has at the same index.
+    """
     others = [stored for stored, name in zip(own.position.files, folder.names, strict=False) if stored != name]
     if not others or not found:
         return False
@@ -185,7 +191,10 @@ async def commit(db: AsyncTransactionClient, folder: Folder, old: State, new: St
 
 
 async def write_state(txn: AsyncTransaction, folder: Folder, old: State, new: State) -> None:
-    """Like `commit`, within `txn`. The rows of a table that `new` drops must already be deleted."""
+    """Replace the state `old` by `new` within `txn`. Raises StateChanged if `old` is outdated.
+
+    The rows of a table that `new` drops must already be deleted.
+    """
     present = await read_state(txn, folder)
     if present.replace(existing=new.existing) == new:
         # The response to an earlier attempt was lost.

@@ -57,7 +57,7 @@ class Task:
 
     @property
     def place(self) -> TableLocation:
-        """The first table. Only `Run` may have several."""
+        """The location of the task's first table. Only a `Run` step may have several."""
         return self.places[0]
 
     @property
@@ -79,7 +79,7 @@ class Task:
         return dataclasses.replace(self, kind=kind)
 
     def as_early(self) -> Task:
-        """Return a copy that `apply` runs as an early step. That deletes no data from before the deployment."""
+        """Return a copy that `apply` runs as an early step. It is not destructive, since what it drops is new."""
         return dataclasses.replace(self, is_after=False, deleted_data="", is_early=True)
 
     def __str__(self) -> str:
@@ -155,7 +155,10 @@ class Folder:
         return [one.file for one, later, step in self._later_steps(task) if later.awaits(step)]
 
     def _later_steps(self, task: Task) -> Iterator[tuple[Task, MigrationStep, MigrationStep]]:
-        """Yield (later task, its step, the renamed step of `task`) for later migrations that may affect `task`."""
+        """Yield (later task, its step, the step of `task`) for each task of a later migration that may affect `task`.
+
+        The step of `task` is given with the field names that hold at the later task.
+        """
         step = task.step
         related = self._by_table["" if step and step.is_data else task.place.name] if task.places else []
         for later in related:

@@ -11,7 +11,10 @@ from pytikv.model.schema.definition.values import Scope, fault_of
 
 
 class UndeclaredKey(NamedTuple):
-    """The undeclared key `name` in the decoded record `members`. It belongs to a dropped field, or is unknown."""
+    """A key, `name`, in the decoded dict `members` that the dict's type does not declare.
+
+    `is_dropped` says that it belongs to a dropped field. Otherwise it is unknown.
+    """
 
     members: dict[str, Any]
     name: str
@@ -19,17 +22,20 @@ class UndeclaredKey(NamedTuple):
 
 
 def names_in(record: Record) -> set[str]:
-    """Return all names under which the fields of a record are stored."""
+    """Return all names under which the fields of a row type or nested class, `record`, are stored."""
     return {name for field in record.fields.values() for name in field.stored_names}
 
 
 def nested_records(field: Field) -> list[Record]:
-    """Return the records in the type of a field, at any depth."""
+    """Return the nested classes in the type of `field`, at any depth."""
     return list(map(Record.of, definitions_in(field.type).values()))
 
 
 def undeclared_keys_in(type_: Type, value: Any, scope: Scope) -> Iterator[UndeclaredKey]:
-    """Yield the undeclared keys in `value`. In a union, a key counts only if no matching type declares it."""
+    """Yield the keys of dicts in `value` that `type_` does not declare. `scope` resolves recursive types.
+
+    In a union, a key counts only if no matching type declares it.
+    """
     if not isinstance(value, (dict, list)):
         return
     arms = [arm for arm in arms_of(type_) if kind_of(arm) in ("record", "any") or inner_types(arm)]

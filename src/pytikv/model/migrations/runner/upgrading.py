@@ -68,7 +68,7 @@ class RowUpgrade:
         return row._replace(values=[codec.framed(body, self._upgrades.version) for body in bodies], record=None)
 
     def _by_group(self, body: bytes) -> list[bytes]:
-        """Split the body of a whole row into that of its main value and one for each group."""
+        """Split a whole encoded row, `body`, into its main value and one value for each field group."""
         if len(self._groups) == 1:
             return [body]
         if self._schema.codec == "protobuf":
