@@ -14,6 +14,8 @@ describe types and constraints without the application's classes.
   release's classes are accepted. A later step can *cancel* a pending one, as `DropCheck` cancels `AddCheck`.
 - An *adoption* is a `CreateTable` for a table that already exists, but has no migrations yet.
 - A *squashed* migration replaces the first migrations of a folder.
+- An *automatic schema* is the one that the first write stores for a table without migrations.
+- A *record* is the type of a row or of a nested class. A *draft* is the list of steps that `make` is about to write.
 
 For example, the class `User` gains a field and loses another:
 

@@ -162,7 +162,7 @@ def checked_record(name: str, members: Sequence[object], dropped: Sequence[Seque
 
 
 def with_records(type_: Type, known: Mapping[str, Type], around: Sequence[str]) -> Type:
-    """Resolve each `Record("Name")` without fields in `type_`.
+    """Return `type_` with each `Record("Name")` that lists no fields replaced by the record type it refers to.
 
     If the name is in `around`, the enclosing records, it stays a recursive reference. Otherwise it becomes the record
     in `known`, or an empty record.

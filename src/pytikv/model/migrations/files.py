@@ -91,7 +91,7 @@ def load(folder: str | os.PathLike[str]) -> tuple[Migration, ...]:
 
 
 def unsquashed(migrations: Sequence[Migration]) -> tuple[Migration, ...] | None:
-    """Expand the squashed first migration into the originals. Return None if one of their files is gone."""
+    """Return `migrations` with the squashed first one replaced by its originals, or None if a file of these is gone."""
     first, *later = migrations
     paths = [first.path.with_name(f"{name}.py") for name in first.replaced]
     if not all(path.is_file() for path in paths):
@@ -120,7 +120,10 @@ def split_at(migrations: Sequence[Migration], target: str) -> tuple[Sequence[Mig
 
 
 def lost_replaces(migration: Migration, known: Collection[str | None]) -> SchemaError | None:
-    """Return an error if `migration` is named like a squash of a migration in `known`, but lacks `replaces`."""
+    """Return an error if `migration` looks like a squashed one whose `replaces` was deleted, or else None.
+
+    That is judged by its name, which must be that of a migration in `known` with the suffix `_squashed`.
+    """
     last = migration.name.removesuffix(SQUASHED)
     if migration.replaced or migration.parent is not None or last == migration.name or last not in known:
         return None
@@ -151,14 +154,17 @@ def read_text(path: Path, text: str) -> Migration:
 
 
 def save(path: Path, text: str) -> None:
-    """Write a new file."""
+    """Write the migration `text` to `path`, creating its folder if needed. The file must not exist yet."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("x", encoding="utf-8", newline="\n") as file:
         file.write(text)
 
 
 def _read_all(paths: Sequence[Path]) -> list[Migration]:
-    """Load the files. Each is executed once per process, unless a computed prefix changes, as for another tenant."""
+    """Load the migrations at `paths`.
+
+    Each file is executed once per process, and again if a table prefix that it computes has changed.
+    """
     sources = {path: ModuleSource(str(path), path.read_bytes()) for path in paths}
     with loading_lock():
         found = [_read(path, source) for path, source in sources.items()]
@@ -308,7 +314,7 @@ def _check_pair(migration: Migration, earlier: MigrationStep, step: MigrationSte
 
 
 def _with_nested_steps(steps: Iterable[MigrationStep], old: Iterable[str], new: Iterable[str]) -> list[str]:
-    """Return the tables in which `steps` change a nested field, if they are in both `old` and `new`."""
+    """Return the names of the tables that are in both `old` and `new`, and in which `steps` change a nested field."""
     changed = {step.table for step in steps if isinstance(step, FieldStep) and len(step.path) > 1}
     return sorted(changed.intersection(old, new))
 
@@ -316,7 +322,10 @@ def _with_nested_steps(steps: Iterable[MigrationStep], old: Iterable[str], new: 
 def _check_kept_rules(
     steps: Sequence[MigrationStep], old: Mapping[str, StoredSchema], new: Mapping[str, StoredSchema]
 ) -> None:
-    """Raise SchemaError if `steps` change a nested field under an index or a check that they keep."""
+    """Raise SchemaError if `steps` break an index or a check that they keep, by changing a nested field.
+
+    `old` and `new` are the schemas before and after `steps`.
+    """
     touched = {subject for step in steps for subject in step.touches}
     for table in _with_nested_steps(steps, old, new):
         schema = old[table]
@@ -349,7 +358,10 @@ class History:
         self._steps: list[MigrationStep] = []
 
     def add(self, migration: Migration) -> Migration:
-        """Validate and replay `migration`, and return a copy whose steps are `placed`. Raises SchemaError."""
+        """Validate `migration`, and apply its steps to the schemas in memory. Raises SchemaError.
+
+        Returns a copy whose steps have the attributes that depend on their position, such as a field's previous type.
+        """
         start = dict(self.schemas)
         before = tuple(self._add(migration, step, waits=False) for step in migration.before)
         applied = dict(self.schemas)

@@ -117,7 +117,7 @@ class Maker:
 
     @property
     def undeclared(self) -> list[str]:
-        """The tables of the folder that were not given."""
+        """The names of the tables that the folder's migrations have, but that were not passed in `tables`."""
         return sorted(self._schemas.keys() - self._given)
 
     @property

@@ -16,7 +16,7 @@ APPLY_STOPPED: Final = "Stop all processes that use the tables, and run apply wi
 
 
 class Principle(enum.Enum):
-    """Each value is a name and a statement."""
+    """A principle that migrations must follow. Each value is its name and its statement, which errors quote."""
 
     BOTH_RELEASES = "Both releases work", "until finish, the old and the new release must both be able to use all rows"
     FINISH_FIRST = "Finish first", "a migration waits for the unfinished steps that it depends on"
@@ -33,5 +33,5 @@ class Principle(enum.Enum):
         return " ".join(filter(None, [self.cite(f"{problem}.\n{action}"), exemption]))
 
     def refusal(self, problem: str, action: str, exemption: str = "") -> SchemaError:
-        """Return an error with the message of `explain`."""
+        """Return a SchemaError that states the `problem`, the `action` to take, this principle and its `exemption`."""
         return SchemaError(self.explain(problem, action, exemption))

@@ -23,7 +23,7 @@ from pytikv.model.schema.definition.schema import StoredSchema
 
 
 class Squashed(NamedTuple):
-    """The new file, the files that it replaces, and a warning for each `Run` among their steps."""
+    """The result of a squash: the new file, the files that it replaces, and a warning for each `Run` it omits."""
 
     path: Path
     replaced: list[Path]
@@ -31,7 +31,7 @@ class Squashed(NamedTuple):
 
 
 def squash(folder: str | os.PathLike[str], name: str) -> Squashed:
-    """Write the file; see `Migrations.squash`."""
+    """Write one migration that replaces those of `folder` up to and including `name`. Raises SchemaError."""
     migrations = load(folder)
     count = _count_up_to(migrations, name)
     old, later = Folder(migrations[:count]), migrations[count:]

@@ -12,7 +12,7 @@ from pytikv.model.storage.location import TableLocation
 
 
 async def automatic_schemas(reader: Reader, places: Iterable[TableLocation]) -> dict[TableLocation, StoredSchema]:
-    """Return the stored schemas of those tables that have one and that no migration owns."""
+    """Return the automatic schema of each table at `places` that has one, and so has no migrations yet."""
     found = {}
     for place in dict.fromkeys(places):
         is_automatic = CatalogRow.decode(await reader.get(place.catalog_key)).is_automatic

@@ -12,9 +12,9 @@ from pytikv.model.schema.definition.values import Scope
 
 
 def aligned(declared: Type, stored: Type, scope: Scope) -> Type | None:
-    """Return `declared` with each nested record renamed to its counterpart in `stored`.
+    """Return the type `declared` with each nested record renamed to its counterpart in the type `stored`.
 
-    `scope` has the enclosing records, which are aligned already. Returns None if the records do not correspond one to
+    `scope` has the enclosing records, whose names already match. Returns None if the records do not correspond one to
     one, as when only one of the types is recursive.
     """
     pairs = {(record_name(own), record_name(other)) for own, other in paired_records(declared, stored, (scope, scope))}

@@ -24,11 +24,11 @@ class Question(SchemaError):
         super().__init__(message)
         self.path = path
         self.for_command = message
-        """The same message with the options of `pytikv schema make`."""
+        """The message for the command line, which names options of `pytikv schema make` instead of arguments."""
 
 
 class FieldGone(Question):
-    """No class has the field any more. `candidates` are the new fields to which it may have been renamed."""
+    """Asks whether a field that no class has any more was dropped, or renamed to one of the `candidates`."""
 
     candidates: Sequence[str] = ()
 
@@ -72,7 +72,10 @@ class ValueText(NamedTuple):
 
 
 class Answers:
-    """The renames, drops and values given to `make`, by paths such as `user.address.zip`. Used ones are removed."""
+    """The renames, drops and values given to `make`, by paths such as `user.address.zip`.
+
+    An answer is removed when it is used, so that unused ones can be reported.
+    """
 
     def __init__(
         self,
@@ -87,7 +90,7 @@ class Answers:
         self.drops = dict.fromkeys([drops] if isinstance(drops, str) else drops, True)
         self.values = dict(values or {})
         self.questions: list[Question] = []
-        """The answers that were needed, and not given."""
+        """The questions for which the user has given no answer."""
 
     def take_value(self, path: str, type_: Type, default: object = ...) -> object:
         """Remove and return the value for `path`, or `default`. Raises ValueNeeded for a datetime without a zone."""
@@ -167,7 +170,10 @@ def _time_without_zone(text: str, type_: Type) -> datetime.datetime | None:
 
 
 def _with_exact_digits(shown: Any, parsed: Any, exact: Any) -> Any:
-    """Return `parsed`, with the unrounded number from `exact` wherever the typed value `shown` has a Decimal."""
+    """Return the JSON value `parsed` without the rounding errors that floats cause in Decimal fields.
+
+    `shown` is the same value converted to the field's type. `exact` is the same JSON with floats parsed as Decimal.
+    """
     if isinstance(shown, decimal.Decimal):
         return exact
     if isinstance(shown, list):

@@ -117,7 +117,10 @@ _NO_EFFECT: Final = (
 
 
 class RuleChanges:
-    """Adds the steps for one table's rules and options to a draft. `schema` has both added and dropped fields."""
+    """Adds the steps for one table's rules and options to a draft.
+
+    `added` and `dropped` are the draft's steps on the table's fields. `schema` has the fields of both.
+    """
 
     def __init__(
         self, schema: StoredSchema, draft: Draft, added: Sequence[AddField], dropped: Sequence[DropField]
@@ -188,7 +191,7 @@ class RuleChanges:
         return self._schema.error(Principle.BOTH_RELEASES.cite(message))
 
     def _check_indexable(self, index: IndexSchema, steps: Sequence[FieldStep]) -> None:
-        """Raise SchemaError if `index` cannot encode the default or `fill` of a field that `steps` add or drop."""
+        """Raise SchemaError if `index` cannot encode the constant that rows get in a field that `steps` add or drop."""
         # A condition may leave these rows out.
         for step in steps if index.condition is None else ():
             field = step.field_in(step.announce(self._schema))
@@ -256,7 +259,7 @@ class RuleChanges:
                 self._draft.add(Stage.TIGHTEN, step, _WAITS)
 
     def _read_by(self, paths: Iterable[Path], steps: Sequence[FieldStep]) -> str:
-        """Return the first field of `steps` that one of `paths` reads, or an empty string."""
+        """Return the name of the first field that `steps` change and that a rule reading `paths` uses, or ""."""
         columns = list(paths)
         return next((step.name for step in steps if is_read(self._schema.record, step.path, columns)), "")
 

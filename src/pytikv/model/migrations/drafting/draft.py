@@ -43,7 +43,7 @@ class Draft:
         """Whether the new release may be unable to read rows that the old release has stored."""
 
     def add(self, stage: Stage, step: SchemaStep, note: str = "") -> None:
-        """Add a step."""
+        """Add `step` at the end of its `stage`. `note` becomes a comment above the step in the file."""
         self.entries.append(Entry(stage, step, note))
         self.entries.sort(key=lambda entry: entry.stage)
 

@@ -276,7 +276,10 @@ class FieldChanges:
         return type_
 
     def _keep_optional(self, field: Field, own: Field, path: Path) -> None:
-        """Draft a `SetMissing` with the class's default, if classes without the field could not insert otherwise."""
+        """Draft a `SetMissing` for the stored `field`, if classes without that field could not insert rows otherwise.
+
+        The value is the default of `own`, the same field as the classes declare it.
+        """
         if not own.missing or is_nullable(own.type) or records_in(own.type):
             return
         step = SetMissing(self.schema.name, ".".join(path), file_value(own.type, own.missing[0]))

@@ -22,7 +22,10 @@ from pytikv.model.storage.table_schema import IndexSchema
 
 
 def union_of(first: StoredSchema, second: StoredSchema) -> StoredSchema:
-    """Return the fields and rules of both, with types that allow the values of both. Raises SchemaError."""
+    """Merge two declarations of a table into a schema with the fields and rules of both. Raises SchemaError.
+
+    Each field gets a type that allows the values of both declarations.
+    """
     both = first.with_record(_records(first, first.record, second.record, {})).replace(tag=first.tag or second.tag)
     second = in_names_of(second, both)
     if difference := layout_difference(second, both):

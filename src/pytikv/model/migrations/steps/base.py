@@ -38,9 +38,9 @@ class RowWork(enum.Enum):
 
     NONE = enum.auto()
     WAIT = enum.auto()
-    """Wait until all processes have seen the schema that `enforce` returns."""
+    """Wait until all processes have seen the schema that enforces the step for writes."""
     SCAN = enum.auto()
-    """Also check that all rows satisfy that schema."""
+    """Wait until all processes enforce the step for writes, and then check the existing rows."""
     BUILD = enum.auto()
     LINK = enum.auto()
     REMOVE = enum.auto()
@@ -64,15 +64,15 @@ class MigrationStep(abc.ABC):
 
     tables: tuple[str, ...]
     migration = ""
-    """The name of the step's migration. `placed` sets it."""
+    """The name of the step's migration. It is set when the step is placed."""
     frees: frozenset[Subject] = frozenset()
-    """The rule that the step removes, with the fields, indexes and tables that the rule needs. `placed` sets it."""
+    """The rule that the step removes, with the fields, indexes and tables that this rule needs. Set when placed."""
     supersedes: frozenset[Subject] = frozenset()
-    """Like `frees`, for a rule that the step replaces with another."""
+    """The rule that the step replaces with another, with the fields and tables that this rule needs."""
     cascade_from = ""
     """The parent table, if the step removes or replaces a reference with `cascade` or `set_null`."""
     narrowed_field = ""
-    """The top-level field whose type the step narrows, or an empty string. `placed` sets it."""
+    """The top-level field whose type the step narrows, or an empty string. It is set when the step is placed."""
 
     def placed(self, migration: str, schemas: Mapping[str, StoredSchema]) -> Self:
         """Return a copy with the attributes that depend on the step's position in the folder.
@@ -97,7 +97,7 @@ class MigrationStep(abc.ABC):
 
     @property
     def is_drop(self) -> bool:
-        """Whether it deletes a field or a table."""
+        """Whether the step deletes a field or a table."""
         return self.deletes in ("field", "table")
 
     @abc.abstractmethod
@@ -117,7 +117,7 @@ class MigrationStep(abc.ABC):
 
     @abc.abstractmethod
     def content(self) -> Any:
-        """Return the step's arguments, other than the tables, as JSON for `digest`."""
+        """Return the step's arguments, other than the tables, as JSON values. The step's hash is computed from them."""
 
     def check(self, schema: StoredSchema) -> None:  # noqa: B027 (most steps have nothing to add)
         """Raise SchemaError if the step makes no sense for `schema`, the result of all earlier steps.
@@ -161,7 +161,7 @@ class MigrationStep(abc.ABC):
         return False
 
     def is_recorded_as(self, text: str) -> bool:
-        """Return True if `text`, a step's description in the database, refers to this step, even before an edit."""
+        """Return True if the stored description `text` refers to this step, or to a version of it before an edit."""
         return text == str(self)
 
     def __eq__(self, other: object) -> bool:

@@ -18,7 +18,7 @@ EMPTY_MIGRATION_ADVICE: Final = (
     "If a release relies on its result, mark that release with pytikv schema make NAME --empty, so that apply refuses "
     "it until the step is finished"
 )
-"""Such a release may have the same classes and migrations as the previous one, so its author must mark it."""
+"""Advice for a release that needs a data migration's result. It may have no migration of its own to show that."""
 
 
 class DataStep(MigrationStep):
@@ -60,7 +60,7 @@ class Backfill(DataStep):
     """
 
     _schema: StoredSchema
-    """The table's schema just before this step. `placed` sets it."""
+    """The table's schema just before this step. It is set when the step is placed."""
 
     def __init__(
         self, table: str, function: Callable[[dict[str, Any]], Mapping[str, Any] | None], *, keep_updated: bool = False
@@ -77,7 +77,7 @@ class Backfill(DataStep):
         return self._with(migration=migration, _schema=schemas[self.table])
 
     def later_fields(self, stored: StoredSchema) -> frozenset[str]:
-        """Return the fields that later migrations have added to `stored` while this step was pending."""
+        """Return the fields of the database's schema, `stored`, that migrations after this step have added."""
         own = self._schema
         # A field whose earlier drop is still pending is not new.
         known = {field.stored_name for field in own.fields.values()} | {one.stored_name for one in own.dropped}

@@ -47,7 +47,7 @@ class FieldStep(SchemaStep):
         return self.at(path)
 
     def at(self, path: tuple[str, ...]) -> Self:
-        """Return a copy of the step for the field at `path`, its path after a rename."""
+        """Return a copy of the step that refers to its field by `path`, as is needed after a rename."""
         return self._with(path=path, name=".".join(path))
 
     def _call(self, *arguments: Source, **keywords: Source) -> Source:
@@ -167,7 +167,7 @@ class AddField(FieldStep):
         return True
 
     def check_cancelled(self, drops: Sequence[DropField]) -> None:
-        """Raise SchemaError unless this step restores the field exactly as the last of `drops` for it found it.
+        """Raise SchemaError unless this step cancels its field's last drop in `drops`, and restores the same type.
 
         Otherwise the schema would depend on whether a database has finished the cancelled drop.
         """
@@ -203,11 +203,11 @@ class AlterField(FieldStep):
     """
 
     narrows = False
-    """Whether the new type allows no additional value. Only such a step can be cancelled. `placed` sets it."""
+    """Whether the old type allows all values of the new one. Only such a step can be cancelled. Set when placed."""
     replaced: Type
-    """The field's previous type. `placed` sets it."""
+    """The field's previous type. It is set when the step is placed."""
     kept_missing: tuple[Any, ...] = ()
-    """The field's stored default, if the new type allows it. `placed` sets it."""
+    """The field's stored default as a 1-tuple, if the new type allows it. It is set when the step is placed."""
 
     def __init__(self, table: str, name: str, type: object, *, may_be_absent: bool = False) -> None:
         super().__init__(table, name)
@@ -364,7 +364,7 @@ class DropField(FieldStep):
     """
 
     dropped: Field
-    """The field that is dropped. `placed` sets it."""
+    """The field that is dropped. It is set when the step is placed."""
 
     def __init__(self, table: str, name: str, *, fill: object = ...) -> None:
         super().__init__(table, name)

@@ -103,7 +103,7 @@ class DropReference(SchemaStep):
     """Drop the reference of a field, or of a tuple of fields."""
 
     dropped: Reference
-    """The reference that is dropped. `placed` sets it."""
+    """The reference that is dropped. It is set when the step is placed."""
 
     def __init__(self, table: str, fields: str | tuple[str, ...]) -> None:
         super().__init__(table)

@@ -1,4 +1,4 @@
-"""The two steps of a rename. No I/O."""
+"""The steps of a rename: one gives a field its new name, and the other later retires the old name. No I/O."""
 
 from __future__ import annotations
 

@@ -22,7 +22,10 @@ T = TypeVar("T")
 
 
 def checked_parts(spec: Any) -> tuple[Part, ...]:
-    """Return the parts of a key or an index that is given as one field or as a tuple. Raises SchemaError."""
+    """Return the fields, each with its direction, of a key or an index. Raises SchemaError.
+
+    `spec` is a field name, a `Desc` of one, or a tuple of these.
+    """
     listed = spec if isinstance(spec, tuple) else (spec,)
     parts = tuple(Part(one.value, True) if isinstance(one, Desc) else Part(one) for one in listed)
     names: list[object] = [part.field for part in parts]
@@ -110,7 +113,7 @@ class DropIndex(SchemaStep):
     """Drop an index and its entries."""
 
     dropped: IndexSchema | None = None
-    """The index that is dropped. `placed` sets it."""
+    """The index that is dropped. It is set when the step is placed."""
 
     def __init__(self, table: str, name: str) -> None:
         super().__init__(table)
@@ -218,7 +221,7 @@ class DropCheck(SchemaStep):
     """Drop a check."""
 
     opposite: AddCheck | None = None
-    """The step that would restore the check. `placed` sets it."""
+    """The step that would restore the check. It is set when this step is placed."""
 
     def __init__(self, table: str, name: str) -> None:
         super().__init__(table)
