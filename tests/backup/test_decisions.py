@@ -285,5 +285,5 @@ def test_the_parts_of_a_range_are_found_across_holes(start, end, found):
 
 
 def test_a_selection_outside_the_backup_is_refused():
-    with pytest.raises(BackupError, match="none of the selected keys, only all transactional keys"):
+    with pytest.raises(BackupError, match="none of the selected keys; it covers only all transactional keys"):
         restore_plan.selected("folder", PLAN, Scope(kind="raw"))

@@ -397,7 +397,7 @@ def test_a_target_without_pipelined_transactions_gets_a_large_one_in_parts(data,
         write_much(db, pipelined=False, keys=1200)
         follower.stop()
     assert data.txn(target) == data.txn(source)
-    assert "applied in parts" in caplog.text
+    assert "applies large transactions in parts" in caplog.text
 
 
 @pytest.mark.parametrize("is_stored", [pytest.param(False, marks=pytest.mark.long), True])

@@ -85,7 +85,7 @@ def test_a_pair_that_is_too_large_ends_the_log_for_good(files, monkeypatch):
     monkeypatch.setattr(log_writer, "MAX_PAIR_BYTES", 5)
     writer = start(files)
     writer.write(FollowStep([(1001, b"key", b"12")], 1001))
-    with pytest.raises(ChangesLost, match="the pair of b'key'"):
+    with pytest.raises(ChangesLost, match="the key and value of b'key'"):
         writer.write(FollowStep([(1002, b"key", b"123")], 1002))
     with pytest.raises(ChangesLost, match=r"ends at 1001 .* a pair was too large"):
         start(files)
@@ -149,7 +149,7 @@ def test_a_merge_that_fails_is_only_a_warning(files, caplog):
     writer = start(files)
     files.before = refuse
     writer.maintain()
-    assert "will be tried again: access denied" in caplog.text
+    assert "will try again: access denied" in caplog.text
 
 
 def test_a_damaged_segment_is_left_out_of_the_bundles(files, clock, caplog):

@@ -276,4 +276,4 @@ def test_a_warning_counts_the_regions_that_pd_declines_to_scatter(db, monkeypatc
     monkeypatch.setattr("pytikv.server.pd.region_service._scatter", lambda *_: (next(shares), []))
     assert len(db.split([b"a", b"b", b"c"], scatter=True, wait=True)) == 3
     (warning,) = warnings_in(caplog, "scatter")
-    assert warning.startswith("PD leaves 2 of 3 regions where they are")
+    assert warning.startswith("PD has not moved 2 of 3 regions")

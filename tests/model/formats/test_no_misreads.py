@@ -207,7 +207,7 @@ def test_a_load_that_continues_below_a_skipped_header_knows_its_order(db, saved,
 
 
 def test_a_header_with_other_columns_cannot_be_skipped(db, saved):
-    with pytest.raises((InvalidArgument, IncompleteWrite), match="line 3 is a header with other columns"):
+    with pytest.raises((InvalidArgument, IncompleteWrite), match="line 3 looks like a second header"):
         load(db, plots, saved("code,area,price\na,1,2\ncode,price\nb,3\n"), max_errors=5)
 
 

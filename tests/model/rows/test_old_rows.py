@@ -312,7 +312,7 @@ def test_the_indexes_wait_for_the_migration_that_upgrades_the_rows(db):
     [
         (lambda row: row.name, r"upgrade\[1\], given a dict, raised AttributeError"),
         (lambda row: None, r"needs a dict from upgrade\[1\], not None"),
-        (lambda row: row | {"id": 2}, r"whose key upgrade\[1\] changed"),
+        (lambda row: row | {"id": 2}, r"upgrade\[1\] changes its primary key"),
         (lambda row: row | {"first": object()}, "cannot store the result of an upgrade"),
         (lambda row: row, "cannot be read as Row"),
     ],

@@ -117,5 +117,5 @@ def test_an_upgrade_cannot_change_a_key_in_place(db, new_prefix):
     cell, prefix = dataclasses.make_dataclass("Cell", [("at", tuple[int, int]), ("id", int)]), new_prefix()
     put_unstored(db, Table("cell", cell, key=("id", "at"), version=1, prefix=prefix), cell((1, 2), 1))
     upgrade = {1: lambda row: row["at"].reverse() or row}
-    with pytest.raises(RowError, match=r"whose key upgrade\[1\] changed"):
+    with pytest.raises(RowError, match=r"upgrade\[1\] changes its primary key"):
         Table("cell", cell, key=("id", "at"), version=2, upgrade=upgrade, prefix=prefix).select().all(db)

@@ -116,7 +116,7 @@ async def test_only_an_unknown_region_is_offered_to_pd_again(node, caplog, text,
         error = await error_of(call)
         assert seconds - 0.15 < node.rt.now() - began <= seconds
     assert "refused to scatter 1 of 4" in str(error)
-    assert "PD leaves 1 of 4" in caplog.text
+    assert "PD has not moved 1 of 4" in caplog.text
 
 
 @simulated

@@ -286,7 +286,7 @@ def test_assertions(store: Store, options: dict[str, Any]) -> None:
         with pytest.raises(InvalidArgument, match="assertions are off"):
             plain.assert_exists(b"a")
         strict = await node.begin(assertions="strict")
-        with pytest.raises(InvalidArgument, match="was not written"):
+        with pytest.raises(InvalidArgument, match="has not been written"):
             strict.assert_exists(b"a")
 
     store.run(run(), node)
