@@ -108,7 +108,7 @@ def test_parents_decide_the_order_and_two_children_are_refused(folder):
     ("text", "message"),
     [
         ("parent = '0009'; after = []", "not in its folder"),
-        ("parent = '0002'; after = []", "circle"),
+        ("parent = '0002'; after = []", "cycle"),
         ("steps = []", "must list its steps"),
         ("after = [print]", "must be a list of steps"),
         ("after = [", "SyntaxError"),
