@@ -7,8 +7,8 @@
 * A *range lock key* stands for a range, because a store can lock only keys (`serializable.range_lock_keys`).
 * *Retry locks* are pessimistic locks that an optimistic attempt takes before it reads (`writes.retry_locks`). They
   extend a turn to other clients.
-* The *lock window* is the first half of each second of PD's clock. Retries lock rows only then, so that writers
-  without locks can commit in the other half.
+* The *lock window* is the first half of each second of PD's clock. Retries request row locks then, so that writers
+  without locks can commit in the gap before the next window.
 * A call is *urgent* once it has used a third of its time or of its attempts. It then ignores the lock window.
 
 For example, a call increments a counter in 40 ms, while other tasks and other processes increment it too:

@@ -176,8 +176,8 @@ def after_failure(folder: Folder, state: State, task: Task) -> str:
     if isinstance(task.step, AddReference) and (functions := functions_that_keep(folder, state, task)):
         cancels = ", ".join(f"Cancel{tuple(skip_name(one).rsplit('.', 1))}" for one in functions)
         advice += (
-            ".\nA later migration undoes this step, but a Run in between may rely on it. To skip both, add a "
-            f"migration with {cancels}"
+            ".\nA later migration undoes this step, but a Run in between may rely on it. To skip both, here and "
+            f"in every new database, add a migration with {cancels}"
         )
     if converted := [one for place in task.places for one in conversions(folder, state, place)]:
         advice += (
