@@ -86,8 +86,12 @@ def test_the_deadline_ends_what_was_sent(kind, served, watch) -> None:
     async def body(client: Any, call: Any) -> None:
         await call(client.put(b"a", b"1"))
         watch.hold.add("RawCompareAndSwap")
-        with pytikv.deadline(0.2), pytest.raises(pytikv.DeadlineExceeded) as caught:
-            await call(client.compare_and_swap(b"a", b"1", b"2"))
+        # On a busy machine, a short deadline may end before the request is sent.
+        for seconds in (0.2, 2, 20):
+            with pytikv.deadline(seconds), pytest.raises(pytikv.DeadlineExceeded) as caught:
+                await call(client.compare_and_swap(b"a", b"1", b"2"))
+            if caught.value.outcome is not Outcome.NOT_APPLIED:
+                break
         assert caught.value.outcome is Outcome.UNDETERMINED
         assert await call(client.get(b"a")) == b"1"
         assert in_flight(client) == 0

@@ -298,7 +298,7 @@ def test_a_load_continues_without_reading_its_earlier_rows(db, in_store):
 def test_a_load_finds_a_repeated_key_among_those_that_it_has_kept(db, in_store):
     edit_unnoticed("in/0.csv", "\n2;", "\nx;")
     edit_unnoticed("in/1.csv", "\n11;2;1,5", "\n2;2;11,5")
-    with pytest.raises(IncompleteWrite, match=r"several rows with (one|the) key"):
+    with pytest.raises(IncompleteWrite, match=r"several rows with the (same )?key"):
         load_files(db, in_store=in_store)
 
 

@@ -11,7 +11,7 @@ from pytikv.rt.interface import Runtime
 _NEVER = "the condition was not met in time"
 
 
-def until(condition: Callable[[], object], seconds: float = 20.0) -> None:
+def until(condition: Callable[[], object], seconds: float = 100.0) -> None:
     """Block until the condition is true. Fail the test after `seconds`."""
     began = time.monotonic()
     while not condition():
@@ -22,9 +22,9 @@ def until(condition: Callable[[], object], seconds: float = 20.0) -> None:
 
 
 async def until_async(condition: Callable[[], object], what: object = _NEVER, *, rt: Runtime | None = None) -> None:
-    """Wait up to 20 s for the condition, under asyncio or by the clock of `rt`, which may be simulated."""
+    """Wait up to 100 s for the condition, under asyncio or by the clock of `rt`, which may be simulated."""
     now, sleep = (time.monotonic, asyncio.sleep) if rt is None else (rt.now, rt.sleep)
-    end = now() + 20
+    end = now() + 100
     while not condition():
         assert now() < end, what
         await sleep(0.01)

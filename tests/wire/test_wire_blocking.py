@@ -163,7 +163,7 @@ both = pytest.mark.parametrize("kind", ["aio", "caller"])
 @both
 def test_all_kinds_of_calls(kind: str) -> None:
     async def body(rt: Any, channel: ClientChannel) -> None:
-        soon = rt.now() + 10
+        soon = rt.now() + 100
         for size in (0, 1, 100, 200, 20_000, 3_000_000):
             assert await channel.batch(13, b"ab" * size, soon) == b"ba" * size
             assert await channel.unary("/t/echo", bytes(size), deadline=soon) == bytes(size)

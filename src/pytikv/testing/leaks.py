@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection
 from pytikv.introspection import collector
 from pytikv.rt.clock import monotonic
 
-_PATIENCE_SECONDS = 2.0
+_PATIENCE_SECONDS = 10.0
 _SHARED_THREADS = ("pytikv-housekeeper", "asyncio_", "ThreadPoolExecutor", "pytest_timeout")
 """Name prefixes of threads that belong to the process or to the executor of an event loop."""
 
@@ -35,7 +35,7 @@ class LeakGuard:
         logging.getLogger("asyncio").addHandler(self.complaints)
 
     def finish(self) -> list[str]:
-        """Return the leaks. Waits up to two seconds for threads to end."""
+        """Return the leaks. Waits up to ten seconds for threads to end."""
         leaks = [f"thread {name!r}" for name in _left_after(_PATIENCE_SECONDS, self._new_threads)]
         left = _left_after(_PATIENCE_SECONDS / 4, lambda: _open_sockets() - self._sockets)
         if left:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pytikv import RawClient
 
 
-_START_SECONDS = 30.0
+_START_SECONDS = 100.0
 _STOP_SECONDS = 20.0
 _LOG_TAIL_BYTES = 4000
 

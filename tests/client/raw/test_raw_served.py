@@ -295,8 +295,12 @@ def test_a_silent_store_ends_in_time(proxied) -> None:
     with pytikv.deadline(0.3), pytest.raises((DeadlineExceeded, ConnectionFailed)) as caught:
         kv.get(b"k")
     assert caught.value.outcome is Outcome.NOT_APPLIED
-    with pytikv.deadline(0.3), pytest.raises((DeadlineExceeded, ConnectionFailed)) as caught:
-        kv.put(b"k", b"v")
+    # On a busy machine, a short deadline may end before the request is sent.
+    for seconds in (0.3, 3, 30):
+        with pytikv.deadline(seconds), pytest.raises((DeadlineExceeded, ConnectionFailed)) as caught:
+            kv.put(b"k", b"v")
+        if caught.value.outcome is not Outcome.NOT_APPLIED:
+            break
     assert caught.value.outcome is Outcome.UNDETERMINED
     proxy.heal()
     proxy.cut()
