@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Executor, ThreadPoolExecutor, wait
 from typing import Any, Final, NamedTuple, TypeVar
 
+from pytikv._support.signals import longest_block_s
 from pytikv.backup.format.manifests import File
 from pytikv.backup.format.parts import BackupPart
 from pytikv.backup.spans import Kind, Span
@@ -234,8 +235,11 @@ class Job:
             try:
                 # The copied context carries the caller's deadline into the threads.
                 running = [pool.submit(contextvars.copy_context().run, work_on) for _ in range(threads)]
-                for future in wait(running, return_when=FIRST_EXCEPTION).done:
-                    future.result()
+                while running:
+                    done, others = wait(running, longest_block_s(), FIRST_EXCEPTION)
+                    running = list(others)
+                    for future in done:
+                        future.result()
             except BaseException:
                 self._stop.set()
                 raise

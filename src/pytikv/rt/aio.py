@@ -17,6 +17,7 @@ import dataclasses
 import importlib
 import logging
 import random
+import select
 import socket
 import sys
 import time
@@ -563,7 +564,7 @@ async def _accept(
     with listening:
         while True:
             try:
-                connection, _ = await asyncio.get_running_loop().sock_accept(listening)
+                connection = await _next_connection(listening)
             except ConnectionError:
                 # The client has left before the accept.
                 continue
@@ -573,6 +574,18 @@ async def _accept(
                 await aio_timers.sleep(_ACCEPT_PAUSE_S)
                 continue
             rt.spawn(_do_handshake(connection, factory, tls), name="handshake")
+
+
+async def _next_connection(listening: socket.socket) -> socket.socket:
+    if sys.platform == "win32":
+        # The Proactor loop's accept logs an error and leaks a socket for each connection that was reset.
+        while not select.select([listening], [], [], 0)[0]:
+            await asyncio.to_thread(select.select, [listening], [], [], _ACCEPT_PAUSE_S)
+        connection, _ = listening.accept()
+        connection.setblocking(False)
+    else:
+        connection, _ = await asyncio.get_running_loop().sock_accept(listening)
+    return connection
 
 
 async def _do_handshake(
