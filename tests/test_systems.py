@@ -21,6 +21,7 @@ from pytikv._support.daemon_threads import map_in_daemons
 from pytikv.cluster import ClusterError, LocalCluster
 from pytikv.errors import ConfigError, StorageError
 from pytikv.model.migrations.files import read_text
+from pytikv.observe import metrics
 from pytikv.observe.metrics.serving import MetricsServer
 from pytikv.rt import aio_timers, sockets
 from pytikv.rt.aio import AioRuntime
@@ -191,7 +192,9 @@ def test_a_server_stops_in_order_and_keeps_its_data(tmp_path, monkeypatch):
         assert server.stop() == 0
 
 
-def test_metrics_are_not_served_on_a_port_that_is_in_use():
+def test_metrics_are_not_served_on_a_port_that_is_in_use(request):
+    # The server installs the metrics, which would make the clients of all later tests observed.
+    request.addfinalizer(metrics.uninstall)
     with MetricsServer() as first, pytest.raises(ConfigError, match="cannot be served"):
         MetricsServer(first.port)
 

@@ -125,5 +125,6 @@ def test_a_commit_with_reads_is_refused_after_the_client_has_closed():
         await db.close()
         with pytest.raises(pytikv.ClientClosed):
             await txn.commit()
+        assert txn.outcome is pytikv.Outcome.NOT_APPLIED
 
     asyncio.run(commit_late())

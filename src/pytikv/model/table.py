@@ -282,7 +282,7 @@ class Table(TableUpdates[R], TableUpkeep[R], TakesFields):
         It takes the arguments of `Select.where`. Nothing is read until a terminal method such as `all` runs the query.
         """
         # Only a condition can have a subquery, which needs its outer query.
-        outer = Select(self) if conditions else None
+        outer: Select[R] | None = Select(self) if conditions else None
         return Select(self, with_conditions(self.queries.types, outer, ALL_ROWS, conditions, fields))
 
     @overload  # generated

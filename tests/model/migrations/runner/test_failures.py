@@ -144,7 +144,7 @@ def test_a_backfill_must_return_what_it_changes(shop, db):
 @pytest.mark.parametrize("result", ["None", "{'credit': 1}"])
 def test_a_backfill_must_return_what_it_changes_in_place(shop, db, result):
     code = f"def add_one(row): row['tags'][0].append(1); return {result}"
-    with pytest.raises(SchemaError, match="add_one has (modified|changed) .* row"):
+    with pytest.raises(SchemaError, match=r"add_one has (modified|changed) .* row"):
         shop.write(2, 'AddField("user", "tags", list[list[int]], missing=[[]])', BACKFILL, code).deploy(db)
 
 
