@@ -219,7 +219,9 @@ def _parse_k8s(rest: str, query: dict[str, str]) -> Target:
     if not _KUBERNETES.match(namespace) or not _KUBERNETES.match(name):
         raise ConfigError("k8s:// needs the namespace and the name of a cluster: k8s://shop/orders")
     if "/" in keyspace:
-        raise ConfigError("the cluster can only be followed by one keyspace name: k8s://shop/orders/keyspace")
+        raise ConfigError(
+            "the URL may have only one keyspace name after the cluster's name: k8s://shop/orders/keyspace"
+        )
     return Target(
         "k8s",
         namespace=namespace,

@@ -96,8 +96,8 @@ def copy(
 def _warn_of_sequences(origin: Store, spans: list[Span]) -> None:
     def stopped(keys: int) -> None:
         warn(
-            f"the search for tables ended after {keys:,} keys that belong to no table, so some tables were not "
-            "checked: if they use `ids`, check that the range includes their sequences"
+            f"the search for tables ended after {keys:,} keys that belong to no table, so the copy may omit "
+            "the id sequences of the remaining tables: if they use `ids`, check that the range includes their sequences"
         )
 
     tables = (table for span in of_kind("txn", spans) for table in all_tables(origin.scan, span, stopped))

@@ -177,7 +177,9 @@ def reference_either_way(
     fitting += [(one, False) for one in _references(other_relations, own)]
     tables = f"tables {own.name!r} and {other.name!r}"
     if not fitting:
-        raise SchemaError(f"{tables} have no reference between them: Has needs one to name the other in refs=")
+        raise SchemaError(
+            f"{tables} have no reference between them, which Has needs: declare it with refs= in the child table"
+        )
     chosen = [(one, up) for one, up in fitting if via in (None, one.fields) and is_parent in (None, up)]
     if len(chosen) == 1:
         return chosen[0]

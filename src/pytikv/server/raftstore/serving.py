@@ -136,9 +136,7 @@ class Serving:
 
 
 def _unknown_outcome() -> StorageError:
-    return StorageError(
-        "the replica was removed, so the outcome of the write is unknown whether the write was committed"
-    )
+    return StorageError("the replica was removed, so it is unknown whether the write was committed")
 
 
 # --- region engine ----------------------------------------------------------------------------------------------------

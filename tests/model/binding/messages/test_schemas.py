@@ -133,7 +133,7 @@ def test_another_name_for_a_number_needs_a_rename(folder):
         folder.make(new)
     with pytest.raises(SchemaError, match="belongs to 'credit'"):
         folder.make(new, drops=["user.credit"])
-    with pytest.raises(SchemaError, match="'other' does not have its number, 2"):
+    with pytest.raises(SchemaError, match="'other' does not have its protobuf field number, 2"):
         folder.make(new, renames={"user.credit": "other"})
     assert 'RenameField("user", "credit", "age")' in folder.make(new, renames={"user.credit": "age"})
 

@@ -109,7 +109,10 @@ class FieldMapping:
         """
         members = dict(row)
         if BODY in members:
-            raise self.records.error("cannot load the raw bytes of a protobuf message: export the table with --tables")
+            raise self.records.error(
+                "cannot load a row that has the raw bytes of a protobuf message, because the export lacked the table's "
+                "current class: export the table again with --tables"
+            )
         if VERSION in members:
             self._check_version(members.pop(VERSION))
         for old, new in self.renamed.items():

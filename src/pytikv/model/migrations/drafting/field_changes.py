@@ -139,7 +139,9 @@ class FieldChanges:
         if new_name not in declared.fields:
             raise self.schema.error(f"cannot rename {name!r}, because no class has the field {new_name!r}")
         if declared.fields[new_name].number != (number := self._stored(path[:-1]).fields[path[-1]].number):
-            raise self.schema.error(f"cannot rename {name!r}, because {new_name!r} does not have its number, {number}")
+            raise self.schema.error(
+                f"cannot rename {name!r}, because {new_name!r} does not have its protobuf field number, {number}"
+            )
         if path[-1] in declared.fields:
             advice = "Use the new name in all classes. A later migration can give the old one to another field"
             raise self.schema.error(f"cannot rename {name!r}, because a class still has it. {advice}")

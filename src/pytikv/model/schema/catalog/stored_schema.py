@@ -42,9 +42,8 @@ async def schema_in(backend: TxnBackend, place: TableLocation, view: View) -> St
     schema = None if value is None else decode(value, place)
     if schema is None or digest_of(schema) != digest:
         raise SchemaError(
-            f"table {place.name!r} has a stored schema that is missing or does not match its catalog row: if it is "
-            f"being restored or "
-            "dropped, let that finish. Otherwise restore a backup"
+            f"the stored schema of table {place.name!r} is missing, or does not match its catalog row: if the table is "
+            "being restored or dropped, let that finish. Otherwise restore a backup"
         )
     leases.last_schema = (digest, schema)
     return schema

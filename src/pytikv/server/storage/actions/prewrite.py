@@ -71,7 +71,7 @@ def prewrite(txn: MvccTxn, work: Prewriting, secondaries: tuple[bytes, ...] | No
         return max(props.min_commit_ts, props.start_ts + 1) if props.computes_commit_ts else 0
     container = lock if lock is not None and lock.is_shared else None
     if container is not None and (work.generation or props.computes_commit_ts):
-        raise MvccError("a shared lock is prewritten in two phases, not by async commit, 1PC or a flush")
+        raise MvccError("cannot prewrite a shared lock with async commit, 1PC or a flush: use two-phase commit")
     new_lock = _new_lock(work, mutation.lock_type)
     min_commit_ts = _compute_min_commit_ts(work, new_lock, secondaries, publish)
     if container is not None:
