@@ -8,6 +8,8 @@
 - A *field group* is a set of fields that is stored in a separate value, beside the row's main value.
 - A *term* is a field, or something derived from it without application code, such as `email.lower()`.
 - A class *runs code* if reading a row may call a validator, `__post_init__` or the like, which can change values.
+- A *core schema* is pydantic's description of how it validates a class. A *reviver* converts the parts of a decoded
+  value that pydantic would misread, such as bytes in base64.
 - A *round trip* encodes a record, decodes it and compares the two. It proves that a write loses nothing.
 
 For `users.insert(txn, User(id=1, email="a@b.c"))`, the modules work as follows:

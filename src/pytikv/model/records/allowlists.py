@@ -135,7 +135,7 @@ def _is_unset(cls: type) -> bool:
 
 
 def _is_known(arm: Any) -> bool:
-    """Return True if the type `arm` itself is on the allowlist. Its nested types are checked separately."""
+    """Return True if decoding the type `arm` is known to run no application code. Nested types are not checked."""
     if arm is Any or typing.get_origin(arm) is typing.Literal:
         return True
     cls = class_of(arm)
@@ -159,7 +159,7 @@ def _is_plain_enum(cls: type) -> bool:
 
 
 def _has_known_hints(view: ClassView) -> bool:
-    """Return True if all annotations in the hints of a record only check or describe a value."""
+    """Return True if the `Annotated` metadata in the class's hints only checks or describes values."""
     if view.kind == "pydantic":
         # Its core schema shows what the annotations do.
         return True

@@ -45,7 +45,10 @@ class Body(ABC, Generic[R]):
 
     @abstractmethod
     def encode(self, record: Any, names: Iterable[str] | None, is_group: bool) -> bytes:
-        """Encode the fields `names` of a record, or all for None. With `is_group`, undeclared fields are omitted."""
+        """Encode the fields `names` of `record`, or all fields if that is None.
+
+        `is_group` says that the body is for a field group, which omits the fields that the class does not declare.
+        """
 
     @abstractmethod
     def decode(self, bodies: list[bytes], renamed: Mapping[str, str]) -> R:
@@ -63,7 +66,7 @@ class Body(ABC, Generic[R]):
         return None
 
     def stored_part(self, body: bytes, renamed: Mapping[str, str], names: _Names) -> bytes | None:
-        """Return `body` reduced to the fields `names`, or None if decoding these may depend on other fields."""
+        """Return `body` with only the fields `names`, or None if these cannot be decoded without the others."""
         return None
 
     def present_name(self, stored: str) -> str:

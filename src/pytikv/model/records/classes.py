@@ -67,7 +67,7 @@ class Records(ABC, Generic[R]):
         self.wire_names = wire_names_of(cls)
         """The stored names of the fields that a msgspec struct renames."""
         self.class_defaults = class_defaults(cls)
-        """The fields whose defaults are class attributes, so that an instance may not have them; see `completed`."""
+        """The dataclass fields whose default is a class attribute, so that a decoded record may not set them itself."""
         self._properties: dict[str, tuple[Field, Callable[[Any], Any]]] = {}  # filled by `part`
         self._types: dict[str, ValueType] = {}
         self._only_floats = {one.name for one in fields if float in arms(one.hint) and int not in arms(one.hint)}
@@ -94,7 +94,10 @@ class Records(ABC, Generic[R]):
 
     @cached_property
     def inexact_fields(self) -> frozenset[str] | None:
-        """The fields whose default is recomputed on each read of a row that lacks them. None if any field may vary."""
+        """The fields with a computed default, which may differ between two reads of an old row.
+
+        This is None if the class runs code, since any field may then differ.
+        """
         return None if self.runs_code else fields_with_computed_defaults(self.view)
 
     def part(self, name: Any) -> Field | None:
@@ -161,7 +164,7 @@ class Records(ABC, Generic[R]):
         return is_ordinary
 
     def need_no_conversion(self, records: Sequence[R]) -> bool:
-        """Return True if `check` would return True for every record. This is faster, as it works column by column."""
+        """Return True if no value in `records` needs conversion. This is faster than `check` for each."""
         if set(map(type, records)) != {self.cls}:
             return False
         try:
@@ -236,7 +239,10 @@ class Records(ABC, Generic[R]):
             raise self.error(f"cannot be computed for {shown(record)}: {error!r}", name) from error
 
     def column(self, records: Iterable[R], name: str) -> list[Any]:
-        """Return the value that each record has in a stored field. A class that overrides `get` overrides this too."""
+        """Return the value of the stored field `name` in each of `records`.
+
+        A subclass that overrides `get` must override this too.
+        """
         return list(map(operator.attrgetter(name), records))
 
     def picker(self, names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:
@@ -249,9 +255,10 @@ class Records(ABC, Generic[R]):
         return operator.attrgetter(*names)
 
     def key_picker(self, names: Sequence[str], each: str | None = None) -> Callable[[Any], tuple[Any, ...]]:
-        """Like `picker`, but the function converts the values for use in a key, and may raise RowError.
+        """Return a function that extracts the values of `names` from a record, converted for use in a key.
 
-        The collection field `each` is not converted, because its elements are indexed one by one.
+        That function may raise RowError. The collection field `each` is not converted, because its elements are indexed
+        one by one.
         """
         pick = self.picker(names)
         converted = [
@@ -369,9 +376,9 @@ class Records(ABC, Generic[R]):
         return changed
 
     def completed(self, record: R) -> R:
-        """Return `record` with all `class_defaults` set on the instance, so that they are stored.
+        """Return `record` with each default that is only a class attribute set on the instance, so that it is stored.
 
-        msgspec does not set them when it decodes an old row, and would then omit them when it encodes the record.
+        msgspec does not set these when it decodes an old row, and would then omit them when it encodes the record.
         """
         if type(record) is self.cls:
             for name in self.class_defaults.difference(vars(record)):
@@ -390,9 +397,10 @@ class Records(ABC, Generic[R]):
                 raise self.error(f"cannot be {advice}", name)
 
     def refuse_impossible(self, changes: Mapping[str, Any]) -> None:
-        """Raise RowError if a value in `changes` is outside its field's `Literal` choices, and no code could fix it.
+        """Raise RowError if a value in `changes` is not among the `Literal` choices of its field.
 
-        Changed records are checked anyway. This check also catches the mistake in an update that finds no row.
+        Changed records are checked anyway, but this also catches the mistake in an update that finds no row. A class
+        that runs code is exempt, because that code may convert the value.
         """
         if self.runs_code:
             return

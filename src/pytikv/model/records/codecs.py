@@ -272,7 +272,10 @@ class RowCodec(Framing[R]):
         return {name: value for name, value in found.items() if not is_kept(getattr(record, name), value)}
 
     def _refuse_lost_changes(self, old: R, new: R, bodies: list[bytes]) -> None:
-        """Raise RowError if a changed field would read back wrong, because a validator prefers an old member."""
+        """Raise RowError if a field that differs between `old` and `new` would not be read back from `bodies`.
+
+        That happens if a validator computes the field from another stored member.
+        """
         for name, found in self._misread(new, bodies).items():
             if not is_kept(getattr(old, name), getattr(new, name)):
                 text = (
@@ -350,7 +353,10 @@ class RowCodec(Framing[R]):
             return None
 
     def bodies(self, values: Sequence[bytes], head: bytes | None = None) -> list[bytes] | None:
-        """Strip the frame `head` from all values. Return None if one has another head, or the table has renames."""
+        """Remove the frame header `head` from all `values`, and return their bodies.
+
+        Return None if the fast path cannot be used: a value has another header, or the table has renamed fields.
+        """
         if self.renamed:
             return None
         if head is None:

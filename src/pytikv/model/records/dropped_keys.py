@@ -77,7 +77,10 @@ class _Search:
 
     @cached_property
     def _map_sizes(self) -> set[int]:
-        """The sizes of the dicts in the new value. Their keys may have been converted."""
+        """The sizes of the dicts in the updated field, which show whether a union has kept an input as a dict.
+
+        Sizes are compared instead of keys, because pydantic may have converted the keys to another type.
+        """
         parts = records_and_maps(getattr(self._record, self._field, None))
         return {len(part) for part in parts if isinstance(part, Mapping)}
 

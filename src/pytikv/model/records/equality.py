@@ -79,7 +79,7 @@ class Comparer:
         self._comparers: dict[type, Comparer] = {}
 
     def is_equal(self, given: Any, back: Any) -> bool:
-        """Return True if a fast check finds the records equal. False is inconclusive, so then call `change`."""
+        """Return True if a fast check finds the decoded record `back` equal to `given`. False only means "unknown"."""
         try:
             old, new = self._all_but_nested(given), self._all_but_nested(back)
             # pydantic also converts between values that are equal, such as True and 1.
@@ -142,7 +142,7 @@ def _is_replaced_by_hook(record: Any, name: str, value: Any) -> bool:
 
 
 def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
-    """Return a function that returns some attributes as a tuple. A single name is repeated to get a tuple."""
+    """Return a function that returns the attributes `names` of a record as a tuple, for comparisons."""
     if not names:
         return lambda record: ()
     if len(names) == 1:
@@ -195,7 +195,7 @@ def is_kept(given: Any, back: Any, hint: Any = Any) -> bool:
 
 
 def is_exact(given: Any, back: Any, hint: Any = Any) -> bool:
-    """Like `is_kept`, but Decimals must also keep their digits, and times their offsets."""
+    """Return True if the decoded `back` equals `given`, including the digits of Decimals and the offsets of times."""
     return is_kept(given, back, hint) and sorted(_exact_strings(given)) == sorted(_exact_strings(back))
 
 
@@ -369,7 +369,7 @@ def _matched(given: Set[Any], back: Set[Any], hint: Any) -> list[tuple[Any, Any]
 
 
 def _text(value: Any) -> str:
-    """Return a string that is the same for a value and its converted form, to match set elements by."""
+    """Return a string by which an element of a set is matched with its decoded form, which may have another class."""
     if isinstance(value, datetime.datetime) and value.utcoffset() is not None:
         return str(value.timestamp())
     return str(stored_value(value))

@@ -102,7 +102,7 @@ def view_of(hint: Any) -> ClassView | None:
 
 
 def is_optional_key(view: ClassView, field: Field) -> bool:
-    """Return True if a field is a key that a typed dict need not have."""
+    """Return True if `view` describes a typed dict in which the key `field` is optional."""
     if view.kind != "typed dict":
         return False
     hint = field.hint

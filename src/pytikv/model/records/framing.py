@@ -85,7 +85,7 @@ class Framing(Generic[R]):
         return self._read_version(value)[0]
 
     def head_like(self, value: bytes) -> bytes | None:
-        """Return the header of uncompressed values with the schema version of `value`. None if it has no frame."""
+        """Return the frame header that `value` would have without compression, or None if it has no valid frame."""
         if self.is_plain:
             return None
         try:

@@ -217,7 +217,10 @@ def dataclass_fields(cls: Any) -> tuple[dataclasses.Field[Any], ...]:
 
 
 def unstored_fields(cls: Any) -> list[str]:
-    """Return the dataclass fields that are not stored: private, uncompared or unstorable ones with `init=False`."""
+    """Return the dataclass fields that are not stored.
+
+    They have `init=False`, and are also private, excluded from comparisons, or of a type that cannot be stored.
+    """
     hints = member_hints(cls)
     return [
         one.name

@@ -67,7 +67,11 @@ class ReconstructedRecords(Records[R]):
         return [name for name, field in self.fields.items() if self.checks_itself and has_records(field.hint)]
 
     def _underived(self, record: R, others: list[str], named: Collection[str]) -> dict[str, Any]:
-        """Return the old values of those `others` that the class changes even without an update, to restore them."""
+        """Return the old values to restore in `others`, the fields that changed although the update did not name them.
+
+        A field that the class derives from the `named` ones keeps its new value. A field that the class changes on
+        every construction, such as a hashed password, is restored.
+        """
         # If the class rejects the former record, nothing shows that a field is derived.
         with contextlib.suppress(*REJECTIONS):
             record = self._read_again(record)
@@ -105,7 +109,7 @@ class ReconstructedRecords(Records[R]):
                 raise self.error(f"{text}: change the fields that it follows from", name)
 
     def _is_computed(self, record: R, name: str) -> bool:
-        """Return True if the class overwrites the field `name` whatever it holds, rather than normalizing it."""
+        """Return True if the class always overwrites the field `name`, and does not merely normalize its value."""
         for run in self._hooks():
             try:
                 if not _differing(record, run(_probe_copy(record), {name: object()}), [name]):
@@ -115,7 +119,7 @@ class ReconstructedRecords(Records[R]):
         return False
 
     def _hooks(self) -> list[Callable[[R, Mapping[str, Any]], R]]:
-        """Return functions `(record, values)` that set fields and then run one of the class's hooks, for probing."""
+        """Return functions that set fields and run the class's code, to find the fields that it computes."""
         return [self._assigned]
 
 

@@ -29,7 +29,7 @@ Members = dict[Any, msgspec.Raw]
 
 
 class _Shape(NamedTuple):
-    """The stored field names of one record class. `first` is the first field that is not a union tag."""
+    """The stored field names of one record class. `first` is the field that identifies a record within a list."""
 
     names: frozenset[str]
     first: str
@@ -60,7 +60,11 @@ class Merger:
             self._tags.update((name, self._encode(tag)) for name, tag in tags.items())
 
     def members(self, stored: Members, before: Members, after: Members, named: Collection[str] = ()) -> Members:
-        """Return the members of `after`, using the `stored` bytes for those that are unchanged and not `named`."""
+        """Merge an update into a map, and return the members to write.
+
+        `before` and `after` are the record's encodings around the update. A member that is equal in both keeps its
+        `stored` bytes, unless it is among the fields that the update has `named`.
+        """
         kept = dict(stored)
         for name in stored.keys() & after.keys() & set(named):
             # Only records can have members of another release.
@@ -96,7 +100,10 @@ class Merger:
             return False
 
     def _filled(self, stored: msgspec.Raw, read: msgspec.Raw) -> msgspec.Raw:
-        """Return `stored` with the defaults added to its nested records that the re-encoded value `read` has."""
+        """Return the encoded value `stored`, with the defaults that its nested records lacked.
+
+        `read` is the same value after decoding and encoding again, which has these defaults.
+        """
         if stored == read:
             return stored
         held, seen = self._parts(stored), self._parts(read)
@@ -113,7 +120,10 @@ class Merger:
         return stored if filled == held else msgspec.Raw(self._encode(filled))
 
     def _read_as(self, stored: list[msgspec.Raw], read: list[msgspec.Raw]) -> dict[int, msgspec.Raw]:
-        """Map each position in the `stored` list to the matching element of `read`, where the match is certain."""
+        """Match the elements of the `stored` list with those of `read`, the same list after decoding and encoding.
+
+        The result maps positions in `stored` to elements of `read`. Uncertain matches are left out.
+        """
         found = {}
         for at, (held, seen) in enumerate(zip(stored, read, strict=False)):
             # Plain values must agree in any case, since they may be in a set.
@@ -147,7 +157,10 @@ class Merger:
         return merged
 
     def _of_other_releases(self, unread: set[Any], read: set[Any]) -> set[Any]:
-        """Return the keys in `unread` that belong to another release. `read` has the keys that this class encoded."""
+        """Return the keys in `unread` that another release has stored, and that an update must keep.
+
+        `read` has the keys that this release's class encodes for the same map.
+        """
         # This is no record, so the class's code has removed or renamed the other keys.
         if read and all(read.isdisjoint(shape.names) for shape in self._shapes):
             return set()
@@ -173,7 +186,7 @@ class Merger:
         return merged
 
     def _positions(self, stored: list[msgspec.Raw], *own: list[msgspec.Raw]) -> list[dict[frozenset[Any], int]]:
-        """For the `stored` list and each list in `own`, map the identity of each record to its position."""
+        """For `stored` and each list in `own`, return a dict from each record's identifying field to its index."""
         held, *encoded = (self._maps(elements) for elements in (stored, *own))
         forms = {frozenset(members) for maps in encoded for members in maps.values()}
         # The unknown members of a stored record must not make it look like a class that the list does not have.
@@ -207,7 +220,10 @@ def _identified(maps: dict[int, Members], shapes: Collection[_Shape]) -> dict[fr
 
 
 def _closest(shapes: Collection[_Shape], names: frozenset[Any]) -> list[_Shape]:
-    """Return the shapes that best match the member `names`: those with most of them, and then the smallest."""
+    """Return the record classes in `shapes` that best match a map with the keys `names`.
+
+    The best have most of these keys, and among those the fewest fields.
+    """
     likeness = {shape: (len(shape.names & names), -len(shape.names)) for shape in shapes}
     best = max(likeness.values(), default=None)
     return [shape for shape in shapes if likeness[shape] == best]

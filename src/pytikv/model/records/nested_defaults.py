@@ -59,7 +59,7 @@ def class_defaults(cls: Any) -> frozenset[str]:
 
 
 def _fields_with_defaults(cls: type) -> list[str]:
-    """Return the fields of `cls` that may contain a dataclass with `class_defaults`."""
+    """Return the fields of `cls` that may contain a dataclass whose defaults are class attributes."""
     hints = member_hints(cls)
     # Without its argument, the field of a generic class may contain anything.
     if getattr(cls, "__parameters__", ()):

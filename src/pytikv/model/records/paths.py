@@ -117,9 +117,10 @@ def _may_take(function: Function, arm: object) -> bool:
 
 
 def field_of_term(root: Path, term: Term, *, is_text: bool) -> Field | None:
-    """Return a typed `Field` for `term`, or None if the path `root` has no such member or it is a property.
+    """Return a `Field` with the type of `term`, whose field has the path `root`.
 
-    `is_text` says that the field is always a str, so that the result is never None.
+    Return None if the term names a nested field that does not exist, or a property. `is_text` says that the field is
+    always a str, so that the term's value is never None.
     """
     path: Path | None = root
     for name in term.members:

@@ -124,7 +124,10 @@ class Plain:
         return decode
 
     def stored_decoder(self, hint: Any, declared: Any = None) -> Callable[[Any], Any]:
-        """Return a decoder for stored values, which sorts numeric map keys by the type `declared` or `hint`."""
+        """Return a decoder for stored values of the type `hint`, which puts numeric map keys in ascending order.
+
+        If `hint` is Any, `declared` gives the type in which to look for such maps.
+        """
         return with_sorted_keys(self.decoder(hint, is_stored=True), declared or hint, self.library)
 
     def _from_plain(self, hint: Any, found: Any, is_stored: bool = False) -> Any:

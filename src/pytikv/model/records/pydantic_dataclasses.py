@@ -54,7 +54,7 @@ class _DataclassBuilder:
         return self._completed(record, values)
 
     def _converted_again(self, record: Any, values: Mapping[str, Any]) -> list[str]:
-        """Return the fields whose validators are not idempotent: they changed `values`, and would do so again."""
+        """Return the fields that the validators changed from `values` to `record`, and would change on every read."""
         given = (values.keys() & self._fields.keys()) - self._non_init
         names = [name for name in given if not is_kept(values[name], getattr(record, name))]
         if not names:

@@ -31,11 +31,15 @@ from pytikv.model.records.scalars import bytes_of_text
 
 Convert = Callable[[Any], Any]
 OfModel = Callable[[Any, bool], Convert]
-"""Returns the reviver of a nested model. The flag says whether the codec is JSON."""
+"""A function that takes a nested model class and whether the codec is JSON, and returns the model's reviver."""
 
 
 def reviver(hint: Any, is_json: bool, of_model: OfModel) -> Convert | None:
-    """Return a function that prepares a decoded value for validation. None: values of this type need none."""
+    """Return a function that converts what pydantic would misread in a decoded value of the type `hint`.
+
+    An example is bytes in base64. Return None if the type needs no conversion. `of_model` returns the same kind of
+    function for a nested model.
+    """
     if not any(_is_misread(arm, is_json) for arm in reachable(hint)):
         return None
     choices = arms_but_none(hint)

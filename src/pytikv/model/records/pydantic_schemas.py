@@ -65,7 +65,7 @@ def field_schemas(cls: Any) -> dict[str, Schema]:
 
 
 def traits_of(schema: Schema) -> Traits:
-    """Return the `Traits` of a field, given its schema from `field_schemas`."""
+    """Return how pydantic validates and serializes the field with the core schema `schema`."""
     nodes = list(_nodes(schema["schema"], {one["ref"]: one for one in schema["definitions"]}))
     is_json = any(node["type"] == "json" for node in nodes)
     has_validator = any(_is_own(node["function"]["function"]) for node in nodes if node["type"].startswith("function"))
@@ -161,7 +161,7 @@ def nodes_of(part: Any) -> Iterator[Schema]:
 
 
 def _is_text(node: Schema) -> bool:
-    """Return True if a schema asks for an instance of a subclass of str, which `pydantic_revivers` makes."""
+    """Return True if the core schema `node` requires an instance of a subclass of str."""
     return node["type"] == "is-instance" and isinstance(node["cls"], type) and issubclass(node["cls"], str)
 
 

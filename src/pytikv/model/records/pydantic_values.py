@@ -43,7 +43,7 @@ BY_NAME: Final[Mapping[str, Any]] = {"strict": False, "by_name": True, "by_alias
 """The options of pydantic's validation for stored values."""
 
 _Same = Callable[[Any, Any, Any], bool]
-"""`is_kept` or `is_exact`."""
+"""A function that compares a value with its decoded form, given their type."""
 
 
 class ModelForm:
@@ -100,9 +100,9 @@ class ModelForm:
         return values
 
     def reshaped(self, record: Any) -> dict[str, Any] | None:
-        """Return the model serializer's output if it has other keys than the fields and reads back as `record`.
+        """Return the dict that the model's custom serializer makes of `record`, if that should be stored.
 
-        Otherwise return None.
+        Return None if the dict has no other shape than the fields, or would not be read back as `record`.
         """
         if not self.may_reshape or not isinstance(record, self._cls):
             return None
@@ -116,9 +116,10 @@ class ModelForm:
         return form if self._is_read_as(form, record) else None
 
     def reshaped_with_fields(self, record: Any) -> dict[str, Any] | None:
-        """Return the output of `reshaped` merged with the model's fields, or alone if the merged map is misread.
+        """Return the dict to store for a model with a custom serializer: the serializer's output, plus the fields.
 
-        The stored schema knows only the fields. Indexes, checks and readers without the class need them.
+        The stored schema knows only the fields. Indexes, checks and readers without the class need them. They are left
+        out only if the model would misread the combination. Return None if the fields alone are to be stored.
         """
         if (form := self.reshaped(record)) is None:
             return None
@@ -146,7 +147,7 @@ class ModelForm:
         return values
 
     def _stored_form(self, record: Any, name: str) -> Any:
-        """Choose what to store for an encoded field: the first candidate that validates back to its value."""
+        """Return what to store for a field such as `Json`: a serialized form that reads back as its value."""
         value = record.__dict__[name]
         model = record
         # An update passes an object with only some fields, but the serializers need a model.
@@ -284,7 +285,10 @@ class ModelForm:
         return ""
 
     def _new_validators(self, name: str, is_stored: bool) -> list[Convert]:
-        """Return the validators to try in order: an encoded field's full validator, and then that of its type."""
+        """Return the validators to try, in order, for decoding the field `name` on its own.
+
+        A field that is stored in a serialized form tries its full validator first, and then that of its type.
+        """
         import pydantic
         import pydantic_core
 
@@ -394,16 +398,23 @@ class _Lookup(NamedTuple):
 
 
 _Lookups = Mapping[Any, _Lookup]
-"""The classes that are validated by their aliases."""
+"""The input keys of each class that pydantic can validate only by its aliases."""
 
 
 def alias_mover(hint: Any, *, is_stored: bool) -> Convert | None:
-    """Return a function that moves stored fields to their aliases where pydantic needs that, or None if never."""
+    """Return a function that renames the fields in a decoded value of the type `hint` to their pydantic aliases.
+
+    Return None if all classes in `hint` accept field names. `is_stored` says that the value comes from a row, and not
+    from a caller or a file.
+    """
     return _alias_mover(hint, {}, is_stored)
 
 
 def model_alias_mover(cls: Any, *, is_stored: bool) -> Convert | None:
-    """Return the function that moves fields to their aliases, for a model whose validation lacks `by_name`."""
+    """Return a function that renames decoded fields to their aliases, for a model `cls` that cannot validate by name.
+
+    Return None if neither the model nor a nested class has aliases.
+    """
     lookups = _lookups_in(cls, is_constructed=False)
     if not any(one.aliased for one in lookups.values()):
         return None
@@ -523,7 +534,10 @@ def _first_value(record: dict[str, Any], paths: list[_Path]) -> Any:
 
 
 def _lookups_in(model: Any, *, is_constructed: bool) -> _Lookups:
-    """Return the `_Lookup` of `model` and of each nested class. With `is_constructed`, `__init__` gets the input."""
+    """Return, for `model` and each nested class, the input keys under which pydantic looks for its fields.
+
+    `is_constructed` says that `model` gets its input through its own `__init__`, instead of `model_validate`.
+    """
     if not is_pydantic_complete(model):
         model.model_rebuild(raise_errors=False)
     found = {}

@@ -20,7 +20,7 @@ DECIMAL_DIGITS: Final = (38, 9)
 
 
 class TextKey(NamedTuple):
-    """How a type is written in text keys. `is_sorted` means that the strings sort like the values, with any suffix."""
+    """How a type is written in keys that are strings. `is_sorted` says that these sort like the values."""
 
     write: Callable[[Any], str]
     read: Callable[[str], Any]

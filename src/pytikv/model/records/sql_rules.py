@@ -47,7 +47,7 @@ class Rule(NamedTuple):
     detail: str = ""
     """The parent of a foreign key, the keyword of a column, the text of a check, or the name of an index.
 
-    For the kind "other", which no table can keep, it says what the rule is and what to write.
+    For the kind "other", which no table can enforce, it describes the rule and what to write instead.
     """
     on_delete: str = ""
     """The action of a foreign key, in the words of SQL."""

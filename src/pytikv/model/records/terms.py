@@ -46,13 +46,13 @@ _TERM: Final = rf"([^.\[]+)((?:\[{_JSON_TEXT}\])*)((?:\.(?:{'|'.join(FUNCTIONS)}
 
 
 class _FieldName(str):
-    """The name of a field that reads like the text of a term. pydantic allows any name."""
+    """A field name that looks like a term, such as `a.lower()`, but must not be parsed. pydantic allows any name."""
 
     __slots__ = ()
 
 
 def as_field(name: str) -> str:
-    """Return an equal name that `Term.parse` takes for a field, even if it reads like `email.lower()`."""
+    """Return `name`, marked if necessary so that it is taken for a field even if it looks like `email.lower()`."""
     return name if Term.parse(name).is_field else _FieldName(name)
 
 

@@ -154,7 +154,7 @@ class ValueType:
 
     @cached_property
     def needs_check(self) -> bool:
-        """Whether this type needs the check of `mismatch`. Plain scalar types do not."""
+        """Whether a value of the right class may still be impossible for this type, as with a `Literal`."""
         return self._condition_check is not None
 
     def mismatch(self, value: object) -> str:
@@ -210,7 +210,7 @@ class ValueType:
         return value
 
     def in_keys(self, value: object, *, is_held: bool = False) -> object:
-        """Convert `value` for use in a key or index entry: like `typed`, but `int | float` always gives a float."""
+        """Convert `value` to this type for use in a key. In an `int | float` field, an int becomes a float."""
         value = self.typed(value, is_held=is_held)
         if self.is_rounded and isinstance(value, int):
             return self._float_if_declared(value)
@@ -232,7 +232,7 @@ class ValueType:
         return comparable(value)
 
     def _of_other_class(self, value: object, classes: tuple[type, ...], *, is_held: bool) -> object:
-        """Convert a `value` that has none of `classes`, if the conversion is unambiguous. Raises RowError."""
+        """Convert `value`, which is of none of `classes`, to one of them. Raises RowError if there is no clear way."""
         if type(value) is int and decimal.Decimal in classes:
             return decimal.Decimal(value)
         if type(value) is float and int in classes and not self._is_float and value.is_integer():
@@ -261,7 +261,7 @@ class ValueType:
         return self.subject.error(text)
 
     def _float_if_declared(self, value: int) -> float:
-        """Convert an int, also one of a subclass such as an `IntEnum`: keys sort all ints before all floats."""
+        """Return the int `value` as a float if the field is a float, because keys sort all ints before all floats."""
         if not self._is_float or type(value) in self.exact:
             return value
         try:

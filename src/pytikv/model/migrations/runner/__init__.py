@@ -21,6 +21,10 @@
   may have applied them in another order than the folder's.
 - A *declared* table is a `Table` of the application in this process. A *description* is what a table without migrations
   stores about its class.
+- A *rule* is a type, check, unique index or reference that rows must satisfy. A schema *announces* the steps that wait
+  for `finish`, so that the new release may already declare their changes.
+- To *adopt* a table is to give migrations to one that exists without them. A later step *cancels* an earlier one that
+  it makes needless, and a database then skips the earlier step.
 - A *link* is a reference as the catalog stores it. An *owned* table is one that migrations have created or adopted.
 
 For example, `apply` runs `before = [AddIndex("user", "email")]`:

@@ -99,7 +99,7 @@ def first_repair(adoption: Task, tasks: Sequence[Task]) -> MigrationStep | None:
 async def check_adoption(
     db: AsyncTransactionClient, step: CreateTable, repair: MigrationStep | None, pace: Pace, *, is_last: bool
 ) -> bool:
-    """Raise SchemaError unless `step` can adopt the existing table. Return True if rows need its `upgrade` first.
+    """Raise SchemaError unless `step` can adopt the existing table. Return True if rows need `step.upgrade` first.
 
     In that case the checks apply to the upgraded rows. `repair` is a step of the same migration that may correct
     invalid rows, so that fewer rows are refused. `is_last` says that no migration follows.
@@ -164,7 +164,7 @@ def _after_upgrade(
 async def _unconverted_rows(
     db: AsyncTransactionClient, schema: StoredSchema, past: LegacyMetadata, upgrade: Functions, pace: Pace
 ) -> str:
-    """Describe the rows that would still have an old version after the functions `upgrade`, or return ""."""
+    """Describe the rows that would still have an old version after the `upgrade` functions have run, or return ""."""
     test = functools.partial(PendingConversions, schema)
     if not upgrade and not test(past).are_expected:
         return ""
@@ -439,7 +439,7 @@ class _CodedIndexes(TableJob):
     """Compares partial and computed indexes with the rows, because the catalog lacks their Python functions."""
 
     async def difference(self, row: CatalogRow) -> str:
-        """Describe an entry on which a stored index and the schema disagree, or return an empty string."""
+        """Describe one entry in which a stored partial or computed index differs from the schema's, or return ""."""
         found: list[str] = []
 
         def add(texts: Sequence[str]) -> None:

@@ -162,7 +162,10 @@ def refuse_past_expiry(folder: Folder, state: State, now: datetime.datetime) -> 
 
 
 def within_step(error: str) -> str:
-    """Return the message `error` of a failed data migration, without its usual advice to run `apply`."""
+    """Return the message `error` of a failed data migration, with advice that fits code inside a migration.
+
+    The usual advice, to run `apply`, would mislead there.
+    """
     own_table = (
         "a data migration gets the schema of its own step, so declare its Table in the migration, with only the "
         "fields that it needs, and do not import that of the application"

@@ -60,9 +60,9 @@ def _has_fills(type_: Type) -> bool:
 
 
 def _with_fills(type_: Type, value: Any) -> Any:
-    """Return a backfill function's result `value`, with the `fill` values of nested fields whose drop is pending.
+    """Complete `value`, the result of a backfill function, with the nested fields that are about to be dropped.
 
-    The function does not know these fields, but the old release still requires them.
+    The function does not know these fields, but the old release still requires them. They get their `fill` values.
     """
     arms = [arm for arm in arms_of(type_) if is_record(arm) or inner_types(arm)]
     # A fill could make one record of a union pass for another.
@@ -83,7 +83,7 @@ def _with_fills(type_: Type, value: Any) -> Any:
 
 
 class _OnDicts:
-    """Adapts a backfill function that takes dicts to the table's structs or messages. It omits the `hidden` fields."""
+    """Wraps a backfill function so that it gets each row as a dict, without the fields in `hidden`."""
 
     def __init__(self, function: Function, schema: StoredSchema, hidden: Collection[str]) -> None:
         self._hidden = hidden

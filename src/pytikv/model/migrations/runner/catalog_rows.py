@@ -30,7 +30,7 @@ def parent_of(schema: StoredSchema, ref: Reference) -> TableLocation:
 
 
 def link_of(schema: StoredSchema, ref: Reference, parent: CatalogRow | None = None) -> Link:
-    """Return the reference `ref` of the table `schema` as a link.
+    """Return the reference `ref` of the table `schema` in the form that the catalog stores.
 
     `parent` is the catalog row of the parent table. Without it, the link lacks the layout of the parent's key, and
     serves only to find the stored link.
@@ -129,7 +129,7 @@ class CatalogEdit:
             notes.clear()
 
     async def write(self) -> None:
-        """Link the new tables with their parents, and write all changed catalog rows."""
+        """Store the references of the new tables in the catalog, and write all changed catalog rows."""
         for schema in self._created.values():
             for ref in schema.refs:
                 await self._link(schema, ref)

@@ -33,7 +33,7 @@ from pytikv.model.storage.location import TableLocation
 def blockers(folder: Folder, state: State, due: Sequence[Task], opening: Collection[int]) -> Iterator[tuple[Task, int]]:
     """Yield (task, file) for each `after` task in `due` that must finish before the migration `file` is applied.
 
-    `opening` has the indexes of the migrations that this `apply` would bring into force.
+    `due` has the pending tasks, and `opening` the indexes of the migrations that this `apply` would apply.
     """
     waiting = [task for task in due if task.is_after and task.file < max(opening, default=0)]
     narrowings = _pending_narrowings(folder, state) if waiting else []
@@ -155,7 +155,7 @@ def _parents_of(step: MigrationStep) -> list[str]:
 
 
 def has_release(folder: Folder, state: State, task: Task) -> bool:
-    """Return True if an `apply` has completed for some version of the folder that includes `task`."""
+    """Return True if a release with `task` may have been deployed: an `apply` that knew the task has completed."""
     counts = range(task.file + 1, state.folder.position.applied + 1)
     return any(Folder(folder.migrations[:count]).version in state.folder.versions for count in counts)
 
@@ -188,16 +188,20 @@ def _order_matters(schemas: Mapping[str, StoredSchema], steps: Sequence[Task]) -
 
 
 def _from_first_failure(candidates: Sequence[int], fails: Callable[[int], bool]) -> list[int]:
-    """Return all `candidates`, beginning with the first that fails according to a binary search.
+    """Return `candidates` rotated to begin with the first for which `fails` is true, according to a binary search.
 
-    The others follow, because a later step can hide a failure from the search.
+    The earlier ones are kept at the end, because a later step can hide a failure from the search.
     """
     first = bisect.bisect_left(candidates, True, key=fails)
     return [*candidates[first:], *candidates[:first]]
 
 
 def _needed_by(schemas: Mapping[str, StoredSchema], steps: Sequence[Task], file: int) -> list[Task]:
-    """Return the last task that must finish before the migration `file` is applied, preceded by any needed drops."""
+    """Return the tasks among `steps` that an error should name as blocking the migration `file`.
+
+    The last of them is the latest task that must finish before `file` is applied. Any others are destructive steps that
+    must also finish first.
+    """
     wanted = _Simulation(schemas, _by_file(steps))
 
     def fails(first: Iterable[Task], rest: Sequence[Task]) -> bool:

@@ -91,7 +91,7 @@ def refuse_data_loss(folder: Folder, state: State, due: Sequence[Task]) -> None:
 
 
 def _needs_own_release(folder: Folder, earlier: Task, function: Task) -> bool:
-    """Return True if the destructive step `earlier` and the later data migration must be deployed separately.
+    """Return True if the destructive step `earlier` and the later data migration `function` need separate releases.
 
     That is so if the step is in `before`, or drops a field while the data migration gets a new field or table to fill.
     """
@@ -153,9 +153,10 @@ def drop_warnings(folder: Folder, state: State, pending: Sequence[Task]) -> Iter
 
 
 def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tuple[_Release, str]]:
-    """Yield (release, explanation) for each release that may have to be deployed and finished before `drop`.
+    """Yield (release, explanation) for each unfinished release that should replace the running one before `drop` runs.
 
-    The release that converts a field still reads it, so it must not run beside a release that no longer writes it.
+    The release that converts a field still reads the old field. So a second release, which reads only the new field,
+    must be deployed before a third one drops the old field.
     """
     for task in reversed(folder.tasks):
         if not (task.is_data and state.has_run(task, drop.place)):
@@ -168,24 +169,28 @@ def _skipped_releases(folder: Folder, state: State, drop: Task) -> Iterator[tupl
 
 
 def awaited_releases(folder: Folder, state: State, passed: Sequence[Task]) -> set[int]:
-    """Return the indexes of the migrations that need `finish` before a later migration may drop a field or table.
+    """Return the indexes of the migrations that must be finished before a later one may drop a field or table.
 
-    Their releases are likely the first to read the results of the data migrations among the completed tasks `passed`.
+    `passed` has the completed tasks. A drop must wait until a release reads the results of the data migrations among
+    them, instead of the old values. The returned migrations probably belong to such a release.
     """
     releases = [one for task in passed for one in _second_releases(folder, state, task)]
     return {one.file for one in (*releases, *_after_squash(folder, state)) if one.is_likely}
 
 
 def _after_squash(folder: Folder, state: State) -> list[_Release]:
-    """Return the unfinished empty migrations after a squash. Each may belong to a data migration that was squashed."""
+    """Return the unfinished empty migrations that follow a squash.
+
+    Each may mark the release that first reads the result of a data migration which the squash has replaced.
+    """
     return _empty_files(folder, state, 0) if folder.migrations[0].replaced else []
 
 
 def _second_releases(folder: Folder, state: State, function: Task) -> list[_Release]:
-    """Return the unfinished migrations whose release may be the first to read the result of `function`.
+    """Return the unfinished migrations whose release may be the first to read what the task `function` has converted.
 
-    These are the later empty migrations. The first migration that changes the field or table which was added for
-    `function` is a further guess. It is likely only until the database has finished a migration after that of
+    These are the later empty migrations. A further guess is the first migration that changes the field or table which
+    was added for `function`. That guess is likely only until the database has finished a migration after that of
     `function`.
     """
     if not (function.is_data and function.is_after):

@@ -55,7 +55,7 @@ def _is_applied_to_all(folder: Folder, state: State, file: int) -> bool:
 
 
 async def _refuse_any_row(db: AsyncTransactionClient, folder: Folder, state: State, file: int) -> None:
-    """Raise SchemaError if the migration's tables have rows. Only its author knows why it needs downtime."""
+    """Raise SchemaError if a table of the migration `file`, which is marked as needing downtime, has any row."""
     own = [place for task in folder.tasks if task.file == file for place in task.places]
     for place in dict.fromkeys(own or folder.places):
         if not await is_empty(await db.snapshot(), [prefix_range(place.rows_head)]):
@@ -93,7 +93,7 @@ def due_narrowings(folder: Folder, state: State, files: Container[int]) -> list[
 
 
 async def _unreadable_rows(db: AsyncTransactionClient, state: State, tasks: Sequence[Task], pace: Pace) -> str:
-    """Describe the stored rows that do not fit the type of the last of `tasks`, or return an empty string."""
+    """Describe the stored rows that do not fit the narrower field type that the last of `tasks` sets, or return ""."""
     task = tasks[-1]
     if not isinstance(task.step, AlterField) or task.place not in state.existing:
         return ""

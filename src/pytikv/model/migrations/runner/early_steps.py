@@ -116,7 +116,7 @@ def _renamed(rename: RenameField, step: AlterField) -> AlterField:
 
 
 class _Deployment:
-    """Tracks what is new in one deployment, step by step in the folder's order, to decide which steps can run early."""
+    """Tracks the tables, fields and rules that one deployment adds, to decide which steps can run early."""
 
     def __init__(self, folder: Folder, state: State, pending: Sequence[Task]) -> None:
         self._folder = folder
@@ -159,7 +159,7 @@ class _Deployment:
                 pass
 
     def skip(self, step: MigrationStep) -> None:
-        """Note that `step` is skipped, so that the step which cancels it meets a schema without its change."""
+        """Record that `step` is skipped, because a later step that cancels it then finds the schema unchanged."""
         table = self._tables[step.tables[0]]
         if isinstance(step, AlterField):
             table.skipped_types.append(step)

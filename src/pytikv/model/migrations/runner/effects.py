@@ -51,7 +51,7 @@ def has_work(state: State, task: Task) -> bool:
 
 
 def is_being_created(folder: Folder, state: State) -> bool:
-    """Return True during the first `apply` on a new database, if a `Run` step needs its tables before the end.
+    """Return True during the first `apply` on a new database, if the folder has a `Run` step, which needs open tables.
 
     No other process should be using these tables yet, so the steps do not wait for schema leases. In case one has
     written all the same, the call ends with one wait and a check of the rows.
@@ -72,7 +72,7 @@ def step_for(schema: StoredSchema, task: Task) -> MigrationStep:
 
 
 def begun(folder: Folder, state: State, task: Task, now: int) -> State:
-    """Return the state in which `task` has run since the timestamp `now`, and its rule is enforced for writes."""
+    """Return the state in which `task` is running since the timestamp `now`, and writes must satisfy what it adds."""
     # The saved schema, from which the step later completes or is withdrawn, must have the earlier announcements.
     state = announced(folder, _advanced(folder, state, task.file))
     for place in task.places:
@@ -209,7 +209,7 @@ def _recorded(state: State, task: Task, attribute: str) -> State:
 
 
 def _lasting_errors(record: TableRecord, ended: Task) -> dict[str, str]:
-    """Return the errors to keep in `record` when the task `ended` ends: those of other steps that wait for `finish`."""
+    """Return the recorded errors to keep when the task `ended` ends: those of other steps that wait for `finish`."""
     return {key: error for key, error in record.failed.items() if key in record.waiting and key != ended.key}
 
 
@@ -235,9 +235,10 @@ def _dropped(state: State, place: TableLocation) -> State:
 
 
 def announced(folder: Folder, state: State) -> State:
-    """Return the state in which each schema announces the steps that wait for `finish`.
+    """Return the state in which each table's schema lists the changes that still wait for `finish`.
 
-    This also opens the tables of a new database for use, once all their steps are done.
+    This lets the new release declare them already. It also opens the tables of a new database for use, once all their
+    steps are done.
     """
     applied = max((_files_in_force(folder, record) for record in state.records.values()), default=0)
     waiting_keys = {key for record in state.records.values() for key in record.waiting}
@@ -281,9 +282,9 @@ def _files_in_force(folder: Folder, record: TableRecord) -> int:
 
 
 def _is_announced(folder: Folder, state: State, task: Task) -> bool:
-    """Return True if the schema must announce `task`.
+    """Return True if the schema must list `task` as waiting for `finish`, so that a release may declare its change.
 
-    A cancelled step stays announced until the cancelling migration is applied, because the step's release may still be
+    A cancelled step stays listed until the cancelling migration is applied, because the step's release may still be
     running.
     """
     if state.is_pending(task):
@@ -298,7 +299,11 @@ def _is_announced(folder: Folder, state: State, task: Task) -> bool:
 
 
 def with_version(folder: Folder, state: State) -> State:
-    """Return the state with `folder.version` added to the applied versions, if all migrations are applied."""
+    """Return `state` with a note that exactly this `folder` was applied, if all its migrations are.
+
+    The note is `folder.version`, a checksum of the folder's steps. It lets this release start again after a later
+    release has corrected one of the migrations.
+    """
     if state.folder.position.applied != len(folder.names):
         return state
     others = [version for version in state.folder.versions if version != folder.version]

@@ -111,7 +111,7 @@ def _other_file(folder: Folder, stored: str, own: str) -> SchemaError:
 
 
 def _unless_changed(folder: Folder) -> str:
-    """Return a hint that a migration which seems edited may really be from another folder with the same first table."""
+    """Return a hint for an error about an edited migration: the table may belong to another folder instead."""
     return f"If you have not changed that migration, table {folder.name!r} belongs to another folder of migrations"
 
 
@@ -184,7 +184,10 @@ def _check_skipped(folder: Folder, state: State, task: Task, edit: str, skip: Co
 
 
 def is_later_use(folder: Folder, state: State, task: Task) -> bool:
-    """Return True if `task` is a pending step of `after` whose function also ran in `before`, and was edited since."""
+    """Return True if `task` is a pending step of `after` whose function has already run in `before`, with older code.
+
+    The edit of the function is then no reason to refuse or skip `task`.
+    """
     if not (task.is_data and task.is_after) or _is_behind(state, task):
         return False
     uses = [one for one in folder.tasks if task.is_recorded_as(one.key, str(one))]

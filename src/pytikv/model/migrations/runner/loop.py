@@ -136,7 +136,7 @@ class Runner:
         return state, self._tasks
 
     def _keep_validation(self, old: State, new: State) -> None:
-        """Keep the command's validation after this runner has committed the state `new`, if it still holds.
+        """After this runner has committed `new` over `old`, mark the command's validation as current if it still holds.
 
         Otherwise a long plan would be validated again after each step.
         """

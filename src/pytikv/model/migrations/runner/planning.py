@@ -72,7 +72,7 @@ def _files_to_apply(folder: Folder, state: State, command: Command) -> int:
 def tasks_for(
     folder: Folder, state: State, command: Command, skip: Collection[str], validation: Validation | None
 ) -> list[Task]:
-    """Return the ordered tasks of `command`, given its `validation`. With None, there are no tasks.
+    """Return the ordered tasks of `command`. `validation` is the result of `validate`, and None gives no tasks.
 
     The validation must be for `state`, or be from earlier in the same call and have `is_lasting`.
     """
@@ -136,7 +136,7 @@ def pending_tasks(folder: Folder, state: State, files: int, skipped_keys: Collec
 
 
 def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
-    """Return True if a later step lets the database skip `task`. The command covers the first `files` migrations."""
+    """Return True if `task` can be skipped because a later step undoes it. The command runs `files` migrations."""
     # The steps in between may need an index or a reference of `before`, so it is tried first.
     if not (task.is_after or task.is_data or state.error_of(task)):
         return False
@@ -153,9 +153,9 @@ def is_cancelled(folder: Folder, state: State, task: Task, files: int) -> bool:
 
 
 def functions_that_keep(folder: Folder, state: State, task: Task) -> list[Task]:
-    """Return the pending `Run` tasks that keep a cancelled `AddReference`, `task`, from being skipped.
+    """Return the pending `Run` tasks for which the `AddReference` `task` must run, although a later step cancels it.
 
-    They come between `task` and the step that cancels it, and may rely on its cascade.
+    They come between the two steps, and may rely on the reference's cascading deletes.
     """
     canceller = folder.canceller_of(task)
     between = folder.between(task, canceller) if canceller else []
@@ -204,7 +204,7 @@ def _rescheduled(pending: Sequence[Task], validation: Validation) -> list[Task]:
 
 
 def _with_marks_last(state: State, tasks: list[Task]) -> list[Task]:
-    """Move the MARK_APPLIED tasks of new migrations behind the last early step.
+    """Return `tasks` reordered so that new migrations are marked as applied only after the last early step.
 
     Otherwise, after an interruption, their tables would no longer count as new.
     """
@@ -249,7 +249,7 @@ def _unskipped(tasks: Sequence[Task]) -> list[Task]:
 
 
 def _files_to_finish(folder: Folder, state: State, pending: Sequence[Task]) -> int:
-    """Return for how many migrations `apply` also runs `after`. Raises SchemaError if the deployment is unsafe."""
+    """Return how many leading migrations `apply` must also finish. Raises SchemaError if the deployment is unsafe."""
     count = min(state.folder.initial, len(folder.names))
     due = [task for task in _unskipped(pending) if task.file >= count]
     while (needed := _blocking_restored_drop(folder, state, due, count)) is not None:
@@ -315,7 +315,10 @@ def _withdrawals(folder: Folder, state: State, pending: Sequence[Task], tasks: S
 
 
 def upkeep_tasks(folder: Folder, state: State, *, purges: bool) -> Iterator[Task]:
-    """Yield the maintenance tasks left by steps and restores. They run last, as a step may make them needless."""
+    """Yield the cleanup tasks that steps and restores have left, such as purging dropped fields or repairing indexes.
+
+    They run last, because a step may make them unnecessary.
+    """
     last = max(min(len(folder.names), state.folder.position.applied) - 1, 0)
     jobs = {task.job for task in folder.tasks if task.job and state.is_pending(task)}
     for place, record in state.records.items():

@@ -25,10 +25,10 @@ from pytikv.model.storage.location import TableLocation
 
 
 def in_folder_order(folder: Folder, state: State) -> State:
-    """Return `state` with its positions in the folder's order, if the migrations that were reordered commute.
+    """Return `state` with its positions rewritten to the folder's order of migrations, after a merge of branches.
 
-    The folder's position goes back to the first migration that the database lacks. A table keeps the later migrations
-    that it already has.
+    A position changes only if the swapped migrations give the same result in either order. The folder's position goes
+    back to the first migration that the database lacks. A table keeps the later migrations that it already has.
     """
     positions = [state.folder.position, *(record.position for record in state.records.values())]
     if all(_agrees(folder, position) for position in positions):
@@ -67,7 +67,7 @@ def _tables_of_files(folder: Folder, state: State) -> dict[str, set[str]]:
 
 
 def _reordered(folder: Folder, position: Position, tables: Mapping[str, set[str]], own: Collection[str]) -> Position:
-    """Return `position` in the folder's order, or unchanged if the order matters.
+    """Return `position` with its migrations in the folder's order, or unchanged if their order affects the result.
 
     `tables` maps migrations to their tables, and `own` has the migrations that change the position's table.
     """
@@ -87,10 +87,9 @@ def _reordered(folder: Folder, position: Position, tables: Mapping[str, set[str]
 
 
 def _reached(order: Sequence[str], passed: Collection[str], own: Collection[str]) -> int:
-    """Return a table's count of applied or finished migrations, translated into the sequence `order`.
+    """Return how many leading migrations of `order` count as done for a table that has run those in `passed`.
 
-    `passed` has the migrations that were counted so far, and `own` those that change the table. The count ends before
-    the first migration of `own` that is not in `passed`.
+    `own` has the migrations that change the table. The count ends before the first of them that is not in `passed`.
     """
     common = len(list(itertools.takewhile(passed.__contains__, order)))
     lacking = next((at for at, file in enumerate(order) if file in own and file not in passed), len(order))
@@ -120,7 +119,7 @@ class BehindSquash(SchemaError):
 
 
 def replaced_in(folder: Folder, position: Position) -> tuple[str, ...]:
-    """Return the migrations in `position` that the folder's squashed one replaces, or () unless all are finished."""
+    """Return the migrations in `position` that the folder's squash replaces, or () unless all of them are finished."""
     replaced, finished = folder.migrations[0].replaced, position.files[: position.finished]
     # The first may itself be a squash of migrations that this database has run.
     needed = set(replaced[1:] or replaced)
@@ -131,7 +130,7 @@ def replaced_in(folder: Folder, position: Position) -> tuple[str, ...]:
 
 
 def squashed_table(folder: Folder, record: TableRecord) -> TableRecord:
-    """Translate a table's stored record, as if the folder's squashed migration had created the table."""
+    """Return a table's stored `record` as if the folder's squash had run instead of the migrations that it replaces."""
     replaced = replaced_in(folder, record.position)
     if not replaced:
         return record
@@ -162,7 +161,11 @@ def _first_steps(folder: Folder, table: str) -> dict[str, str]:
 
 
 def _squashed_drop(folder: Folder, record: TableRecord) -> TableRecord:
-    """Mark the squashed migration's steps on a dropped table as done, up to the drop. Later ones recreate the table."""
+    """Return the `record` of a dropped table, with the squash's steps on that table marked as done.
+
+    Otherwise these steps would look pending, and create the table again. Steps that follow the last completed drop are
+    not marked, because they belong to a new table of the same name.
+    """
     done, earlier = dict(record.done), dict[str, str]()
     for task in folder.tasks:
         if task.step is None or record.table not in task.step.tables:
@@ -237,14 +240,17 @@ def _behind(folder: Folder, subject: str) -> BehindSquash:
 
 
 def is_past_folder(folder: Folder, record: FolderRecord) -> bool:
-    """Return True if the database began with a squashed migration that replaces the whole folder, and more."""
+    """Return True if `folder` is from an old release, and the database began with a squash that goes beyond its end."""
     if not record.position.finished or not record.replaces or record.replaces[-1] in folder.names:
         return False
     return folder.names[0] != record.position.files[0] and _count_among(folder, record.replaces) == len(folder.names)
 
 
 def _count_among(folder: Folder, replaced: Collection[str]) -> int:
-    """Return how many of the folder's first migrations are among `replaced`, or are replaced by one of these."""
+    """Return how many leading migrations of `folder` a squash covers, given the names that it replaces, `replaced`.
+
+    These names may include an earlier squash, which covers all migrations up to its own name.
+    """
     by_squash = [at for at, name in enumerate(folder.names, 1) if name + SQUASHED in replaced]
     start = max(by_squash, default=0)
     return start + len(list(itertools.takewhile(replaced.__contains__, folder.names[start:])))
@@ -253,9 +259,11 @@ def _count_among(folder: Folder, replaced: Collection[str]) -> int:
 def without_squash(
     folder: Folder, own: FolderRecord | None, tables: Mapping[TableLocation, TableRecord]
 ) -> tuple[FolderRecord | None, dict[TableLocation, TableRecord]]:
-    """Translate the stored records of a database that began with a squash, for a folder from before that squash.
+    """Return the stored records as a release from before a squash must see them, after a rollback of the code.
 
-    `own` is the folder's record. In the results, the original migrations stand in place of the squashed one.
+    A database that was created from the squash has recorded only the squashed migration, which the older `folder`
+    lacks. The results list the original migrations instead. `own` is the folder's record, and `tables` has the tables'
+    records.
     """
     recorded = {own.position.files[0]: own.replaces} if own and own.position.files else {}
     is_past = own is not None and is_past_folder(folder, own)
@@ -285,7 +293,7 @@ def without_squash(
 
 
 def _with_steps_of(folder: Folder, files: Sequence[str], record: TableRecord, squashed: str) -> TableRecord:
-    """Return `record` with the steps of the migrations `files` marked as done, instead of those of `squashed`."""
+    """Return `record` with the steps of the original migrations `files` as done, instead of those of their squash."""
     tasks = [task for task in folder.tasks if task.file < len(files) and task.step and record.table in task.step.tables]
     later = {key: text for key, text in record.done.items() if file_of(key) != squashed}
     return record.replace(done={task.key: str(task) for task in tasks} | later)

@@ -56,7 +56,7 @@ class Position(NamedTuple):
     finished: int = 0
 
     def reaching(self, files: Sequence[str], *, applied: int = 0, finished: int = 0) -> Position:
-        """Return the position advanced to at least `files`, `applied` and `finished`."""
+        """Return a position in which `files` have begun, with counts of at least `applied` and `finished`."""
         known = self.files if self.files[: len(files)] == tuple(files) else tuple(files)
         return Position(known, max(self.applied, applied), max(self.finished, finished))
 

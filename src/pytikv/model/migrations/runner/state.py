@@ -67,12 +67,12 @@ class State:
         return False
 
     def finished_uses(self, task: Task, place: TableLocation) -> set[str]:
-        """Return the keys of the table's completed steps that ran any version of the function of `task`."""
+        """Return the keys of the table's completed steps that ran the function of `task`, even with older code."""
         done = self.records[place].done if place in self.records else {}
         return {key for key, text in done.items() if task.is_recorded_as(key, text)}
 
     def has_run(self, task: Task, place: TableLocation) -> bool:
-        """Return True if `task` is done on the table, or was skipped after an earlier version of it had run."""
+        """Return True if `task` is done on the table `place`, or was skipped because it ran before an edit."""
         return bool(self.finished_uses(task, place)) and self.records[place].has_passed(task.key)
 
     def is_running(self, task: Task) -> bool:

@@ -31,7 +31,7 @@ def name_of(task: Task) -> str:
 
 
 def unfinished_run(folder: Folder, state: State, place: TableLocation) -> StoppedRun | None:
-    """Return the record of the table's stopped run, or None unless that has begun and has migrations left to finish."""
+    """Return the record of the stopped run on the table `place` if it has begun and is not finished, or else None."""
     run = state.stopped_runs.get(place) or _unrecorded_run(folder, state, place)
     migrations = _migrations_of(run)
     has_begun = any(name in state.folder.position.files or name in state.folder.merged for name in migrations)
@@ -54,7 +54,7 @@ def _unfinished_files(folder: Folder, state: State, place: TableLocation, names:
 
 
 def _is_applied(folder: Folder, state: State, place: TableLocation, file: int) -> bool:
-    """Return True if a migration is applied, and no restore of the table has undone that."""
+    """Return True if the migration `file` is applied, and no restore of the table at `place` has undone that."""
     own = state.records.get(place, state.folder).position
     return state.is_applied(folder, file) and not own.applied <= file < state.folder.position.applied
 
@@ -101,7 +101,7 @@ def has_converted(state: State, task: Task, place: TableLocation) -> bool:
 
 
 def recorded(folder: Folder, old: State, new: State, command: str) -> State:
-    """Return the state `new` with the progress of its stopped runs updated, before `command` commits it over `old`."""
+    """Return the state `new` with updated records of stopped runs. `command` is about to commit `new` over `old`."""
     runs = {place: run for place, run in new.stopped_runs.items() if place in new.records}
     for place in () if old.folder.initial else new.records:
         # A plain `apply` compares no rows, so new checksums could hide a write.
@@ -193,7 +193,7 @@ def conversions(folder: Folder, state: State, place: TableLocation) -> list[Task
 
 
 def with_dependents(folder: Folder, state: State, stale: Sequence[Task]) -> list[Task]:
-    """Return the conversions to repeat: the outdated ones, `stale`, and later ones that these affect."""
+    """Return the conversions to repeat: the outdated ones in `stale`, and later ones on the same tables."""
     converted = {task.key for place in state.records for task in conversions(folder, state, place)}
     found, changed = list[Task](), set[TableLocation]()
     for task in folder.tasks:

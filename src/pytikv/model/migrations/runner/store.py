@@ -76,7 +76,7 @@ async def read_state(reader: Reader, folder: Folder) -> State:
 
 
 async def folder_and_state(db: AsyncTransactionClient, folder: Folder) -> tuple[Folder, State]:
-    """Return the folder to run and its state.
+    """Read the state of `folder` from the database, and return (folder to run, state).
 
     If the database has not finished the migrations that a squash replaces, the returned folder has those instead.
     """

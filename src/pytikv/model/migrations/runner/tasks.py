@@ -51,7 +51,7 @@ class Task:
     job: str = ""
     """For a backfill, the name of its job. Unlike `key`, it stays the same when the function is corrected."""
     deleted_data: str = ""
-    """For a destructive step, a description of the data that later data migrations no longer find."""
+    """For a destructive step, a description of the data that it deletes, for use in messages. Otherwise empty."""
     is_early: bool = False
     """Whether `apply` runs the step although it is in `after`; see `early_steps`."""
 
@@ -71,7 +71,7 @@ class Task:
         return self.kind is Kind.STEP and self.step is not None and self.step.is_drop and not self.is_early
 
     def is_recorded_as(self, key: str, text: str) -> bool:
-        """Return True if the recorded step with `key` and description `text` is this one, even before an edit."""
+        """Return True if the step recorded with `key` and the description `text` is this one, maybe edited."""
         return self.step is not None and file_of(key) == file_of(self.key) and self.step.is_recorded_as(text)
 
     def with_kind(self, kind: Kind) -> Task:

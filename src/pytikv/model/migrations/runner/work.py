@@ -160,7 +160,7 @@ class Work:
         await self._correct_entries("creation")
 
     async def _correct_entries(self, job: str) -> Progress:
-        """Repair all indexes in a job called `job`. Raises SchemaError if the user must act, as for a duplicate."""
+        """Repair all indexes in a job named `job`. Raises SchemaError if the user must act, as for a duplicate."""
         report = await NamedCheck(self._db, self.rows, self._pace, self._on_progress, repair=True).run_named(job)
         if not report.is_sound:
             left = (one for one in report.problems if one.kind not in ("missing", "wrong", "dangling"))

@@ -148,7 +148,7 @@ def order_of_groups(
     totals: Collection[str],
     own: tuple[Part, ...] | None,
 ) -> tuple[Part, ...]:
-    """Return the sort order of the groups. Raises InvalidArgument and RowError.
+    """Return the order in which a query with `group_by` returns its groups. Raises InvalidArgument and RowError.
 
     `own` is the order that was given after `group_by`. Without it, the order of `query` applies. `totals` are the names
     of the aggregates.

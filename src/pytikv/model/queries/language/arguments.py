@@ -91,7 +91,7 @@ class Functions:
 
 
 def functions_of(where: object) -> tuple[Callable[[Any], object], ...]:
-    """Return the individual functions of `where`, which is a `Query.where`."""
+    """Return the list of Python functions that are combined in `where`, the function filter of a `Query`."""
     return where.each if isinstance(where, Functions) else ()
 
 
@@ -155,7 +155,7 @@ def _instead_of_keyword(kind: ValueType, value: object) -> str:
 
 
 def check_unique_values(types: FieldTypes[R], fields: Mapping[str, object]) -> None:
-    """Raise RowError if a keyword of `by` or `by_for_update` has a value that its field can never have."""
+    """Raise RowError if `fields`, the keywords of a lookup by unique index, have a value that no row can have."""
     records = types.records
     for field, given in fields.items():
         if records.part(field) is None:
@@ -192,9 +192,10 @@ def checked_fields(records: Records[R], fields: object) -> tuple[str, ...] | Non
 
 
 def check_choice(types: FieldTypes[R], method: str, fields: Iterable[object], *, takes_properties: bool) -> None:
-    """Raise RowError if one of `fields` is a foreign column, or a computed value that `method` cannot use.
+    """Raise RowError if one of `fields` is a column of another table, or a value that `method` cannot use.
 
-    `takes_properties` says whether `method`, such as `order_by` or `only`, accepts properties beside stored fields.
+    `method` is the name of the caller, such as `order_by` or `only`. `takes_properties` says whether it accepts
+    properties beside stored fields.
     """
     records = types.records
     for one in fields:
@@ -212,7 +213,10 @@ def check_choice(types: FieldTypes[R], method: str, fields: Iterable[object], *,
 
 
 def _check_term(types: FieldTypes[R], method: str, given: Any, *, takes_properties: bool) -> None:
-    """Raise RowError for a nested or computed value, unless `method` takes properties and the table knows the value."""
+    """Raise RowError if `method` cannot use the nested or computed value `given`, such as `c.email.lower()`.
+
+    Only a method that takes properties can use one, and usually only if the table has an index over it.
+    """
     records, name = types.records, name_of(given)
     is_computed = bool(Term.parse(name).functions)
     if not takes_properties:
@@ -228,7 +232,7 @@ def _check_term(types: FieldTypes[R], method: str, given: Any, *, takes_properti
 
 
 def _refuse_foreign(records: Records[R], method: str, column: Column) -> None:
-    """Raise RowError for a column that only shares its name with a field of this table.
+    """Raise RowError if `column` belongs to another table, and only has the same name as a field of this one.
 
     A column of another release of the table, or of a class that shares the field by inheritance, is accepted, because
     it can only mean this field.
@@ -279,7 +283,7 @@ def suspect_constant(types: FieldTypes[Any], condition: Condition) -> SuspectCon
 
 
 def _may_be_suspect(types: FieldTypes[Any], condition: Condition) -> bool:
-    """Return True if the type of a field in `condition` restricts its values beyond their class."""
+    """Return True if a field in `condition` allows only some values of its class, as a `Literal` does."""
     for subject in condition.subjects():  # noqa: SIM110 (a generator would cost more than the check)
         if types.of(subject.field).needs_check:
             return True

@@ -337,7 +337,7 @@ class Column(Operand, Generic[V_co, A_contra]):
         return cast("TypedColumn", _nested_column(path, f"{subject.field}.{function}()"))
 
     def _on_row(self, of_value: Condition) -> Condition:
-        """Return `of_value`, wrapped in `Nested` if this column is a nested or computed value."""
+        """Turn `of_value`, a condition on this column's value, into a condition on the whole row."""
         if not self._path.members:
             return of_value
         return Nested(self._path, of_value)
@@ -436,7 +436,7 @@ def _has_name(cls: type) -> bool:
 
 
 def name_of(field: R | Column) -> R | str:
-    """Return the field name or term of `field` if it is a `Column`. Return any other object unchanged."""
+    """Return the name of a `Column`, with the path of a nested or computed value. Return other objects unchanged."""
     if not isinstance(field, Column):
         return field
     path = field._path  # noqa: SLF001 (it is hidden only from users)
@@ -503,7 +503,10 @@ def _are_comparable(low: Any, high: Any) -> bool:
 
 
 class FieldTypes(Generic[R]):
-    """The types of the fields and properties of one table, or of a class without a `schema`. Threads may share it."""
+    """The types and columns of the fields and properties of one table. Threads may share it.
+
+    `schema` is None for a class that has no table yet.
+    """
 
     def __init__(self, schema: DeclaredTable | None, records: Records[R]) -> None:
         indexes = schema.indexes.values() if schema else ()
@@ -514,9 +517,9 @@ class FieldTypes(Generic[R]):
         self.by_element = frozenset(one.each for one in indexes if one.each is not None)
         """The fields that are indexed by their elements."""
         self.plain: set[str] = set()
-        """The fields seen by `of` so far that are neither loose nor indexed by their elements."""
+        """The fields looked up so far that are neither loose nor indexed by their elements."""
         self.accepted: dict[tuple[str, type], Subject] = {}
-        """The pairs of field and value class for which `equality` can skip all conversions and checks."""
+        """The (field, class of value) pairs for which a keyword of `select` needs no conversion or check."""
         whole = [one for one in indexes if one.where is None]
         self._in_keys = {*key_fields, *(field for index in whole for field in index.fields)}
         self._types: dict[str, ValueType] = {}

@@ -47,7 +47,7 @@ class Condition:
         return repr(self)
 
     def _pieces(self) -> Sequence[str | Condition]:
-        """Return the parts of the repr: strings, and inner conditions that `spelled` expands without recursion."""
+        """Return the repr as a list of strings and inner conditions, so that it can be built without recursion."""
         return (repr(self),)
 
     def resolved(self) -> Condition:
@@ -59,7 +59,7 @@ class Condition:
         return self
 
     def list_subject(self) -> Subject | None:
-        """Return the field if `|` can merge this condition with another on that field into one list of values."""
+        """Return the condition's field if `|` can merge such conditions into one list, as for `==`. Otherwise None."""
         return None
 
     @classmethod
@@ -135,7 +135,7 @@ def separated(separator: str, pieces: Iterable[str | Condition]) -> list[str | C
 
 
 class RowValues:
-    """A `Read` for one row that caches the elements of each collection field as a set, for many conditions."""
+    """Reads the fields of one row, and caches the elements of its collections as sets for repeated lookups."""
 
     __slots__ = ("_elements", "_read")
 
@@ -148,7 +148,7 @@ class RowValues:
         return self._read(field)
 
     def elements(self, field: str) -> frozenset[object] | None:
-        """Return the `comparable` elements of `field` as a set, or None if they cannot form a set."""
+        """Return the elements of the collection `field` as a set, in comparable form, or None if that fails."""
         if field not in self._elements:
             try:
                 self._elements[field] = frozenset(map(comparable, cast("Iterable[object]", self._read(field))))
@@ -276,7 +276,7 @@ class NoneOf(Condition):
 
 
 class _Joined(Condition):
-    """Two conditions joined by `&` or `|`, which will be one condition of the class `kind`.
+    """A node of a chain of `&` or `|`, before it is flattened into one condition of the class `kind`.
 
     Copying the terms at each operator would make a long chain quadratic. So they are collected when it is first used.
     """
@@ -342,7 +342,7 @@ class _Joined(Condition):
 
 
 def _kind(condition: Condition) -> type[Condition]:
-    """Return the class that `condition` has after `resolved`."""
+    """Return the class that `condition` will have once its chains of `&` or `|` are flattened."""
     if isinstance(condition, _Joined):
         return condition.kind
     return type(condition)

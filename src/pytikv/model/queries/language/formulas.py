@@ -280,7 +280,7 @@ def check_subjects(records: Records[R], subjects: Iterable[Subject], use: str) -
 
 
 def _type_in(cls: type, name: str) -> object:
-    """Return the type of the field `name` of `cls` without None, in a form that can be compared between classes."""
+    """Return the type of the field `name` of `cls`, ignoring None, for comparison with the same field of a subclass."""
     field = _parts_of_class(cls).part(name)
     if field is None:
         return None

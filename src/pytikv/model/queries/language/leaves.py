@@ -55,7 +55,7 @@ class TypedLeaf(Leaf):
 
     @abstractmethod
     def is_mismatch(self, value: object) -> bool:
-        """Return True if `value`, which is not None, was rejected because of its class."""
+        """Return True if `value`, which is not None, fails the condition only because it has the wrong class."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -150,7 +150,11 @@ class Between(TypedLeaf):
             return False
 
     def _refuse_incomparable(self, value: object, error: TypeError) -> None:
-        """Raise RowError for a `value` that cannot be compared with the bounds, unless that is a mere type mismatch."""
+        """Raise RowError if the failure to compare `value` with the bounds is an error, and not just "no match".
+
+        It is an error if both have the same class, as datetimes with and without a time zone do, or if the field has no
+        type to check the bounds against. A string never matches a number, and gives no error.
+        """
         bound = self._bound()
         text = f"has the value {shown(value)}, not comparable with {shown(bound)}"
         if isinstance(value, datetime.datetime) and isinstance(bound, datetime.datetime):
@@ -197,7 +201,7 @@ PLAIN: Final = frozenset({OneOf, Between})
 
 
 def are_texts_or_numbers(one: object, other: object) -> bool:
-    """Return True if both values are strings or numbers, in any combination."""
+    """Return True if each of the two values is a string or a number."""
     return isinstance(one, (str, *NUMBERS)) and isinstance(other, (str, *NUMBERS))
 
 

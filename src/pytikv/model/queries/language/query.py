@@ -56,7 +56,7 @@ class Query(NamedTuple):
 
     @property
     def is_distinct(self) -> bool:
-        """Whether duplicates must be removed. That is needed only for some fields, since whole records differ."""
+        """Whether duplicates must be removed: the query has `distinct`, and returns only some fields."""
         return self.max_distinct is not None and bool(self.fields)
 
     @property
@@ -138,9 +138,9 @@ def spelled_part(part: Part) -> str:
 def pieces_of_query(
     query: Query, functions: Sequence[Callable[..., object]], *, gives_values: bool
 ) -> list[str | Condition]:
-    """Return the query as Python source from `select(` on, in pieces for `conditions.spelled`.
+    """Return the Python source of `query` from `select(` on, as a list of strings and conditions to be joined.
 
-    The result must be the same in every process, because cursors depend on it.
+    `functions` are its function filters. The result must be the same in every process, because cursors depend on it.
     """
     names = [getattr(function, "__name__", type(function).__name__) for function in functions]
     arguments = separated(", ", [*query.conditions, *names])

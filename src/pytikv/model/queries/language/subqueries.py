@@ -61,7 +61,7 @@ class Subquery:
 
     @abstractmethod
     def _pieces(self) -> Sequence[str | Condition]:
-        """Return the repr in pieces, as `Condition._pieces` does."""
+        """Return the repr as a list of strings and conditions, so that it can be built without recursion."""
 
     @abstractmethod
     async def _read_rows(self, reads: Any, query: Query) -> Sequence[Row]:
@@ -122,7 +122,10 @@ class RowIn(Condition):
     _indexes: dict[object, dict[Row, set[Row]]] = dataclasses.field(default_factory=dict[Any, Any])
 
     def combinations(self, columns: tuple[int, ...], lists: Sequence[Sequence[object]]) -> list[Row]:
-        """Project `rows` onto two or more `columns`, and return the distinct tuples whose values are all in `lists`."""
+        """Return the distinct combinations of values that the subquery's rows have at the indexes `columns`.
+
+        `lists` has the allowed values for each of these columns. Other combinations are left out.
+        """
         # A query for children calls this once for each parent, so the rows are indexed by the single-valued columns.
         fixed = tuple([at for at, values in enumerate(lists) if len(values) == 1])
         if (columns, fixed) not in self._indexes:
@@ -200,13 +203,16 @@ def _can_probe(condition: InQuery) -> bool:
 
 
 class SubqueryUse(NamedTuple):
-    """One occurrence of a subquery in a query. `is_negated`: it is inside an odd number of negations."""
+    """One occurrence of a subquery in a query. `is_negated` says that an odd number of `~` enclose it."""
 
     condition: InQuery
     is_negated: bool
 
     def may_have_none(self) -> bool:
-        """Return True if a None in the subquery's result matters: under a negation, for one optional field."""
+        """Return True if a None in the subquery's result can affect the outer query.
+
+        That is so only under a negation, and for a single field that is optional in both tables.
+        """
         condition = self.condition
         if not self.is_negated or condition.more:
             return False
@@ -225,7 +231,7 @@ class SubqueryUse(NamedTuple):
         return [use for use in self.inner() if not use.condition.can_probe]
 
     def probe(self, query: Query, rows: Collection[Row]) -> Query:
-        """Return `query` restricted to the rows whose returned fields have one of the value tuples in `rows`."""
+        """Return the subquery `query`, restricted to look up only the outer query's values, `rows`."""
         subjects = tuple([kind.subject for kind in self.condition.source._value_types()])
         own: list[Condition] = [one_of(subject, [row[at] for row in rows]) for at, subject in enumerate(subjects)]
         if len(subjects) > 1 and len(rows) > 1:
@@ -336,7 +342,7 @@ def with_results(query: Query, results: Results) -> Query:
 
 
 def with_lists_joined(query: Query) -> Query:
-    """Return `query` with each `|` between lists of one field merged into one list, if one came from a subquery."""
+    """Return `query` with each `c.x.in_(subquery) | c.x.in_(values)` merged into one list, for an index to search."""
     return query._replace(conditions=tuple(map(_joined_lists, query.conditions)))
 
 
@@ -381,7 +387,7 @@ def related_to(outer: object, condition: Condition) -> Condition:
 
 
 def on_terms(condition: Condition, terms: Collection[str]) -> Condition:
-    """Rewrite the nested conditions on the indexed `terms` as leaves, so that the planner treats terms as fields."""
+    """Rewrite `condition` to treat the indexed `terms` as fields, so that the planner can search them."""
 
     def lifted(node: Condition, _: bool) -> Condition:
         assert isinstance(node, Nested)

@@ -58,7 +58,10 @@ def _as_class(number: object, cls: type[_Number], rounded: Callable[[_Number], i
 
 
 def equal_numbers(value: object, kind: ValueType) -> list[object]:
-    """Return `value` in each number class that the loose type `kind` allows, such as 1, 1.0 and True for 1."""
+    """Return the numbers that equal `value` and fit the field type `kind`, such as 1, 1.0 and True for 1.
+
+    If `value` is not a number, it is the only result.
+    """
     if not isinstance(value, NUMBERS):
         return [value]
     forms = [_as_class(value, cls) for cls in _number_classes(kind)]
@@ -66,7 +69,7 @@ def equal_numbers(value: object, kind: ValueType) -> list[object]:
 
 
 def wider_bounds(low: object, high: object, kind: ValueType) -> list[tuple[object, object, object]]:
-    """Translate a range into each class that the loose type `kind` allows.
+    """Return the range from `low` to `high` once for each number class that the field type `kind` allows.
 
     Each result is a sample value of the class and two inclusive bounds, which may be wider than `low` and `high`.
     """

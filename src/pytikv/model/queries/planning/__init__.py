@@ -8,6 +8,9 @@
   without looking at the data. A *plan race* runs other *candidates* beside it to find the cheapest.
 - A *union* finds the rows of `a | b`, with one *arm* for each alternative.
 - A subquery is either *read whole* before the outer query, or *probed* for the values of the outer query's rows.
+- A *point* is a key range with a single key. *Ties* are rows that are equal in the query's order.
+- An index *over elements* has an entry for each item of a list. A table with *text keys* stores its keys as strings,
+  which need not sort like their values. A field is *loose* if its values may have several classes, as 1 and 1.0 do.
 - A *position* is a stored key without its table and index prefix. A *rank* is a row's sort key in the query's order. A
   *mark* has the field values of the last row of a page, from which the next page continues.
 

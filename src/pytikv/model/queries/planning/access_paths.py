@@ -44,11 +44,11 @@ class Density:
         self._entries: float | None = None
 
     def learn(self, entries: float) -> None:
-        """Update the estimate with the number of `entries` per value that a query has found."""
+        """Update the estimated number of index entries per value with `entries`, which a query has found."""
         self._entries = max(1.0, entries, _MEMORY * (self._entries or 0.0))
 
     def runs(self, spans: Sequence[Span]) -> list[list[Span]]:
-        """Group `spans`, the ascending ranges of single values, into runs that one scan should read."""
+        """Group the ascending key ranges `spans`, one for each listed value, so that one scan can read each group."""
         entries = self._entries
         if entries is None or entries > _GAP_ENTRIES:
             return [[span] for span in spans]
@@ -66,12 +66,12 @@ class Density:
         return runs
 
     def page_size(self, run: Sequence[Span]) -> int:
-        """Return how many entries to request for the ranges in `run`, with a margin for too low an estimate."""
+        """Return the page size for one scan over the neighboring key ranges `run`, with a safety margin."""
         return int(2 * values_in(run) * (self._entries or 1.0)) + _GAP_ENTRIES
 
 
 def values_in(run: Sequence[Span]) -> int:
-    """Return how many distinct values fit between the first and the last range of `run`, including both."""
+    """Return how many values an integer or date field can have from the first key range of `run` to the last."""
     return int.from_bytes(run[-1].start) - int.from_bytes(run[0].start) + 1
 
 
@@ -106,14 +106,14 @@ class Shape(NamedTuple):
 
 
 class Ties(NamedTuple):
-    """How to put equal rows in key order if an access path stores them in another order; see `running.ties`."""
+    """How to sort rows with equal order values by primary key, if the access path stores them in another order."""
 
     parts: int
     """Number of leading key parts that tied entries share."""
     reverse: bool
     """Whether the bytes after these parts must be sorted in descending order to give the key order."""
     skipped: int = 0
-    """Number of key parts after `parts` to ignore when sorting ties; see `ties_across_classes`."""
+    """Number of key parts after `parts` to ignore when sorting ties, so that 1, 1.0 and True sort together."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -143,7 +143,7 @@ class AccessPath:
 
     @cached_property
     def finds_single_keys(self) -> bool:
-        """Whether the query has values for all parts of the key or of a unique index, so each range is a point."""
+        """Whether the query has values for all parts of the key or of a unique index, so it needs no scan."""
         is_unique = self.index is None or self.index.is_unique
         return is_unique and self.served == len(self.parts) and not self.ends_in_range
 
@@ -163,7 +163,7 @@ class Ordering:
         self.parts = [part for part in shape.order if part.field not in self._fixed]
         """The order without the fields that have a single value."""
         self.stated = self._without_implied(self.parts)
-        """`parts` without the trailing key fields, which only repeat how ties are broken anyway."""
+        """The fields of `parts`, without any primary key fields at the end, since ties are sorted by these anyway."""
 
     def _without_implied(self, parts: list[Part]) -> list[Part]:
         # Text keys break ties by their texts, which need not sort like their values.
@@ -190,7 +190,10 @@ class Ordering:
         return found
 
     def arrange(self, path: AccessPath) -> AccessPath | None:
-        """Return `path` with the direction, merge and ties that give the query's order, or None if it cannot."""
+        """Return `path` set up to return rows in the query's order, or None if that would need a sort in memory.
+
+        The result says in which direction to read, whether to merge ranges, and how to sort equal rows.
+        """
         if not (self.parts or self._shape.breaks_ties) or self._has_one_row(path):
             return path
         # A number has a range for each of its classes, so it does not keep the order of the parts that follow.
@@ -230,7 +233,7 @@ class Ordering:
         return None if len(directions) > 1 else True in directions
 
     def _sorted_by(self, path: AccessPath, merged: int) -> Iterator[Part]:
-        """Yield the parts by which the rows of a path are sorted, if the first `merged` parts are ignored."""
+        """Yield the fields by which `path` sorts its rows, if its first `merged` parts are ignored."""
         index = path.index
         parts = [(index, part) for at, part in enumerate(path.parts) if at >= merged and not self._is_single(path, at)]
         # Unique entries do not contain the row's key, so it cannot decide between the entries of different ranges.
@@ -245,7 +248,7 @@ class Ordering:
         return at < path.served and self._kinds[path.parts[at].field] in SINGLE
 
     def _with_ties_by_key(self, path: AccessPath) -> AccessPath | None:
-        """Return `path` adjusted so that equal rows come in key order, or None if another field would order them."""
+        """Return `path` set up to return equal rows in primary key order, or None if another field would order them."""
         index, key = path.index, self._schema.key
         by_key = self._until_unique(key, self.stated)
         if not by_key:

@@ -29,15 +29,15 @@ R = TypeVar("R")
 
 
 class AggregatePlanner(Generic[R]):
-    """Chooses the cheapest way to read some fields of all rows of a query.
+    """Chooses the cheapest way to read the fields that an aggregate needs from all rows of a query.
 
     Args:
         rows: The table's rows.
-        types: The types of its fields.
-        planner: Its optimizer.
-        plan: The query's own plan.
-        query: The query.
-        fields: The fields and properties that are needed.
+        types: The types of the table's fields.
+        planner: The table's optimizer, which plans the alternatives.
+        plan: The plan that `query` would use without the aggregate, called its own plan.
+        query: The query whose rows are aggregated.
+        fields: The fields and properties that the aggregate reads.
         each: The collection field whose elements are counted, if any.
     """
 
@@ -68,11 +68,11 @@ class AggregatePlanner(Generic[R]):
         return query._replace(fields=None if has_property else fields)
 
     def kind_of(self, field: str) -> ValueType:
-        """Return the type of `field`, or of its elements if these are what is counted."""
+        """Return the type of `field`, or the type of its elements if the aggregate counts elements."""
         return self._types.of_element(field) if field == self._each else self._types.of(field)
 
     def is_as_narrow(self, plan: QueryPlan) -> bool:
-        """Return True if `plan` searches all conditions that the query's own plan searches."""
+        """Return True if `plan` searches every condition that the query's plan without the aggregate would search."""
         own = self._plan
         if plan.choices is not None:
             # The query's other access paths are candidates of its plan race.
@@ -87,9 +87,9 @@ class AggregatePlanner(Generic[R]):
     # --- all rows -----------------------------------------------------------------------------------------------------
 
     def best(self) -> QueryPlan:
-        """Return an index-only plan if there is one, and otherwise the query's own plan.
+        """Return a plan that reads only index entries if there is one, and otherwise the query's ordinary plan.
 
-        If the index is not built, the plan's fallbacks lead to the query's own plan.
+        While the chosen index is not built, the result falls back to the ordinary plan.
         """
         best = self._plan
         if best.choices is not None:

@@ -47,11 +47,11 @@ _Ranges = dict[Range, tuple[object, ...]]
 
 
 class TooManyRanges(RowError):
-    """A path needs too many ranges. `field` is the last field that the path searches."""
+    """An access path would need too many key ranges for a query. `field` is the last field that the path searches."""
 
 
 class Request(NamedTuple):
-    """A query that is being planned, with its searches. With `is_wide`, it may have more than `MAX_RANGES` ranges."""
+    """The input for building a plan: a query and its searches. `is_wide` allows more than `MAX_RANGES` key ranges."""
 
     query: Query
     searches: Mapping[str, Search]
@@ -130,7 +130,7 @@ class PlanBuilder(Generic[R]):
         return plan
 
     def _filters(self, query: Query, index: str | None, served: Sequence[Search]) -> list[Condition]:
-        """Return the conditions that must be filters: those that neither `served` nor a partial index guarantees."""
+        """Return the conditions to check on each row, because neither `served` nor the index ensures them."""
         filters = dict.fromkeys(query.conditions)
         for search in served:
             for condition in search.replaces:
@@ -141,8 +141,9 @@ class PlanBuilder(Generic[R]):
         return list(filters)
 
     def _one_range(self, path: AccessPath, served: Sequence[Search]) -> tuple[_Ranges, frozenset[bytes]]:
-        """Return the single key range of a path whose searched fields all have one value, and its start if it is a
-        point.
+        """Return the key range of a path whose searched fields each have one value.
+
+        The second result has the range's start if a point lookup can read the range, and is empty otherwise.
         """
         values: tuple[object, ...] = ()
         for search in served:
@@ -170,7 +171,7 @@ class PlanBuilder(Generic[R]):
         plan.ignored = {start: len(ignored) for (start, _), (ignored, _) in zip(ascending, merged, strict=True)}
 
     def _ranges(self, request: Request, path: AccessPath, served: list[Search]) -> tuple[_Ranges, frozenset[bytes]]:
-        """Return the key ranges for the searches `served`, and the starts of those ranges that are points."""
+        """Return the key ranges of `path` for the searches `served`, and the starts of those that hold a single key."""
         lists = list(map(_values_of, served[:-1] if path.ends_in_range else served))
         if self._is_text:
             # A text key cannot encode None, so no entry has it.
@@ -240,7 +241,11 @@ class PlanBuilder(Generic[R]):
 
 
 def _combinations(lists: _Lists, places: Sequence[int], rows: Sequence[Row]) -> list[Row]:
-    """Return the Cartesian product of `lists`, in which the lists at `places` take only the combinations in `rows`."""
+    """Return all combinations of one value from each of `lists`. The lists at the indexes `places` vary together.
+
+    Their values come from `rows`. For example, the lists `[1, 2], [3, 4], [5]` with `places=[0, 1]` and `rows=[(1, 3),
+    (2, 4)]` give `(1, 3, 5)` and `(2, 4, 5)`.
+    """
     found: list[Row] = []
     factors = list(lists)
     for row in rows:
@@ -292,7 +297,7 @@ class PartRanges:
     _loose: ValueType | None
 
     def of(self, condition: Condition) -> list[Range]:
-        """Return the ranges of the keys that meet a condition. Raises RowError for a value that no key can have."""
+        """Return the key ranges that meet `condition`. Raises RowError for a value that cannot be encoded in a key."""
         match condition:
             case Between():
                 return self._between(condition)
@@ -344,12 +349,13 @@ class PartRanges:
 
 
 def ties_across_classes(plan: QueryPlan) -> Ties | None:
-    """Return `Ties` that ignore the class of a searched number, or None if that is unnecessary or impossible.
+    """Return how to sort equal rows by key although an index stores 1, 1.0 and True apart, or None.
 
         index on (day, value), then the key     mon 1 #4   mon 1 #9   mon 1.0 #2   tue 1 #3
         select(value=1).order_by("day")         mon 1.0 #2   mon 1 #4   mon 1 #9   tue 1 #3
 
     `running.ties` sorts each day's entries by key. If a day has many entries, it merges one range per class instead.
+    The result is None if `plan` searches no such number, or if its entries cannot be sorted in this way.
     """
     index = plan.index
     # The bytes behind the number must identify a row, and that row must have a single entry.
@@ -369,7 +375,7 @@ def ties_across_classes(plan: QueryPlan) -> Ties | None:
 
 
 def skipped_forms(plan: QueryPlan, ties: Ties) -> set[bytes]:
-    """Return each encoding of the number that `ties` ignores: 1, 1.0 and True are equal, but have different keys."""
+    """Return all encodings of the key parts that `ties` skips: 1, 1.0 and True each have their own."""
     assert plan.index is not None
     parts = plan.index.parts[ties.parts : ties.parts + ties.skipped]
     forms = [[rank_of_value(part, value) for value in plan.searches[part.field].values] for part in parts]

@@ -121,7 +121,7 @@ class Optimizer(Generic[R]):
         return any(map(_searches, self._options(_Task(query, _NOTHING))))
 
     def _with_named_index(self, query: Query) -> QueryPlan:
-        """Plan a query with `using`, whose only choice is between reading and probing its subqueries."""
+        """Plan a query that names its index. It can only choose between reading and probing subqueries."""
         plan = self._planner.plan(query)
         if plan.pending is not None and not _probing_changes_order(query, plan) and self._has_choices(query, plan):
             plan.choices = functools.partial(self._tree, query, plan.sort is not None, True)
@@ -187,9 +187,7 @@ class Optimizer(Generic[R]):
         return Tree(root, self._deciding(query.order, constants), constants, query.breaks_ties)
 
     def _may_replace_plan(self, query: Query, options: Sequence[Node], left_out: frozenset[str]) -> bool:
-        """Return True if `query` can run through one of the candidates in `options`, although its fixed plan is
-        refused.
-        """
+        """Return True if `query` may run by one of the candidates `options`, although it has no valid fixed plan."""
         if any(_is_allowed_union(query, option) for option in options):
             return True
         try:
@@ -199,7 +197,7 @@ class Optimizer(Generic[R]):
         return True
 
     def _deciding(self, order: Sequence[Part], constants: Mapping[str, object]) -> tuple[Part, ...]:
-        """Return `order` without the fields in `constants`, and without the fields after a complete key."""
+        """Return `order` without the fields in `constants`, and cut off once it includes the whole primary key."""
         known = set(constants)
         parts = []
         for part in order:
@@ -240,7 +238,7 @@ class Optimizer(Generic[R]):
         return self._with_unions(task, self._planner.candidates(task.query, task.left_out), task.query.conditions)
 
     def _with_unions(self, task: _Task, plans: Sequence[QueryPlan], conditions: Sequence[Condition]) -> list[Node]:
-        """Return `plans`, and a union for each of the `conditions` that can be searched as a union."""
+        """Return `plans`, and a union for each `a | b` in `conditions` whose alternatives can be searched."""
         if task.query.named is not None:
             return list(plans)
         for plan in plans:
@@ -257,7 +255,7 @@ class Optimizer(Generic[R]):
         return not subqueries_of([condition]) and self._planner.may_need_union(condition)
 
     def _union(self, task: _Task, divided: Condition) -> UnionOf | None:
-        """Return a union with an arm for each alternative of `divided`, or None if one has no access path."""
+        """Return a union for the `a | b` condition `divided`, or None if one of its alternatives has no access path."""
         arms = []
         for term, query in _terms(task.query, divided):
             fields = self._planner.searched_fields(term)
@@ -279,7 +277,7 @@ class Optimizer(Generic[R]):
 
 
 def _is_narrowed_by_subquery(plan: QueryPlan) -> bool:
-    """Return True if a searched list has one value until its subquery is read, so sorting needs no permission."""
+    """Return True if `plan` searches for a single value only because a subquery is unread. Such a plan may sort."""
     return plan.pending is not None and any(
         one.kind == "list" and len(one.values) == 1 for one in plan.searches.values()
     )
@@ -291,7 +289,7 @@ def _with_empty_results(query: Query) -> Query:
 
 
 def _terms(query: Query, divided: Condition) -> Iterator[tuple[Condition, Query]]:
-    """Yield each alternative of `divided`, with a query for its rows that excludes those of earlier ones."""
+    """Yield each alternative of the `a | b` condition `divided`, with a query for the rows that match it first."""
     assert isinstance(divided, AnyOf)
     # The alternative keeps the position of `a | b`, because it may guard the conditions that follow.
     place = query.conditions.index(divided)
@@ -309,10 +307,9 @@ def _parts_of(term: Condition) -> Sequence[Condition]:
 def _whatever_the_values(
     plan: Callable[[Query, frozenset[str]], QueryPlan], query: Query, left_out: frozenset[str]
 ) -> QueryPlan:
-    """Plan a query that has the results of its subqueries.
+    """Plan `query`, whose subqueries have been read, and fall back to a table scan instead of raising RowError.
 
-    The query was accepted before the results were known. So if they have too many values for a key or an index, the
-    table is scanned instead of raising an error.
+    The query was accepted before the results were known, so it must not fail if they have too many values for an index.
     """
     try:
         return plan(query, left_out)
@@ -375,9 +372,9 @@ def _names_few_rows(plan: QueryPlan) -> bool:
 
 
 def _sets_to_read(readable: Sequence[SubqueryUse]) -> Iterator[list[SubqueryUse]]:
-    """Yield the sets of subqueries to read whole: all, each alone, and none.
+    """Yield the choices of which subqueries to read whole: all of `readable`, each one alone, and none.
 
-    A subquery that cannot be probed is in every set.
+    A subquery that cannot be probed is part of every choice.
     """
     needed = [use for use in readable if not use.condition.can_probe]
     optional = [use for use in readable if use.condition.can_probe]

@@ -59,7 +59,7 @@ class PathChoice(Generic[R]):
         self.ordering = Ordering(layout, shape, self._elements)
 
     def best(self) -> AccessPath:
-        """Return the best path. Raises RowError if there is none, and says what would help."""
+        """Return the access path of the fixed plan. If there is none, raise a RowError that says what would help."""
         shape = self._shape
         for part in shape.order:
             if part.field in self._elements:

@@ -77,7 +77,7 @@ class Planner(Generic[R]):
         return self._best(left_out, query, False)
 
     def without_fallback(self, query: Query, left_out: frozenset[str]) -> QueryPlan:
-        """Like `plan`, for a caller that sets `QueryPlan.fallback` itself."""
+        """Return the fixed plan that avoids the indexes `left_out`. The caller must set the plan's `fallback`."""
         if subqueries_in(query):
             return self.plan(query, left_out)
         return self._with_fewest_ranges(self._request(query, False, left_out))
@@ -187,7 +187,6 @@ class Planner(Generic[R]):
         return plan
 
     def _without(self, left_out: frozenset[str], query: Query, probes_subqueries: bool) -> QueryPlan | None:
-        """Return the best plan without the indexes `left_out`, or None if the query then cannot run."""
         try:
             return self._best(left_out, query, probes_subqueries)
         except RowError:
@@ -218,7 +217,7 @@ class Planner(Generic[R]):
                 raise TooManyRanges(text, table=error.table) from None
 
     def plans_for_cursor(self, query: Query, best: QueryPlan) -> Iterator[QueryPlan]:
-        """Yield every plan for which a cursor of `query` may have been made, beginning with `best`."""
+        """Yield each plan that may have produced a cursor of `query`, beginning with the current plan, `best`."""
         yield from with_fallbacks(best)
         yield from self._narrowed_plans(best)
         yield from self._plans_with_fewer_values(query, best)

@@ -35,16 +35,16 @@ _MANY_TERMS: Final = 8
 
 
 class IndexFacts(NamedTuple):
-    """What all plans with one index have in common. The defaults are those of the key."""
+    """What all plans that read the same index have in common. The defaults describe the table's primary key."""
 
     held: frozenset[str] = frozenset()
     """The fields that can be read from the index's entries."""
     identity: str = "None"
-    """The index's share of `QueryPlan.identity`."""
+    """The text that identifies the index within `QueryPlan.identity`."""
 
 
 class Pending(NamedTuple):
-    """The subqueries that a plan waits for, and the function that plans again with their results."""
+    """The subqueries that must be read before a plan can run, and a function that plans again with their results."""
 
     subqueries: Sequence[SubqueryUse]
     plan_with: Callable[[Results], QueryPlan]
@@ -80,7 +80,7 @@ class QueryPlan:
     """Whether some filters have subqueries, which are probed for each row."""
     has_subqueries: bool
     point_shards: int = 1
-    """How often `identity` repeats the range of a point. Cursors of earlier versions list it once for each shard."""
+    """How often `identity` repeats a single-key range. Cursors of earlier versions list it once for each shard."""
     sort: tuple[Part, ...] | None = None
     """The order in which the rows are sorted in memory. Positions are then ranks."""
     max_sorted: int | None = None
@@ -88,7 +88,7 @@ class QueryPlan:
     has_repeats: bool = False
     """Whether the ranges may hold several entries of one row."""
     may_coalesce: bool = False
-    """Whether the ranges are those of single values with small entries, which one scan may read together."""
+    """Whether neighboring ranges may be read with one scan, because each is for one value and has small entries."""
     pending: Pending | None = None
     """The subqueries that must be read first. If set, the ranges and filters are only placeholders."""
     fallback: Callable[[], QueryPlan | None] = dataclasses.field(default=lambda: None, compare=False)
@@ -97,13 +97,13 @@ class QueryPlan:
     has_alternatives: bool = False
     """Whether another path may be cheaper."""
     has_choices: bool = dataclasses.field(default=False, compare=False)
-    """Whether the optimizer gives this plan `choices`. A prepared plan keeps the answer, but not the function."""
+    """Whether the query needs a plan race. A prepared plan keeps this flag, but not the function `choices`."""
     choices: Callable[[frozenset[str]], Tree | None] | None = dataclasses.field(default=None, compare=False)
     """If set, a plan race runs instead of this plan. The function takes the unbuilt indexes, and returns the `Tree`."""
     single_choice: Callable[[QueryPlan, AccessPath], Tree] | None = dataclasses.field(default=None, compare=False)
-    """Takes this plan and a path of its shape, and returns a tree of only that path. Raises RowError."""
+    """A function that takes this plan and a candidate path, and returns a `Tree` that reads only that path."""
     is_stand_in: bool = False
-    """Whether this plan is a full scan that only defines the cursors, while `choices` must find the rows."""
+    """Whether this plan is a full scan that never runs. It defines the cursor format, and `choices` finds the rows."""
     _ranges: list[Range] | None = dataclasses.field(default=None, compare=False)
     _heads: frozenset[bytes] = dataclasses.field(default=frozenset(), compare=False)
     _terms: int | None = dataclasses.field(default=None, compare=False)
@@ -121,7 +121,7 @@ class QueryPlan:
 
     @property
     def head_size(self) -> int:
-        """The number of bytes before the position in a stored key, or 0 if the plan has no ranges."""
+        """The length in bytes of the table and index prefix of the plan's keys, or 0 if the plan has no ranges."""
         return len(self.spans[0][0].head) if self.spans else 0
 
     @property
@@ -263,7 +263,10 @@ class QueryPlan:
         return self.ignored[start]
 
     def within(self, low: bytes, high: bytes) -> QueryPlan:
-        """Return the plan narrowed to the positions from `low` to below `high`, not counting any ignored prefix."""
+        """Return a copy that reads only the positions from `low` up to, but not including, `high`.
+
+        If the plan merges its ranges, the bounds apply to the bytes after the prefix that the merge ignores.
+        """
         groups, ignored = [], {}
         for group in self.spans:
             kept = []
@@ -305,11 +308,10 @@ class QueryPlan:
         return [reached, *later] if reached else later
 
     def _past_its_row(self, position: bytes) -> bytes:
-        """Return the position at which to continue after the unique entry at `position`, so that its row is not
-        repeated.
+        """Return the position at which to continue after the index entry at `position`, without repeating its row.
 
-        A unique entry that contains None ends in the row's key, and other unique entries do not. The result is after
-        both.
+        A unique entry that contains None ends in the row's key, and other unique entries do not. The result skips both
+        forms.
         """
         assert self.index is not None
         if not self.index.is_unique or self.layout.schema.is_text:
@@ -322,7 +324,7 @@ class QueryPlan:
         return position[:size] if self.reverse else position[:size] + b"\xff"
 
     def _order_has_key(self) -> bool:
-        """Return True if the merged order includes the key, so that entries which sort equal belong to one row."""
+        """Return True if the merge sorts by the primary key too, so that equal entries belong to one row."""
         if self.index is None:
             return False
         if not self.index.is_unique:

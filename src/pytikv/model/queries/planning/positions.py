@@ -37,7 +37,7 @@ _AFTER_ALL: Final = b"\xff"
 
 
 def mark_at(plan: QueryPlan, position: bytes, order: Sequence[Part]) -> Mark:
-    """Decode the fields of `order` and of the table's key from a `position` of `plan`."""
+    """Decode a `position` of `plan` into a dict with the row's values of the `order` fields and the primary key."""
     if plan.sort is not None:
         return mark_of_rank(plan.layout, plan.sort, position)
     fields = {*plan.layout.schema.key_fields, *(part.field for part in order)}
@@ -45,7 +45,7 @@ def mark_at(plan: QueryPlan, position: bytes, order: Sequence[Part]) -> Mark:
 
 
 def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
-    """Decode the fields of `order` and of the table's key from `rank`."""
+    """Decode the sort key `rank` into a dict with the row's values of the `order` fields and the primary key."""
     if rank.endswith(_AFTER_ALL) and (mark := _mark_of_open_rank(order, rank)) is not None:
         return mark
     values, encoded_key = decode_first(rank, len(order))
@@ -53,7 +53,7 @@ def mark_of_rank(layout: Layout, order: Sequence[Part], rank: bytes) -> Mark:
 
 
 def _mark_of_open_rank(order: Sequence[Part], rank: bytes) -> Mark | None:
-    """Return the values in a rank that `rank_of` has cut short with `_AFTER_ALL`. Return None for any other rank."""
+    """Return the field values in an incomplete rank, which ends in the byte 0xff. Return None for a complete one."""
     for count in range(len(order) + 1):
         # After a string, that byte would be decoded as the escape of a zero byte.
         values, rest = decode_first(rank.removesuffix(_AFTER_ALL), count)
@@ -68,7 +68,10 @@ def _by_fields(order: Sequence[Part], values: Sequence[object]) -> dict[str, obj
 
 
 def rank_of(layout: Layout, order: Sequence[Part], mark: Mark, encoded_key: bytes | None = None) -> bytes:
-    """Encode the field values `mark` as a rank. If the last values are missing, the rank follows all their rows."""
+    """Return the sort key, in `order`, of the row whose field values are `mark`.
+
+    If `mark` lacks a field, the result sorts after all rows that equal `mark` in the preceding fields.
+    """
     rank = b""
     for part in order:
         if part.field not in mark:
@@ -100,7 +103,7 @@ def _encoded_key(layout: Layout, mark: Mark) -> bytes | None:
 
 
 def position_of(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bytes | None:
-    """Return the position in `plan` of the row with the values `mark`, or None if `mark` lacks a needed key."""
+    """Return the position in `plan` of the row with the field values `mark`, or None if that needs more key fields."""
     layout, index = plan.layout, plan.index
     if plan.sort is not None:
         return rank_of(layout, plan.sort, mark)
@@ -123,17 +126,18 @@ def position_of(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bytes | N
 
 
 def _omits_key(plan: QueryPlan, mark: Mark, order: Sequence[Part]) -> bool:
-    """Return True if the entry for `mark` does not end in the row's key: it is unique, and has no None."""
+    """Return True if the plan's index entry for the values `mark` lacks the primary key: it is unique, without None."""
     return plan.index is not None and plan.index.is_unique and None not in _known_values(plan, mark, order).values()
 
 
 def plan_near(plan: QueryPlan, mark: Mark, order: Sequence[Part], *, is_arm: bool) -> QueryPlan | None:
-    """Return `plan` narrowed to continue near the cursor's row, or None if an exact position can be computed instead.
+    """Return `plan` narrowed to continue near a cursor's row, or None if the caller can use that row's exact position.
 
-    `mark` has the field values of that row. The narrowed plan may repeat some earlier rows, which the caller drops.
-    There are two cases without an exact position, both in an arm of a union. The arm may fix a field of the order or of
-    the key to another value than the row has. Or it may read a unique index, where the entry with the row's values may
-    now belong to a row with a higher key.
+    `mark` has the field values of the row. The narrowed plan may repeat some earlier rows, which the caller drops.
+
+    Only an arm of a union can lack an exact position, in two cases. The arm may fix a field of the order or of the key
+    to another value than the row has. Or it may read a unique index, where the entry with the row's values may now
+    belong to a row with a higher key.
     """
     parts, key_fields = (*order, *plan.layout.schema.key), plan.layout.schema.key_fields
     fixed = plan.fixed_among(parts)
@@ -158,7 +162,10 @@ def plan_near(plan: QueryPlan, mark: Mark, order: Sequence[Part], *, is_arm: boo
 
 
 def _sorts_before(layout: Layout, order: Sequence[Part], at: int, value: object, mark: Mark) -> bool:
-    """Return True if `value` surely sorts before the cursor row's value, in field number `at` of the order and key."""
+    """Return True if `value` is known to sort before the value that the cursor's row, `mark`, has in one sort field.
+
+    The sort fields are those of `order`, followed by those of the primary key. `at` is the field's index among them.
+    """
     if at < len(order):
         part = order[at]
         return part.field in mark and rank_of_value(part, value) < rank_of_value(part, mark[part.field])
@@ -177,9 +184,9 @@ def _until_unique(fields: Sequence[str], key_fields: Set[str]) -> Sequence[str]:
 
 
 def _leading_values(plan: QueryPlan, mark: Mark, fields: Sequence[str]) -> tuple[list[object], int]:
-    """Return the key prefix in `plan` of the rows that equal `mark` in `fields`, as a list of values.
+    """Return the values with which the plan's keys begin for the rows that equal `mark` in the sort fields `fields`.
 
-    The second result says how many of `fields`, the plan's leading sort fields, that prefix includes.
+    These values may cover only the first of `fields`. The second result says how many.
     """
     key_fields = plan.layout.schema.key_fields
     stored = key_fields if plan.index is None else (*plan.index.fields, *(() if plan.index.is_unique else key_fields))

@@ -62,7 +62,7 @@ class PreparedPlans:
         return plan
 
     def keep(self, query: Query, plan: QueryPlan) -> None:
-        """Prepare the new plan of `query` for later queries, if other values would change nothing but its operands."""
+        """Cache `plan` for queries that differ from `query` only in their values, if it fits any values."""
         if not plan.path.has_one_value or plan.merged or plan.has_subqueries or plan.is_stand_in:
             return
         searches = equality_searches(query.conditions, self._plain_fields)

@@ -70,7 +70,10 @@ def projection_of(rows: Rows[R], plan: QueryPlan, query: Query, *, trusts_entrie
 
 
 def _are_exact(rows: Rows[R], plan: QueryPlan, fields: tuple[str, ...]) -> bool:
-    """Return True if `fields` and the plan's indexed fields can be decoded on their own, with unchanged values."""
+    """Return True if decoding only `fields` and the plan's index fields gives the same values as the whole record.
+
+    That may not be so if the table's class has validators, which can change a field.
+    """
     if rows.has_exact_fields:
         return True
     index, schema = plan.index, rows.schema

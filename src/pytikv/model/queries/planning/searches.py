@@ -45,9 +45,9 @@ class Search(NamedTuple):
 
     kind: Kind
     values: Sequence[object] = ()
-    """For the kinds in `EQUAL`: the values as keys have them."""
+    """For an equality search: the values to look up, converted to the form that they have in keys."""
     within: Condition | None = None
-    """For the other kinds: the condition on the values in keys."""
+    """For a range or prefix search: the condition that the values in the keys must meet."""
     replaces: Sequence[Condition] = ()
     """The conditions of the query that the search guarantees, and that therefore need no filter."""
     is_loose: bool = False
@@ -66,7 +66,7 @@ _MANY_GAPS: Final = 32
 FILTER: Final = Search("filter")
 
 _Usable = dict[Condition, Condition]
-"""The conditions on one field that an index can search, each with its result of `_searched`."""
+"""The searchable conditions on one field, each mapped to the condition that it imposes on an index entry."""
 _field_of: Final = operator.attrgetter("field")
 
 
@@ -207,7 +207,7 @@ def _allowed(listed: OneOf, conditions: Iterable[Condition]) -> list[object]:
 
 
 def _is_always_single(listed: OneOf, conditions: Collection[Condition]) -> bool:
-    """Return True if the list `listed` has exactly one value whatever the subqueries among `conditions` return."""
+    """Return True if `conditions` leave exactly one of the values in `listed`, whatever their subqueries return."""
     if BoundSubquery in map(type, conditions):
         return False
     given = [one for one in conditions if BoundSubquery not in map(type, _nodes(one))]
@@ -261,9 +261,10 @@ class PartialIndexes:
         self._judged: set[object] = set()
 
     def warn_of_scan(self, query: Query, index: str, can_search: Callable[[], bool]) -> None:
-        """Warn once if `query` filters all rows of the partial `index` without `allow_scan`, unless `can_search()`.
+        """Warn once if `query` reads the whole partial `index` and filters its rows.
 
-        The index may have nearly all rows of the table. Earlier releases ran such queries, so they are not refused.
+        There is no warning if `can_search()` says that another candidate searches an index. The partial index may have
+        nearly all rows of the table. Earlier releases ran such queries, so they are not refused.
         """
         fields = frozenset([subject.field for condition in query.conditions for subject in condition.subjects()])
         kind = (index, fields, tuple(map(type, query.conditions)), query.where is not None)
@@ -304,9 +305,10 @@ class PartialIndexes:
     def _expressions(
         self, conditions: Iterable[Condition], fields: Set[str], *, is_given: bool
     ) -> dict[Condition, Expression]:
-        """Convert those `conditions` that read one of `fields` to expressions, where that is possible.
+        """Convert the `conditions` that read one of `fields` to expressions, to compare them with partial indexes.
 
-        With `is_given`, each condition must imply its expression. Otherwise the expression must imply the condition.
+        Conditions that cannot be converted are left out. With `is_given`, each condition must imply its expression.
+        Otherwise the expression must imply the condition.
         """
         found = {}
         for condition in conditions:

@@ -47,8 +47,10 @@ async def read_whole(
 ) -> Results:
     """Read the subqueries `uses` whole, innermost first and without recursion, and return their results.
 
-    An inner subquery that can be probed is left to the plan race of the query around it. If `unread` is given, one of
-    `uses` that can be probed and needs an unbuilt index is skipped, and its error is appended to `unread`.
+    An inner subquery that can be probed is left to the plan race of the query around it.
+
+    A subquery that needs an unbuilt index raises SchemaError. If the caller passes the list `unread`, and the subquery
+    can be probed instead, the error is appended to that list, and the results lack that subquery.
     """
     check_with_none(uses)
     results: dict[SubqueryUse, Collection[Row]] = {}

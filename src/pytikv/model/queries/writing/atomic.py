@@ -38,7 +38,7 @@ _NextKeys = Callable[[], Awaitable[Sequence[bytes]]]
 
 
 class AtomicChange(Generic[R]):
-    """An update of the rows of a query, or a delete if `assignments` is None. A retry may run it again."""
+    """One update of all rows of a query, or a delete if `assignments` is None. It can be run again after a conflict."""
 
     def __init__(
         self, rows: Rows[R], optimizer: Optimizer[R], query: Query, assignments: Assignments[R] | None
@@ -63,7 +63,7 @@ class AtomicChange(Generic[R]):
         return await self._run(txn, self._count, 0)
 
     async def run_returning(self, txn: AsyncTransaction) -> list[R]:
-        """Like `run`, but return the new records of an update, or the old ones of a delete."""
+        """Change the rows, and return the new records of an update, or the old records of a delete."""
         nothing: list[R] = []
         return await self._run(txn, self._records, nothing)
 
@@ -100,8 +100,10 @@ class AtomicChange(Generic[R]):
         return records
 
     async def _chosen_by_built_indexes(self, txn: AsyncTransaction) -> list[bytes]:
-        """Return the keys of the rows to change. If an index that only gives a preferred order is unbuilt, ignore the
-        order.
+        """Return the encoded keys of the rows to change.
+
+        A write with a limit prefers the rows with the lowest keys. If the index for that order is not built, any
+        matching rows are taken.
         """
         try:
             return await self._chosen(txn)
@@ -112,7 +114,6 @@ class AtomicChange(Generic[R]):
         return await self._chosen(txn)
 
     async def _chosen(self, txn: AsyncTransaction) -> list[bytes]:
-        """Return the encoded keys of the rows to change."""
         plan, query = await with_subqueries(txn, self._plan), self._query
         named = None if query.is_sliced or query.states_order else self._named_keys(plan)
         if named is not None:
@@ -150,9 +151,10 @@ class AtomicChange(Generic[R]):
     async def _accepted(
         self, txn: AsyncTransaction, recheck: Recheck[R], found: Sequence[bytes], next_keys: _NextKeys
     ) -> list[bytes]:
-        """Recheck the rows `found` and those from `next_keys`, and return the matching keys, up to the limit.
+        """Recheck the rows with the keys `found` and those from `next_keys`, and return the keys that still match.
 
-        No more rows are read at once than the limit still needs, so a pessimistic transaction locks no extra rows.
+        No more rows are read at once than the query's limit still needs, so a pessimistic transaction locks no extra
+        rows.
         """
         limit, most_bytes = self._query.limit, max_txn_bytes(txn)
         chosen: dict[bytes, int] = {}

@@ -123,7 +123,7 @@ class Writes:
         return on_whole_table(self._rows.schema, name, db, change.run, pace, report, job, once, checks_restores=True)
 
     def _check_subqueries(self, name: str, *, deletes: bool) -> None:
-        """Raise InvalidArgument unless the job `name` can evaluate the query's subqueries anew in each step."""
+        """Raise InvalidArgument if the query has a subquery that the method `name` cannot evaluate in each step."""
         subqueries = subqueries_of(self._query.conditions)
         if not subqueries:
             return

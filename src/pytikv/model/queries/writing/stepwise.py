@@ -62,7 +62,7 @@ _COLUMN: Final = re.compile(r"\bc\.(\w+)")
 
 
 class StepwiseChange(Generic[R]):
-    """A job that applies the changes that `function` returns for each record, or deletes the rows if that is None."""
+    """A job that updates each row of `query` with the changes that `function` returns. Without one, it deletes them."""
 
     def __init__(self, rows: Rows[R], plan: QueryPlan, query: Query, function: Callable[[R], object] | None) -> None:
         self._rows = rows
@@ -155,7 +155,7 @@ class StepwiseChange(Generic[R]):
         return await walk.run_passes(ledger, self._passes())
 
     def _identity_of(self, condition: Condition) -> str:
-        """Return the string by which a resuming call recognizes `condition`, even after a field was renamed."""
+        """Return a string that identifies `condition` in a stored job, and stays the same if a field is renamed."""
         first_names = self._rows.catalog.declaration.first_names
         fields = [first_names.get(one.field, one.field) for one in condition.subjects()]
         text = repr((fields, condition.identity()))
@@ -165,14 +165,14 @@ class StepwiseChange(Generic[R]):
         return sorted((head + start, head + end) for group in self._walked.spans for head, start, end in group)
 
     def _lister(self, txn: AsyncTransaction) -> Reader:
-        """Return the reader from which a step lists its entries or keys: `txn`, or a snapshot."""
+        """Return the reader with which a step finds its rows: the step's transaction `txn`, or a snapshot."""
         if self._has_relations:
             # A serializable step would otherwise conflict with every write to the range that it has listed.
             return snapshot_at(backend_of(txn), txn.start_ts)
         return txn if self._listed_at is None else snapshot_at(backend_of(txn), self._listed_at)
 
     async def _read(self, txn: AsyncTransaction, spans: StepSpans, size: int) -> tuple[list[Found], bytes | None]:
-        """Read up to `size` pairs from `spans`, and return them with the last key if more may follow.
+        """Read up to `size` key-value pairs from `spans`. Return them, and the last key if more may follow.
 
         No entries are locked, because writers lock their rows first.
         """
@@ -222,7 +222,10 @@ class StepwiseChange(Generic[R]):
         return count
 
     async def _delete_by_relations(self, txn: AsyncTransaction, pairs: Sequence[Found]) -> int:
-        """Filter on a snapshot, then recheck and delete only the matches, so other rows stay out of the read set."""
+        """Delete those rows of `pairs` that meet the query's `Has` conditions, and return their number.
+
+        The rows are first filtered on a snapshot, so that the transaction does not conflict with writes to the others.
+        """
         rows, snapshot = self._rows, self._lister(txn)
         plan = dataclasses.replace(self._plan, conditions=self._query.conditions, probes_subqueries=True)
         keys = await self._due(snapshot, pairs)
@@ -234,7 +237,7 @@ class StepwiseChange(Generic[R]):
     async def _change_plainly(
         self, txn: AsyncTransaction, keys: Sequence[bytes], compute: Callable[[R], Mapping[str, object]]
     ) -> int | None:
-        """Update the rows by the fast path for simple tables. Return their number, or None if it is unusable."""
+        """Update the rows without the general write pipeline. Return their number, or None if the table needs it."""
         rows, updates = self._rows, PlainUpdates(self._rows, txn)
         await rows.catalog.require_table(txn)
         if rows.awaits_schema or not updates.are_possible(await rows.catalog.write_plan(txn)):
@@ -249,7 +252,10 @@ class StepwiseChange(Generic[R]):
         return count
 
     async def _due(self, reader: Reader, pairs: Sequence[Found]) -> list[bytes]:
-        """Return the keys of the rows to change in this step. A row with several entries is due only at its first."""
+        """Return the keys of the rows that the scanned `pairs` refer to, and that this step must change.
+
+        A row with several entries in the index is changed only by the step that meets its first entry.
+        """
         keys = list(keys_of_rows(self._walked, pairs))
         if self._walked is not self._plan and self._query.named is not None:
             # The index that the query names has no entry for some rows, such as those with an empty list.

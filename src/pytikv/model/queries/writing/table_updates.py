@@ -119,7 +119,7 @@ class TableUpdates(Generic[R]):
         return writing(self.rows.schema, _UPDATE_MANY, txn, write, updates, fields=given, computed=computed)
 
     def _assignments(self, changes: Mapping[str, object]) -> Assignments[R]:
-        """Run the checks on `changes` that need no stored row, and return them as `Assignments`."""
+        """Check `changes` as far as that is possible without the stored row, and return them as `Assignments`."""
         rows = self.rows
         rows.records.check_fields([name for name in changes if not isinstance(name, str)])
         new = Assignments(rows.records, changes)

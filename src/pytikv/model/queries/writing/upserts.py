@@ -30,7 +30,7 @@ R = TypeVar("R")
 
 
 def check_record(rows: Rows[R], record: R, changes: Mapping[str, object] | None = None) -> None:
-    """Raise RowError if a record, which may still lack its id, or the values of `changes` do not fit the class."""
+    """Raise RowError if `record` or the values in `changes` do not fit the class. An id may still be missing."""
     records, ids = rows.records, rows.writer.ids
     if ids is not None and ids.is_needed(record):
         record = ids.filled(record, 1)
@@ -120,8 +120,9 @@ class Upsert(Generic[R]):
             raise
 
     async def _renew(self, txn: AsyncTransaction, last: Rows[R]) -> None:
-        """Refresh the table's cached schema in the same request as the upsert's first read, planned with the schema
-        `last`.
+        """Refresh the table's cached schema together with the upsert's first read, to save a round trip.
+
+        That read is planned with the outdated schema, `last`.
         """
         writer = last.writer
         if self._indexes and (txn.is_pessimistic or writer.needs_id(self._record)):
@@ -153,7 +154,7 @@ class Upsert(Generic[R]):
         return await self._updated(txn, update)
 
     def _unset_key_fields(self) -> list[str]:
-        """Return the key fields that look like an id, but are still None in the record; see `rows.unset_keys`."""
+        """Return the key fields that look like a generated id, but are None in the record."""
         schema, records = self._rows.schema, self._rows.records
         missing = [name for name in schema.key_fields if records.get(self._record, name) is None]
         return [name for name in missing if name in numbering_fields(schema, records)]
@@ -201,7 +202,10 @@ class Upsert(Generic[R]):
         return None
 
     async def _read_first(self, txn: AsyncTransaction, insert: Write[R], keys: list[bytes], ahead: list[bytes]) -> None:
-        """Read `keys`, which locate the existing row. An optimistic transaction prefetches the insert's keys too."""
+        """Read `keys`, which locate the existing row, and prefetch the keys `ahead`.
+
+        An optimistic transaction also fetches the keys that the insert would read, to save a round trip.
+        """
         # A pessimistic transaction would lock the further keys.
         if insert.rows and not txn.is_pessimistic:
             of_insert, for_later = self._rows.writer.pipeline.first_keys(txn, insert)
