@@ -54,7 +54,7 @@ def test_several_files_are_merged(tmp_path: Path) -> None:
     (tmp_path / "a").mkdir()
     first = write(tmp_path / "a" / "config", clusters=None, users=[{"name": "u", "user": {"token": "first"}}])
     second = write(tmp_path / "config", **{"current-context": "lost"})
-    paths = {"KUBECONFIG": f"{first}:{tmp_path / 'missing'}:{second}"}
+    paths = {"KUBECONFIG": os.pathsep.join(map(str, [first, tmp_path / "missing", second]))}
     access = find_with(paths)
     assert (access.server, access.token) == ("https://kube:6443", "first")
 

@@ -232,10 +232,11 @@ def _may_change_field(table: _Table, step: FieldStep) -> bool:
     if isinstance(step, AlterField):
         skipped = [one for one in table.skipped_types if one.path[0] == path[0]]
         return not step.narrowed_field and all(one.path != path or includes(step.type, one.replaced) for one in skipped)
+    is_top_field_held = ("field", path[0]) in table.held
     # No schema says whether an old record allows extra members, so the old release may have stored this field as one.
     if not isinstance(step, DropField) or (len(path) > 1 and not table.is_new(path[:-1])):
         return False
-    return not table.has_data_migration and ("field", path[0]) not in table.held
+    return not table.has_data_migration and not is_top_field_held
 
 
 def _may_replace_check(table: _Table, old: Expression, new: Expression) -> bool:

@@ -82,7 +82,7 @@ class PathChoice(Generic[R]):
         raise self._no_order(has_order=best is not None) if is_for_order else self._no_path()
 
     def paths(self) -> list[AccessPath]:
-        """Return all access paths that can find every row of the query, regardless of their order."""
+        """Return the access paths that the query may use, regardless of their order. `using` allows only one."""
         return list(filter(self._searches_correlated, map(self._path, self._candidates())))
 
     def narrowest(self) -> AccessPath | None:

@@ -277,7 +277,10 @@ class Catalog:
         return bool(version) and row.oldest_version(moment) < version
 
     async def _is_new(self, backend: TxnBackend, view: View, moment: int | None) -> bool:
-        """Return True if the table is empty or not yet in the catalog, so its first write makes all indexes ready."""
+        """Return True if the table counts as empty, so that its first write makes all indexes ready.
+
+        A table without a catalog row counts as empty without a scan if it has text keys, or if its row was deleted.
+        """
         if view.value is None and (self._schema.is_text or self._was_wiped(backend)):
             return True
         return await is_empty(snapshot_at(backend, moment), self.declaration.layout.everything())
