@@ -163,7 +163,7 @@ def test_a_batch_that_only_logs_its_errors_shows_no_value(written):
         with contextlib.suppress(KeyError), db.batch(max_items=1) as batch:
             batch.put(users, User("new", MARK))
             raise KeyError
-    assert "The first: UniqueViolation (table 'redacted_user', index 'email')" in written()
+    assert "The first error: UniqueViolation (table 'redacted_user', index 'email')" in written()
     assert MARK not in written()
 
 
