@@ -208,8 +208,7 @@ def load(
         reset_fields: Fields that may lose their stored values if the source lacks them, such as "address.zip", or True.
             Naming the field of `updated=` lets the load move the time of an unchanged row back.
         keep_last: Whether the source may have several rows with one key, of which the last is kept.
-        defer_fields: Referring fields to write as None, also in stored rows, because their parents are not loaded yet.
-            After loading the parents, load the source again without this option.
+        defer_fields: Referring fields to write as None, also in stored rows. Load again after loading the parents.
         executor: Its workers load files and row groups of Parquet in any order, so not with `keep_last`, new ids or a
             table that refers to itself. They must see the same paths. The same call continues after an interruption.
         rate: The most rows per second, of all workers together. None: no limit.

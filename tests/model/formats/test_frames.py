@@ -170,7 +170,7 @@ def test_a_relation_of_duckdb(loaded):
         ("count", pa.array([1.0, 2.0**53]), "lost digits"),
         ("count", pa.array([1.0, float("nan")]), "whole number"),
         ("ratio", pa.array([2**60, 2**60 + 1]), "cannot hold all its digits"),
-        ("stock", pa.array([[("a", 1)], [("a", 1), ("a", 2)]], pa.map_(pa.string(), pa.int8())), "a key twice"),
+        ("stock", pa.array([[("a", 1)], [("a", 1), ("a", 2)]], pa.map_(pa.string(), pa.int8())), "a duplicate key"),
         ("size", pa.array(["s", "m"]), "one of s, l"),
         ("name", pa.array([b"a", b"\xff"]), "utf-8"),
         ("id", pa.array([1, None]), "is not nullable"),

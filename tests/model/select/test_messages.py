@@ -23,7 +23,7 @@ def same(item):
 
 MISTAKES = [
     # Conditions
-    (lambda t, db: t.select(id=(0, 2)), RowError, r"means ==: write c.id.in_\(values\) .* c.id.between"),
+    (lambda t, db: t.select(id=(0, 2)), RowError, r"tests equality: write c.id.in_\(values\) .* c.id.between"),
     (lambda t, db: t.select(id=[0, 2]), RowError, r"c.id.in_\(values\)"),
     (lambda t, db: t.select(tags="new"), RowError, r"c.tags.contains\(value\)"),
     (lambda t, db: t.select(id=t.select().values("id")), RowError, r"write c.id.in_\(query\)"),

@@ -11,7 +11,7 @@ import pytikv
 def test_a_file_that_rocksdb_would_take_for_its_own_is_refused(tmp_path, name):
     (tmp_path / name).write_text("mine")
     for _ in range(2):
-        with pytest.raises(pytikv.StorageError, match=f"its file {name}"):
+        with pytest.raises(pytikv.StorageError, match=f"the file {name}"):
             pytikv.connect(f"embedded://{tmp_path}")
     assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [(name, "mine")]
 

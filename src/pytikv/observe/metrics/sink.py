@@ -404,11 +404,7 @@ class Families:
         self.conflicts = count("tikv_txn_conflicts", "Calls of transactions that failed because of a conflict.", "kind")
         self.lock_wait = seconds("tikv_lock_wait_seconds", "Time that calls waited for locks.", "kind")
         self.turn_wait = seconds(
-            "tikv_txn_turn_wait_seconds",
-            "Time that retried transactions waited for their turn at a key or range.",
-            "table",
-            "index",
-            "range",
+            "tikv_txn_turn_wait_seconds", "Time that retries waited for their turn.", "table", "index", "range"
         )
         self.batch_keys = sizes("tikv_batch_keys", "Keys per call.", "method")
         self.hedges = count(

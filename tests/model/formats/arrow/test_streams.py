@@ -192,7 +192,7 @@ def test_a_part_takes_fields_and_a_function(driver):
     (part,) = driver.do(regions(driver.db, flights))
     source = arrow_part(driver.db, flights, part, fields=["number"], where=lambda flight: flight.delay is None)
     assert driver.do(source.read_all()).to_pydict() == {"number": [0, 5]}
-    with pytest.raises(InvalidArgument, match="belongs to table 'flight'"):
+    with pytest.raises(InvalidArgument, match="was made for table 'flight'"):
         arrow_part(driver.db, sharded, part)
 
 
