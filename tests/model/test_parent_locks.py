@@ -55,7 +55,7 @@ def test_a_crowd_that_locks_the_parent_keeps_the_rule(new_place):
 @pytest.mark.parametrize("reads_first", [False, True], ids=["lock first", "read first"])
 @pytest.mark.parametrize("clients", [1, 3])
 @in_simulation
-async def test_each_guest_needs_about_two_attempts_wherever_the_lock_is(sim, clients, reads_first):
+async def test_each_guest_needs_few_attempts_wherever_the_lock_is(sim, clients, reads_first):
     async def book(txn, guest):
         if reads_first:
             await flights.get(txn, 0)
@@ -70,5 +70,6 @@ async def test_each_guest_needs_about_two_attempts_wherever_the_lock_is(sim, cli
     await seats.put(dbs[0], Seat(0, 0))
     counts = await sim.rt.gather(*(dbs[guest % clients].run(counted, guest, **OPTIONS) for guest in range(guests)))
     assert sorted(counts) == list(range(guests))
-    assert counted.attempts <= 2.3 * guests
+    # A call that conflicts with another client in its turn retries without locks first.
+    assert counted.attempts <= (2.3 if clients == 1 else 3.2) * guests
     await sim.assert_nothing_is_left()

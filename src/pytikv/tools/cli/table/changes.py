@@ -59,7 +59,7 @@ def _record(table: Table[Any], row: str) -> Any:
     try:
         record = reader(row)
     except InvalidArgument as error:
-        if not (missing := re.search(r"needs the column ('.*?'), but|no member is a field", str(error))):
+        if not (missing := re.search(r"needs the column ('.*?'), but|no member that is a field", str(error))):
             raise
         needed = f"the field {missing[1]}" if missing[1] else "fields"
         advice = "give the whole row, or change some fields with `pytikv table update`"
