@@ -181,7 +181,7 @@ MISTAKES = [
     (lambda q, c, db: Count(c.price > 1), WrongType, "Count takes a field or a formula"),
     (lambda q, c, db: q.aggregate(db, n=Sum("cost")), RowError, "has no field 'cost'"),
     (lambda q, c, db: q.aggregate(db, n=Sum("note")), RowError, "contains str, but Sum.c.note. needs numbers"),
-    (lambda q, c, db: q.aggregate(db, n=Sum(c.note + "a")), RowError, "a str is no number"),
+    (lambda q, c, db: q.aggregate(db, n=Sum(c.note + "a")), RowError, "a str is not a number"),
     (lambda q, c, db: q.aggregate(db, n=Sum(c.price / 0)), RowError, "Sum.c.price / 0.: a row divides by zero"),
     (lambda q, c, db: q.aggregate(db, n=Sum(OTHER.c.floor + 1)), RowError, "of table 'other'"),
     (lambda q, c, db: q.aggregate(db, n=Max("tags")), RowError, "is a collection"),
