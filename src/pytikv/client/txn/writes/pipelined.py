@@ -123,10 +123,12 @@ class Pipeline:
         except BaseException as error:
             if isinstance(error, TikvError):
                 error.outcome = Outcome.NOT_APPLIED
-            # The error itself references this object by its traceback.
+            # The error itself references this object by its traceback, so a copy is kept.
             self._failure = (
                 to_raise(error) if isinstance(error, TikvError) else TransactionAborted("the flush was cancelled")
             )
+            # The traceback of the cause can reference this object too.
+            self._failure.__cause__ = None
             # Another task has left the transaction's block. Its rollback may have overtaken these writes.
             if self._is_rolled_back:
                 await self.roll_back()
