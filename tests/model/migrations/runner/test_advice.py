@@ -63,7 +63,8 @@ def test_a_run_with_a_later_class_is_told_to_declare_its_own(shop, db, new_place
 
 def test_a_list_of_steps_with_an_unknown_name_gets_a_warning(shop, db, caplog):
     shop.write(2, "", "*late", f"{RAISE}late = [{BACKFILL}]").status(db)
-    assert caplog.text == ""
+    # The tables that other test files declare can cause other warnings.
+    assert "never run" not in caplog.text
     for call in (lambda: shop.status(db), lambda: shop.make([], "nothing")):
         caplog.clear()
         shop.write(2, code=f"{RAISE}afer = [{BACKFILL}]")
