@@ -8,7 +8,6 @@ successor, so a client that was not used for a generation follows the chain to i
 
 from __future__ import annotations
 
-import copy
 import threading
 from contextvars import Context
 from typing import Any, Final, Protocol
@@ -20,6 +19,7 @@ from pytikv.client.lifetime import CLOSED, EMBEDDED_FORKED, Closed, Connection, 
 from pytikv.errors import ClientClosed, DeadlineExceeded
 from pytikv.rt.caller import CallerRuntime
 from pytikv.rt.forks import notice_fork
+from pytikv.rt.tracebacks import bare_copy
 from pytikv.settings.client_config import ClientConfig
 
 _REPORT_S: Final = 1.0
@@ -96,7 +96,7 @@ def _successor(inherited: Connection, core: AsyncBase[Any]) -> Connection:
         raise DeadlineExceeded(f"after a fork, the client has not finished reconnecting to {inherited.target}")
     if attempt.error is not None:
         # Each caller needs its own exception object.
-        raise copy.copy(attempt.error) from attempt.error.__cause__
+        raise bare_copy(attempt.error) from attempt.error.__cause__
     assert inherited.successor is not None
     return inherited.successor
 

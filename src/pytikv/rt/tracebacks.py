@@ -23,8 +23,19 @@ def to_keep(error: E) -> E:
     return error
 
 
+def bare_copy(original: E) -> E:
+    """Return a copy of an exception without its traceback, cause and context."""
+    error = copy.copy(original)
+    # Once Dask or another user of tblib is imported, `copy` preserves all three.
+    error.__traceback__ = None
+    error.__cause__ = None
+    error.__context__ = None
+    error.__suppress_context__ = False
+    return error
+
+
 def to_raise(kept: E) -> E:
     """Return a copy of a kept exception, which can be raised in a frame that references the original."""
-    error = copy.copy(kept)
+    error = bare_copy(kept)
     error.__cause__ = kept.__cause__
     return error

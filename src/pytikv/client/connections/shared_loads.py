@@ -7,7 +7,6 @@ A caller whose time ends while it waits gets `DeadlineExceeded`.
 
 from __future__ import annotations
 
-import copy
 from collections import deque
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final, TypeVar
@@ -16,7 +15,7 @@ from pytikv._support.interrupts import pass_interrupt
 from pytikv.errors import DeadlineExceeded, InvalidArgument, TikvError
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SingleFlight
-from pytikv.rt.tracebacks import to_raise
+from pytikv.rt.tracebacks import bare_copy, to_raise
 
 T = TypeVar("T")
 
@@ -78,7 +77,7 @@ class SharedLoads:
                 # The other caller may have made a mistake, such as using another event loop.
                 was_wrong = isinstance(failed.error, InvalidArgument)
                 if not (had_less_time or was_wrong) or self._rt.now() >= deadline:
-                    raise copy.copy(failed.error) from failed.error
+                    raise bare_copy(failed.error) from failed.error
             except TimeoutError:
                 pass_interrupt()
                 raise DeadlineExceeded(f"timed out while {self._activity}") from None

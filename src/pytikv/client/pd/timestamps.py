@@ -21,7 +21,6 @@ Sources: pd client/clients/tso; client-go oracle/oracles/pd.go.
 
 from __future__ import annotations
 
-import copy
 import functools
 from types import CoroutineType
 from typing import Any, Final
@@ -50,7 +49,7 @@ from pytikv.proto import pdpb_pb2 as pdpb
 from pytikv.rt.forks import notice_fork
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import Combiner
-from pytikv.rt.tracebacks import to_keep
+from pytikv.rt.tracebacks import bare_copy, to_keep
 from pytikv.types import LOGICAL_BITS, MAX_TIMESTAMP, Timestamp
 from pytikv.wire.errors import RpcError
 
@@ -134,7 +133,7 @@ class TsoClient:
             except Refused as error:
                 # If the request has failed before, there is no other leader to try.
                 if backoffer is not None:
-                    raise copy.copy(error.error) from error
+                    raise bare_copy(error.error) from error
                 cause: object = to_keep(error)
             except RpcError as error:
                 fatal = fatal_status(error, "Tso", "PD")
@@ -147,21 +146,21 @@ class TsoClient:
                 cause, kind = f"Tso at PD: {error}", reason_to_wait(error)
             except OtherCluster as error:
                 backoffer = backoffer or self._backoffer(deadline)
-                await self._source.leave_other_cluster(copy.copy(error), backoffer)
+                await self._source.leave_other_cluster(bare_copy(error), backoffer)
                 continue
             except CircuitOpen as error:
                 # The breakers of all members are open.
-                raise copy.copy(error) from error
+                raise bare_copy(error) from error
             except (ConnectionFailed, Overloaded, DeadlineExceeded) as error:
                 if backoffer is not None and isinstance(error, DeadlineExceeded) and deadline <= self._rt.now():
                     # The last attempt may have had no time, so only the earlier ones tell what is wrong.
                     raise backoffer.exhausted(to_keep(error)) from error
                 if deadline - self._rt.now() <= _MARGIN_S:
                     # The error is copied because all waiting callers got the same object.
-                    raise copy.copy(error) from error
+                    raise bare_copy(error) from error
                 cause = to_keep(error)
             except TikvError as error:
-                raise copy.copy(error) from error
+                raise bare_copy(error) from error
             except TimeoutError:
                 pass_interrupt()
                 raise (backoffer or self._backoffer(deadline)).exhausted("PD returned no timestamp in time") from None

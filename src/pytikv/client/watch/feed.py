@@ -12,7 +12,6 @@ A range delete sends no change, so the feeds of a client poll together for its n
 from __future__ import annotations
 
 import contextlib
-import copy
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -36,6 +35,7 @@ from pytikv.observe.redaction import quote_error
 from pytikv.observe.telemetry import forget_record
 from pytikv.rt.interface import Runtime
 from pytikv.rt.shared import SharedFuture
+from pytikv.rt.tracebacks import bare_copy
 from pytikv.types import LOGICAL_BITS, Timestamp
 
 TICK_S: Final = 0.5
@@ -409,7 +409,7 @@ class Guard:
     def fail(self, error: TikvError) -> None:
         """Note that a look has failed. End the watch unless the error will pass."""
         if isinstance(error, SnapshotTooOld) or not decisions.is_passing(error):
-            self.error = copy.copy(error)
+            self.error = bare_copy(error)
             self.wake()
         else:
             self.trouble = f"the records of past range deletes and restores cannot be read: {error}"

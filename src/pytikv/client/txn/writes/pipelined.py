@@ -55,7 +55,7 @@ from pytikv.client.txn.writes.plan import (
 from pytikv.client.txn.writes.prewrite import settle_locks
 from pytikv.errors import InvalidArgument, Outcome, TikvError, TransactionAborted
 from pytikv.proto import kvrpcpb_pb2 as kvrpcpb
-from pytikv.rt.tracebacks import to_raise
+from pytikv.rt.tracebacks import bare_copy
 from pytikv.types import KeyRange
 
 _FORCED: Final = 8
@@ -125,10 +125,8 @@ class Pipeline:
                 error.outcome = Outcome.NOT_APPLIED
             # The error itself references this object by its traceback, so a copy is kept.
             self._failure = (
-                to_raise(error) if isinstance(error, TikvError) else TransactionAborted("the flush was cancelled")
+                bare_copy(error) if isinstance(error, TikvError) else TransactionAborted("the flush was cancelled")
             )
-            # The traceback of the cause can reference this object too.
-            self._failure.__cause__ = None
             # Another task has left the transaction's block. Its rollback may have overtaken these writes.
             if self._is_rolled_back:
                 await self.roll_back()
