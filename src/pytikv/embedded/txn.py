@@ -10,6 +10,8 @@ way, the protocol takes over. The differences from a cluster are below the proto
 * *Lock waits*: the command returns a `Waiting`, which any thread may end, even for a transaction of another event loop.
   The backend waits for the result through a `SharedFuture`, up to the store's limit and the call's deadline. A
   cancelled waiter leaves the queue.
+* *Deadlines*: a command that has begun to write is completed. Its waits for a thread and for latches end at the call's
+  deadline.
 * *Durability*: after a crash the engine keeps a prefix of its changes. So only the commit point waits for the disk: a
   commit, or a prewrite that may commit (async commit, 1PC). Everything before the commit point is then on disk too.
   With `sync=off` nothing waits.
@@ -23,13 +25,14 @@ from __future__ import annotations
 
 import contextlib
 import math
+import threading
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
-from pytikv._support.interrupts import ignore_timeout
+from pytikv._support.interrupts import ignore_timeout, pass_interrupt
 from pytikv.calls.current import end_of_call
 from pytikv.calls.outcome import count_writes
 from pytikv.client.connections.backoff import Backoffer, RetryRules
@@ -63,6 +66,7 @@ from pytikv.server.pd.state.tso import BoundReached
 from pytikv.server.services.lock_waits import answer_of
 from pytikv.server.storage.actions.model import TransactionProperties
 from pytikv.server.storage.api_version import ApiVersion
+from pytikv.server.storage.latches import run_until
 from pytikv.server.storage.txn_storage import TxnStorage
 from pytikv.server.storage.txn_waits import Done, Waiting
 from pytikv.settings.client_config import ClientConfig
@@ -183,6 +187,7 @@ T = TypeVar("T")
 
 _REGION: Final = "the embedded store"
 _LARGE_PAGE: Final = "the page of a scan is too large"
+_NO_THREAD: Final = "the call timed out while all threads of the embedded store were busy; nothing was written"
 _LOCKING_S: Final = 10.0
 """How long a cancelled lock request may go on."""
 
@@ -228,7 +233,8 @@ class EmbeddedTxn(EmbeddedPd):
         """See `DirectCommit`. Simple transactions lock no keys, and write up to 64 MiB."""
         self._check_process()
         now = self.rt.now()
-        is_alive = now < end_of_call(now, self.config) and start_ts >= self._pd.gc_states.txn_safe_point
+        deadline = end_of_call(now, self.config)
+        is_alive = now < deadline and start_ts >= self._pd.gc_states.txn_safe_point
         if not is_alive or not may_be_direct(writes, options, now - begun_s):
             return None
         reads = 0 if check is None else read_count(check.read_batches)
@@ -252,7 +258,7 @@ class EmbeddedTxn(EmbeddedPd):
             validate = ReadValidation(self._store.txn.reads, self._take, self.codec, start_ts, check.read_batches)
             commit = partial(commit, validate=validate)
         try:
-            done = await self._run(len(mutations) + reads, commit, props, mutations)
+            done = await self._run(len(mutations) + reads, deadline, commit, props, mutations)
             if done is not None and self._is_durable:
                 await self._wait_durable(done[1])
         except (StorageError, DeadlineExceeded) as error:
@@ -261,7 +267,7 @@ class EmbeddedTxn(EmbeddedPd):
             raise
         return None if done is None else Timestamp(done[0])
 
-    async def _run(self, keys: float, command: Callable[..., T], *args: Any) -> T:
+    async def _run(self, keys: float, deadline: float, command: Callable[..., T], *args: Any) -> T:
         """Run a command here or in another thread, depending on its number of keys.
 
         While a long command is running, event loops start no short commands, which might have to wait for its keys.
@@ -270,13 +276,37 @@ class EmbeddedTxn(EmbeddedPd):
         if keys <= INLINE_KEYS:
             if self.rt.exclusive_connections or not long_commands:
                 self._turn -= keys
-                return command(*args)
-            return await self._run_elsewhere(command, *args)
+                return run_until(self.rt.now, deadline, command, *args)
+            return await self._begin_by(deadline, command, *args)
         long_commands.append(None)
         try:
-            return await self._run_elsewhere(command, *args)
+            return await self._begin_by(deadline, command, *args)
         finally:
             long_commands.pop()
+
+    async def _begin_by(self, deadline: float, command: Callable[..., T], *args: Any) -> T:
+        """Run a command in another thread. Raises DeadlineExceeded if all threads are busy until `deadline`."""
+        command = partial(run_until, self.rt.now, deadline, command)
+        if not self._is_async:
+            return await self._run_elsewhere(command, *args)
+        # Either the thread takes this lock and runs the command, or the timer takes it and ends the call.
+        claim = threading.Lock()
+
+        def run(*args: Any) -> T:
+            if not claim.acquire(blocking=False):
+                raise DeadlineExceeded(_NO_THREAD)
+            return command(*args)
+
+        def extend() -> float | None:
+            return None if claim.acquire(blocking=False) else self.rt.now() + _LOCKING_S
+
+        try:
+            return await self.rt.with_deadline(self._run_elsewhere(run, *args), deadline, extend)
+        except DeadlineExceeded:
+            raise
+        except TimeoutError:
+            pass_interrupt()
+            raise DeadlineExceeded(_NO_THREAD) from None
 
     async def _run_elsewhere(self, command: Callable[..., T], *args: Any) -> T:
         """Run a command in another thread. A cancelled lock request ends first, because its locks are released next."""
@@ -360,9 +390,10 @@ class EmbeddedTxn(EmbeddedPd):
     ) -> Any:
         if context is DEFAULT_CONTEXT:
             await self._begin(0)
+            deadline = end_of_call(self.rt.now(), self.config) if call is None else call.backoffer.deadline
             # After an error, the full command below runs and reports all locks.
             with contextlib.suppress(MvccError):
-                return await self._run(len(keys), self._get_all, keys, version)
+                return await self._run(len(keys), deadline, self._get_all, keys, version)
         request = kvrpcpb.BatchGetRequest(keys=keys, version=version)
         return await self.send(KV_BATCH_GET, region, request, call or self.call(), context)
 
@@ -375,11 +406,12 @@ class EmbeddedTxn(EmbeddedPd):
     async def scan(self, region: Any, request: kvrpcpb.ScanRequest, call: Call | None, context: RequestContext) -> Any:
         call = call or self.call()
         is_plain = context.isolation == DEFAULT_CONTEXT.isolation and not request.sample_step
-        if is_plain and self.rt.now() < call.backoffer.deadline:
+        deadline = call.backoffer.deadline
+        if is_plain and self.rt.now() < deadline:
             if self._turn < 0:
                 await self._end_turn()
             try:
-                found = await self._run(request.limit, self._commands.scan, request, call.max_response_bytes)
+                found = await self._run(request.limit, deadline, self._commands.scan, request, call.max_response_bytes)
             except ScanTooLarge:
                 raise AnswerTooLarge(_LARGE_PAGE) from None
             if found is not None:
@@ -400,7 +432,7 @@ class EmbeddedTxn(EmbeddedPd):
         if self._turn < 0:
             await self._end_turn()
         try:
-            done = await self._run(key_count(name, request), self._commands.execute, name, request)
+            done = await self._run(key_count(name, request), deadline, self._commands.execute, name, request)
         except ScanTooLarge:
             raise AnswerTooLarge(_LARGE_PAGE) from None
         if isinstance(done, Waiting):
@@ -419,7 +451,7 @@ class EmbeddedTxn(EmbeddedPd):
             return [(_REGION, error)]
 
     async def safe_timestamp(self, deadline: float) -> Timestamp:
-        safe_ts = await self._run(math.inf, self._commands.safe_ts, KeyRange(b"", b""))
+        safe_ts = await self._run(math.inf, deadline, self._commands.safe_ts, KeyRange(b"", b""))
         return Timestamp(max(safe_ts, self._pd.gc_states.txn_safe_point))
 
     async def check_consistency(self) -> Consistency:

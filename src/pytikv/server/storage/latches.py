@@ -4,10 +4,10 @@ A command takes the latches of all its keys at once and releases them when its c
 some of the latches, the command gets a place in the queue of each of these keys, where nobody overtakes it. As a
 command gets all places at once, commands never wait for each other in a circle.
 
-`take` blocks the thread until it is the command's turn, for at most 10 s. With `blocks` set to False, `take` raises
-`KeysBusy` instead. The caller then passes the rest of its work to `KeysBusy.hold`, which runs the work in the thread
-that released the latches, even if nobody waits for the result any more. So a latch always has an owner that releases
-it.
+`take` blocks the thread until it is the command's turn, for at most 10 s, and not beyond the deadline of a command that
+runs through `run_until`. With `blocks` set to False, `take` raises `KeysBusy` instead. The caller then passes the rest
+of its work to `KeysBusy.hold`, which runs the work in the thread that released the latches, even if nobody waits for
+the result any more. So a latch always has an owner that releases it.
 
 Ctrl-C can arrive after any call. So no call lies between the steps that change a queue, and no queue is ever empty.
 
@@ -22,7 +22,8 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, TypeVar
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar
 
 from pytikv.errors import DeadlineExceeded
 from pytikv.rt.locks import mutex
@@ -31,6 +32,18 @@ T = TypeVar("T")
 
 _LONGEST_WAIT_S: Final = 10.0
 _LOOKS: Final = 100
+_deadline: Final[ContextVar[tuple[Callable[[], float], float] | None]] = ContextVar("latch_deadline", default=None)
+"""The clock and the deadline of the running command."""
+
+
+def run_until(now: Callable[[], float], deadline: float, command: Callable[..., T], *args: Any) -> T:
+    """Run `command`, whose waits for latches raise DeadlineExceeded when `now()` reaches `deadline`."""
+    before = _deadline.get()
+    try:
+        _deadline.set((now, deadline))
+        return command(*args)
+    finally:
+        _deadline.set(before)
 
 
 class KeysBusy(Exception):
@@ -90,8 +103,8 @@ class Latches:
     def take(self, keys: Sequence[bytes]) -> Hold:
         """Return the latches of `keys`. The caller must release them.
 
-        If other commands hold some of them, this waits, and raises DeadlineExceeded after 10 s. If `blocks` is False,
-        it raises KeysBusy instead of waiting.
+        If other commands hold some of them, this waits, and raises DeadlineExceeded after 10 s or at the deadline of
+        `run_until`. If `blocks` is False, it raises KeysBusy instead of waiting.
         """
         if self.given and (given := self.given.pop(threading.get_ident(), None)) is not None:
             if given.keys == keys:
@@ -106,19 +119,31 @@ class Latches:
             if not hold.missing:
                 return hold
             if self.blocks:
-                turn = threading.Lock()
-                turn.acquire()
-                hold.on_turn(turn.release)
-                # An interrupt can stop the other thread after it has passed the latches on, and before it wakes us.
-                for _ in range(_LOOKS):
-                    if turn.acquire(timeout=_LONGEST_WAIT_S / _LOOKS) or not hold.missing:
-                        return hold
-                text = f"another write of the same keys did not end within {_LONGEST_WAIT_S:g} s"
-                raise DeadlineExceeded(f"{text}; nothing was written")
+                self._wait(hold)
+                return hold
         except BaseException:
             hold.release()
             raise
         raise KeysBusy(hold)
+
+    def _wait(self, hold: Hold) -> None:
+        """Block until `hold` has all its latches. Raises DeadlineExceeded."""
+        wait_s, text = _LONGEST_WAIT_S, f"another write of the same keys did not end within {_LONGEST_WAIT_S:g} s"
+        # A follow-up resumes the request of another caller, so the deadline of this thread's command does not apply.
+        if not self.follow_ups.are_running() and (limit := _deadline.get()) is not None:
+            now, deadline = limit
+            if (left_s := deadline - now()) < wait_s:
+                wait_s, text = left_s, "the call timed out while it waited for another write of the same keys"
+        turn = threading.Lock()
+        turn.acquire()
+        hold.on_turn(turn.release)
+        # An interrupt can stop the other thread after it has passed the latches on, and before it wakes us.
+        while hold.missing and wait_s > 0:
+            step_s = min(wait_s, _LONGEST_WAIT_S / _LOOKS)
+            turn.acquire(timeout=step_s)
+            wait_s -= step_s
+        if hold.missing:
+            raise DeadlineExceeded(f"{text}; nothing was written")
 
     def _queue(self, hold: Hold) -> None:
         for key in dict.fromkeys(hold.keys):
@@ -178,6 +203,10 @@ class FollowUps:
 
     def __init__(self) -> None:
         self._pending: dict[int, deque[Callable[[], object]]] = {}
+
+    def are_running(self) -> bool:
+        """Return True if this thread is inside a follow-up."""
+        return threading.get_ident() in self._pending
 
     def run(self, actions: Iterable[Callable[[], object]]) -> None:
         """Run `actions`, or add them to those that this thread is running."""
