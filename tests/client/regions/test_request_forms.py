@@ -199,7 +199,8 @@ def test_the_docs_list_each_feature_with_its_first_version():
 
 
 def test_the_docs_name_the_oldest_tested_version():
-    assert table_after("# TiKV and PD versions")[0][0].startswith(f"{features.OLDEST_TESTED} to ")
+    assert f"written for TiKV {features.OLDEST_TESTED} to " in (ROOT / "docs/reference/versions.md").read_text()
+    assert any(row[0].startswith(features.OLDEST_TESTED) for row in table_after("## What this release was tested on"))
 
 
 def test_the_docs_list_the_versions_that_a_watch_can_crash():
