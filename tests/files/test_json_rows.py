@@ -10,7 +10,8 @@ import pytest
 
 from pytikv.errors import InvalidArgument
 from pytikv.files.csv_rows import BadRow
-from pytikv.files.readers import compact_json, json_text, plain_member, read_json, read_objects
+from pytikv.files.json_values import compact_json, json_text, plain_member, read_json
+from pytikv.files.readers import read_objects
 
 
 def objects(text: str) -> list[object]:

@@ -1,6 +1,7 @@
 """`table update`, `truncate`, `drop` and `ls --sizes`, and how rows fit a terminal."""
 
 import dataclasses
+import json
 import sys
 import uuid
 
@@ -214,6 +215,16 @@ def test_put_names_a_missing_field_without_advice_for_files(shop, row, needed):
     done = shop("table", "put", "user", row)
     advice = "give the whole row, or change some fields with `pytikv table update`"
     assert (done.code, done.err) == (2, f"error: a row of table 'user' needs {needed}; {advice}\n")
+
+
+@pytest.mark.long(after=1)
+@pytest.mark.parametrize("name", ["no member that is a field", "needs the column 'id', but"])
+def test_put_takes_no_value_for_one_of_its_own_messages(shop, name):
+    done = shop("table", "put", "user", json.dumps({"id": 9, "email": "e", name: 1}))
+    assert (done.code, done.err) == (2, f"error: {name!r} is not a field of table 'user'; nothing was written\n")
+    done = shop("table", "put", "user", json.dumps({"id": name, "email": "e"}))
+    assert done.code != 0
+    assert "give the whole row" not in done.err
 
 
 NESTED = """

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from pytikv._support.dates import datetime
 from pytikv._support.properties import cached_property
-from pytikv.files.readers import JsonNumber, json_text, plain_member, read_json
+from pytikv.files.json_values import JsonNumber, json_text, plain_member, read_json
 from pytikv.introspection.libraries import is_model, is_root_model
 from pytikv.model.formats.conversion.field_mapping import other_names
 from pytikv.model.formats.conversion.nested_fields import item_hints

@@ -16,13 +16,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv._support.dates import datetime
-from pytikv.errors import InvalidArgument
 from pytikv.files.csv_layout import ExpectedColumns, join_names, match_names, refuse_duplicate_columns
 from pytikv.files.csv_rows import Note, QuotedText
-from pytikv.files.readers import json_text, plain_member, read_json
+from pytikv.files.json_values import json_text, plain_member, read_json
 from pytikv.model.errors import RowError
 from pytikv.model.formats.conversion.columns import EXTRAS
 from pytikv.model.formats.conversion.extended_json import WRAPPER_START, ExtendedJson
+from pytikv.model.formats.conversion.mismatches import MissingFields, UnknownMembers
 from pytikv.model.formats.conversion.name_matching import NameMatcher, dataclass_aliases, without_aliases
 from pytikv.model.formats.conversion.notations import ValueFormat, orders_of
 from pytikv.model.formats.conversion.record_converter import AS_JSON, RecordConverter, has_decimals
@@ -48,10 +48,10 @@ def _has_marked_number(line: str) -> bool:
     return bool(_AFTER_COMMA.search(line) or _AFTER_POINT.search(line))
 
 
-def _ignored_note(names: Sequence[str], table: str) -> str:
+def _not_fields(names: Sequence[str], table: str) -> str:
     if len(names) == 1:
-        return f"{names[0]!r} is not a field of table {table!r} and is ignored"
-    return f"{join_names(list(map(repr, names)))} are not fields of table {table!r} and are ignored"
+        return f"{names[0]!r} is not a field of table {table!r}"
+    return f"{join_names(list(map(repr, names)))} are not fields of table {table!r}"
 
 
 def _spellings_of(converter: RecordConverter[Any]) -> NameMatcher | None:
@@ -71,7 +71,7 @@ class ObjectReader(Generic[R]):
 
     Args:
         note: Receives one warning for each member that matches no field. A load reports these through its
-            `FieldMapping` instead.
+            `FieldMapping` instead. With None, such a member raises UnknownMembers.
         forms: Takes the JSON of an object, and returns the value format of each field. It may scan the whole file, so
             it is called only when a date or a number needs it.
         constants: Values for fields that an object lacks, such as those from the names of partition folders.
@@ -80,7 +80,7 @@ class ObjectReader(Generic[R]):
     def __init__(
         self,
         converter: RecordConverter[R],
-        note: Note,
+        note: Note | None,
         forms: Callable[[str], Mapping[str, ValueFormat]] = lambda _: {},
         constants: Mapping[str, str | None] | None = None,
     ) -> None:
@@ -312,7 +312,7 @@ class ObjectReader(Generic[R]):
         if columns != names or self._needs_members:
             return False
         if self._known.isdisjoint(names):
-            raise InvalidArgument(
+            raise MissingFields(
                 f"the JSON object has no member that is a field of table {records.table!r}: {join_names(names)}"
             )
         if records.kind == "pydantic" and not self._aliases.keys().isdisjoint(records.fields):
@@ -325,8 +325,11 @@ class ObjectReader(Generic[R]):
         if self._field_mapping:
             self._converter.note_dropped(names)
         elif new := [name for name in names if name not in self._ignored]:
+            text = _not_fields(new, self._records.table)
+            if self._note is None:
+                raise UnknownMembers(text)
             self._ignored.update(new)
-            self._note(_ignored_note(new, self._records.table))
+            self._note(f"{text} and {'is' if len(new) == 1 else 'are'} ignored")
 
     def fields_of(self, names: tuple[str, ...]) -> tuple[str, ...]:
         """Return the fields that the members of an object stand for. Other names are returned as they are."""

@@ -28,7 +28,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Any, Final, Generic, TypeVar
 
 from pytikv._support.properties import cached_property
-from pytikv.errors import InvalidArgument
 from pytikv.files.csv_layout import ExpectedColumns, join_names
 from pytikv.files.csv_rows import BadRow, Chunk, Note, QuotedText, null_markers
 from pytikv.model.errors import RowError, explained, shown
@@ -42,6 +41,7 @@ from pytikv.model.formats.conversion.columns import (
     RowReader,
 )
 from pytikv.model.formats.conversion.field_mapping import FieldMapping
+from pytikv.model.formats.conversion.mismatches import MissingFields
 from pytikv.model.formats.conversion.name_matching import AS_JSON as AS_JSON
 from pytikv.model.formats.conversion.name_matching import GIVE_ALIAS, NameMatcher, dataclass_aliases
 from pytikv.model.formats.conversion.nested_fields import NestedNames, renamer
@@ -239,7 +239,8 @@ class RecordConverter(Generic[R]):
                 advice += ". Only if the file has no header, pass columns=... with their names"
             shown_names = join_names(list(filter(None, names)))
             table = self.records.table
-            raise InvalidArgument(f"table {table!r} needs {need}, but the columns are {shown_names}: {advice}")
+            message = f"table {table!r} needs {need}, but the columns are {shown_names}: {advice}"
+            raise MissingFields(message, missing[0] if missing else None)
         if key is None:
             key = self.field_mapping.identifying if self.field_mapping else ()
         key_cells = EmptyKeyFinder(key, self.nulls)

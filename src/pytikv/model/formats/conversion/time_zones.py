@@ -9,7 +9,7 @@ from typing import Any
 
 from pytikv._support.dates import datetime
 from pytikv.files.csv_rows import BadRow
-from pytikv.files.readers import json_text, read_json
+from pytikv.files.json_values import json_text, read_json
 from pytikv.model.formats.conversion.columns import Keyless, Numbered
 from pytikv.model.formats.conversion.notations import in_zone
 from pytikv.model.formats.conversion.text_values import has_dates

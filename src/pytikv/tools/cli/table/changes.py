@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from pytikv.errors import InvalidArgument
 from pytikv.tools.cli import output
 from pytikv.tools.cli.confirmation import YesOption, confirm_deletion, refuse_empty
 from pytikv.tools.cli.failures import FAILED, USAGE, Failure, fail
@@ -49,19 +47,17 @@ def put(
 
 
 def _record(table: Table[Any], row: str) -> Any:
-    """Return the record of a JSON object. Two messages that are meant for files are replaced."""
+    """Return the record of a JSON object. Raises Failure if its members do not match the fields."""
     from pytikv.model.formats.conversion.json_objects import ObjectReader
+    from pytikv.model.formats.conversion.mismatches import MissingFields, UnknownMembers
 
-    def refuse_unknown(note: str) -> None:
-        raise _not_written(note.removesuffix(" and is ignored").removesuffix(" and are ignored"))
-
-    reader = ObjectReader(texts_of(table), refuse_unknown)
+    reader = ObjectReader(texts_of(table), note=None)
     try:
         record = reader(row)
-    except InvalidArgument as error:
-        if not (missing := re.search(r"needs the column ('.*?'), but|no member that is a field", str(error))):
-            raise
-        needed = f"the field {missing[1]}" if missing[1] else "fields"
+    except UnknownMembers as error:
+        raise _not_written(str(error)) from None
+    except MissingFields as error:
+        needed = "fields" if error.field is None else f"the field {error.field!r}"
         advice = "give the whole row, or change some fields with `pytikv table update`"
         raise Failure(f"a row of table {table.name!r} needs {needed}", advice=advice, code=USAGE) from None
     members = json.loads(row)
