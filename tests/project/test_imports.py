@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import graphlib
 import importlib
 import inspect
 import subprocess
@@ -13,6 +14,7 @@ import pytest
 import typer
 
 from pytikv.tools.cli.commands import COMMANDS, make_app
+from tests.support.paths import ROOT
 
 OPTIONAL = "asyncio grpc pyarrow prometheus_client opentelemetry rich rocksdict uvloop"
 RARE = """ssl tomllib pytikv.backup pytikv.cluster pytikv.k8s pytikv.client.txn.admin.gc
@@ -26,6 +28,8 @@ AT_CONNECT = """pytikv.proto google.protobuf.descriptor pytikv.client.requests p
 OF_CLUSTERS = "pytikv.client.kubernetes pytikv.client.resource_control"
 NETWORK = "hpack pytikv.client.connections.pool pytikv.client.pd.client pytikv.client.regions.cache pytikv.wire.channel"
 STORE = "pytikv.embedded pytikv.server"
+BEYOND_STATUS = """pytikv.jobs.engine pytikv.model.binding pytikv.model.queries.planning pytikv.model.rows
+    pytikv.model.table"""
 
 DECLARE = """
 import dataclasses
@@ -50,7 +54,17 @@ sys.argv = ["pytikv", "put", "k", "v", "--url", "embedded://:memory:"]
 with contextlib.suppress(SystemExit):
     main()
 assert "pytikv.embedded.raw" in sys.modules
-""": f"{NETWORK} pytikv.model pytikv.tools.cli.table pytikv.files.raw_import",
+""": f"{NETWORK} pydantic pytikv.model pytikv.tools.cli.table pytikv.files.raw_import",
+    "from pytikv.model import Migrations": f"{NETWORK} {STORE} {AT_CONNECT} {BEYOND_STATUS}",
+    DECLARE
+    + """
+from pytikv.tools.cli import main
+sys.argv = ["pytikv", "table", "get", "user", "1", "--url", "embedded://:memory:shared"]
+with pytikv.connect(sys.argv[-1]) as db, contextlib.suppress(SystemExit):
+    users.put(db, User(1, 30))
+    main()
+assert "pytikv.model.reflection" in sys.modules
+""": f"{NETWORK} pydantic pytikv.files.readers",
 }
 
 
@@ -58,7 +72,7 @@ assert "pytikv.embedded.raw" in sys.modules
 @pytest.mark.parametrize(
     ("code", "unused"),
     UNUSED.items(),
-    ids=["bare", "raw", "tables", "declared", "remote", "embedded transactions", "embedded", "cli"],
+    ids=["bare", "raw", "tables", "declared", "remote", "embedded transactions", "embedded", "cli", "status", "get"],
 )
 def test_heavy_modules_stay_unimported(code, unused):
     program = f"import contextlib, sys, pytikv\n{code}\nprint(*sys.modules)"
@@ -149,18 +163,43 @@ assert not hasattr(pytikv.model, "nonsense")
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
+@pytest.mark.long
+def test_the_modules_of_tables_can_be_imported_in_any_order():
+    # `pytikv.model` imports its names late, so any of its modules can be the first. Only a cycle would make that fail.
+    imports = {}
+    for path in (ROOT / "src" / "pytikv" / "model").rglob("*.py"):
+        name = ".".join(path.relative_to(ROOT / "src").with_suffix("").parts).removesuffix(".__init__")
+        lines = [line for line in ast.parse(path.read_bytes()).body if isinstance(line, ast.ImportFrom)]
+        imports[name] = {(line.module, f"{line.module}.{one.name}") for line in lines for one in line.names}
+    graph = {name: {part if part in imports else whole for whole, part in imports[name]} for name in imports}
+    graphlib.TopologicalSorter(graph).prepare()
+
+
 def test_each_module_has_the_commands_that_are_listed_for_it():
     for name in COMMANDS:
         assert list(typer.main.get_group(make_app(name)).commands) == [name]
 
 
+BUFFER = """
+class Buffer(list):
+    write = list.append
+
+    def __del__(self, open=open):
+        with open("audit.txt", "w") as file:
+            file.writelines(self)
+
+audit = Buffer()
+"""
+
+
 @pytest.mark.long
-def test_a_file_that_a_users_module_left_open_is_flushed_at_the_exit(tmp_path):
-    (tmp_path / "audited.py").write_text("""
+@pytest.mark.parametrize("opening", ['audit = open("audit.txt", "w")', BUFFER], ids=["file", "finalizer"])
+def test_a_file_that_a_users_module_left_open_is_flushed_at_the_exit(tmp_path, opening):
+    (tmp_path / "audited.py").write_text(f"""
 import dataclasses
 from pytikv.model import Table
 
-audit = open("audit.txt", "w")
+{opening}
 audit.write("imported")
 
 @dataclasses.dataclass
@@ -172,6 +211,19 @@ class User:
 
 users = Table("user", User, key="id")
 """)
-    command = [sys.executable, "-m", "pytikv", "table", "check", "--tables", "audited", "--url", "embedded://:memory:"]
+    command = [sys.executable, "-m", "pytikv", "table", "ls", "--tables", "audited", "--url", "embedded://:memory:"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (tmp_path / "audit.txt").read_text() == "imported", done.stderr
+
+
+@pytest.mark.long
+def test_a_command_that_leaves_nothing_open_skips_the_collection_at_the_exit(tmp_path):
+    program = """
+import atexit, gc, sys
+atexit.register(lambda: print(gc.get_freeze_count() > 0))
+from pytikv.tools.cli import main
+sys.argv = ["pytikv", "txn", "put", "k", "v", "--url", "embedded://" + sys.argv[1]]
+main()
+"""
+    done = subprocess.run([sys.executable, "-c", program, tmp_path], capture_output=True, text=True, check=True)
+    assert done.stdout.splitlines()[-1] == "True"

@@ -59,19 +59,6 @@ from pytikv.model.errors import (
     StaleRow,
     UniqueViolation,
 )
-from pytikv.model.queries.explaining import Explanation
-from pytikv.model.queries.language.columns import Column, Columns
-from pytikv.model.queries.language.conditions import Condition
-from pytikv.model.queries.language.formulas import Formula
-from pytikv.model.queries.language.query import QueryWarning
-from pytikv.model.queries.language.rules import columns
-from pytikv.model.queries.writing.returning import Returning
-from pytikv.model.references.declaration import Ref
-from pytikv.model.schema.catalog.write_plans import IndexStatus
-from pytikv.model.select import Select
-from pytikv.model.storage.table_schema import Index
-from pytikv.model.storage.walk import Progress
-from pytikv.model.table import Page, ReflectedTable, Table
 
 if TYPE_CHECKING:
     from pytikv.model import batch as batch
@@ -89,7 +76,20 @@ if TYPE_CHECKING:
     from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus
     from pytikv.model.patterns.sequence import Sequence
     from pytikv.model.patterns.sweeper import Sweeper
+    from pytikv.model.queries.explaining import Explanation
     from pytikv.model.queries.language.aggregates import Aggregate, Avg, Count, Max, Min, Sum
+    from pytikv.model.queries.language.columns import Column, Columns
+    from pytikv.model.queries.language.conditions import Condition
+    from pytikv.model.queries.language.formulas import Formula
+    from pytikv.model.queries.language.query import QueryWarning
+    from pytikv.model.queries.language.rules import columns
+    from pytikv.model.queries.writing.returning import Returning
+    from pytikv.model.references.declaration import Ref
+    from pytikv.model.schema.catalog.write_plans import IndexStatus
+    from pytikv.model.select import Select
+    from pytikv.model.storage.table_schema import Index
+    from pytikv.model.storage.walk import Progress
+    from pytikv.model.table import Page, ReflectedTable, Table
     from pytikv.model.upkeep.checks import CheckReport, Problem
     from pytikv.model.watch.changes import RecordChange
 
@@ -147,22 +147,38 @@ _LAZY = {
     "AsyncArrowRows": "pytikv.model.formats.arrow.rows",
     "Avg": "pytikv.model.queries.language.aggregates",
     "CheckReport": "pytikv.model.upkeep.checks",
+    "Column": "pytikv.model.queries.language.columns",
+    "Columns": "pytikv.model.queries.language.columns",
+    "Condition": "pytikv.model.queries.language.conditions",
     "Count": "pytikv.model.queries.language.aggregates",
+    "Explanation": "pytikv.model.queries.explaining",
+    "Formula": "pytikv.model.queries.language.formulas",
     "Grouped": "pytikv.model.grouped",
     "Has": "pytikv.model.has",
+    "Index": "pytikv.model.storage.table_schema",
+    "IndexStatus": "pytikv.model.schema.catalog.write_plans",
     "Max": "pytikv.model.queries.language.aggregates",
     "MigrationStatus": "pytikv.model.migrations.runner.status",
     "Migrations": "pytikv.model.migrations.api",
     "Min": "pytikv.model.queries.language.aggregates",
+    "Page": "pytikv.model.table",
     "Problem": "pytikv.model.upkeep.checks",
+    "Progress": "pytikv.model.storage.walk",
+    "QueryWarning": "pytikv.model.queries.language.query",
     "RecordChange": "pytikv.model.watch.changes",
+    "Ref": "pytikv.model.references.declaration",
+    "ReflectedTable": "pytikv.model.table",
+    "Returning": "pytikv.model.queries.writing.returning",
+    "Select": "pytikv.model.select",
     "Sequence": "pytikv.model.patterns.sequence",
     "StepStatus": "pytikv.model.migrations.runner.status",
     "Sum": "pytikv.model.queries.language.aggregates",
     "Sweeper": "pytikv.model.patterns.sweeper",
+    "Table": "pytikv.model.table",
+    "columns": "pytikv.model.queries.language.rules",
     "multi_get": "pytikv.model.batch",
 }
-"""Names that few applications need. They are imported when they are first used."""
+"""Names that are imported when they are first used. So a program that only reads migrations loads no query engine."""
 _MODULES = frozenset({"batch", "bulk", "export", "migrations", "patterns", "regions"})
 
 # A type checker that saw `__getattr__` would accept every misspelt name.

@@ -13,7 +13,6 @@ from pytikv._support.properties import cached_property
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TransactionAborted
-from pytikv.jobs.source_modules import source_of
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.binding.encoders import indexed_fields
 from pytikv.model.binding.recoding import recoder_of
@@ -23,7 +22,7 @@ from pytikv.model.errors import ReferenceViolation, SchemaError, shown
 from pytikv.model.references.declaration import AnyTable
 from pytikv.model.references.hook import References
 from pytikv.model.references.parents import Parent, parent_at, violation
-from pytikv.model.references.relations import Relations, children_of, declared_tables
+from pytikv.model.references.relations import Relations, children_of, program_tables
 from pytikv.model.rows.bindings import Bindings
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.changes import Write
@@ -199,11 +198,6 @@ def _schema_changed(place: TableLocation) -> TransactionAborted:
 #
 # The stored reference stays until `finish`, because the old release relies on it. The new release cannot follow its own
 # rule yet either, since the old one might meet orphans or None. So its delete is refused.
-
-
-def program_tables() -> list[AnyTable]:
-    """Return the tables that the application declares, without those that are declared inside migrations."""
-    return [table for table in declared_tables() if source_of(table.rows.records.cls.__module__) is None]
 
 
 class EndingReferences(WriteHook):

@@ -17,7 +17,7 @@ from pytikv.client.txn.state.nesting import check_write
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.model.errors import shown
 from pytikv.model.migrations.files import load, log_warnings, split_at
-from pytikv.model.migrations.runner.downtime import warn_of_prefixes
+from pytikv.model.migrations.runner.declared_prefixes import warn_of_prefixes
 from pytikv.model.migrations.runner.planning import Command
 from pytikv.model.migrations.runner.status import MigrationStatus, StepStatus, status_of
 from pytikv.model.migrations.runner.stopped_runs import AGAIN
@@ -25,10 +25,10 @@ from pytikv.model.migrations.runner.store import folder_and_state
 from pytikv.model.migrations.runner.tasks import Folder, skip_name
 from pytikv.model.storage.dispatch import in_client, listed
 from pytikv.model.storage.walk import Pace, Progress
-from pytikv.model.table import Table
 
 if TYPE_CHECKING:
     from pytikv.model.migrations.runner.loop import Options
+    from pytikv.model.table import Table
 
 logger: Final = logging.getLogger("pytikv")
 

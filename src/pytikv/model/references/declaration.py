@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, Literal, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol
 
 from pytikv.model.errors import SchemaError, shown
-from pytikv.model.rows.by_key import Rows
 from pytikv.model.schema.catalog.index_forms import key_types, names_of
 from pytikv.model.schema.catalog.links import CASCADE, RESTRICT, SET_NULL, Link, Target
 from pytikv.model.schema.definition.rules import finds_children
 from pytikv.model.storage.table_schema import DeclaredTable, check_name
+
+if TYPE_CHECKING:
+    from pytikv.model.rows.by_key import Rows
 
 OnDelete = Literal["restrict", "cascade", "set_null"]
 

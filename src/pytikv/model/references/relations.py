@@ -121,6 +121,14 @@ def declared_tables() -> list[AnyTable]:
     return [table for one in _all() if (table := one._table()) is not None]
 
 
+def program_tables() -> list[AnyTable]:
+    """Return the tables that the application declares, without those that are declared inside migrations."""
+    # This import loads OpenSSL, which the declaration of a table does not need.
+    from pytikv.jobs.source_modules import source_of
+
+    return [table for table in declared_tables() if source_of(table.rows.records.cls.__module__) is None]
+
+
 def children_of(parent: TableLocation) -> dict[TableLocation, Declaration]:
     """Return the tables whose latest declaration has a foreign key to the table at `parent`."""
     latest = {one.rows.schema.place: one.rows.catalog.declaration for one in _all()}

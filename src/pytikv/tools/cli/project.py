@@ -11,11 +11,8 @@ from typing import Annotated, Final, NamedTuple
 
 import typer
 
-from pytikv.settings.document_files import read_text
-from pytikv.settings.documents import LimitExceeded, parse_toml
 from pytikv.tools.cli import output
 from pytikv.tools.cli.failures import USAGE, Failure
-from pytikv.tools.cli.short_runs import collect_at_exit
 
 _KEYS: Final = ("folder", "tables")
 
@@ -43,6 +40,9 @@ class Setting(NamedTuple):
 
 def setting(name: str) -> Setting | None:
     """Return a setting of the project in or above the working directory. Raises Failure."""
+    from pytikv.settings.document_files import read_text
+    from pytikv.settings.documents import LimitExceeded, parse_toml
+
     files = (root / "pyproject.toml" for root in (Path.cwd(), *Path.cwd().parents))
     path = next(filter(Path.is_file, files), None)
     if path is None:
@@ -76,7 +76,6 @@ def folder_of(given: str | None) -> Path:
     if found is None or not found.value:
         advice = 'add --folder, or set folder = "shop/migrations" under [tool.pytikv] in pyproject.toml'
         raise Failure("no folder of migrations was specified", advice=advice, code=USAGE)
-    collect_at_exit()
     _import_from(found.root)
     return found.root / found.value
 

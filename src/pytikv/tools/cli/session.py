@@ -7,20 +7,25 @@ from typing import Any
 
 import pytikv
 from pytikv.tools.cli.failures import USAGE, Failure
+from pytikv.tools.cli.short_runs import age_imports
 
 
 def raw_client(url: str, *, reads: bool = False, **options: Any) -> pytikv.RawClient:
     """Connect a raw client. `reads`: an embedded store must exist already."""
     if reads:
         refuse_missing(url)
-    return pytikv.RawClient.connect(url, **options)
+    client = pytikv.RawClient
+    age_imports()
+    return client.connect(url, **options)
 
 
 def transaction_client(url: str, *, reads: bool = False, **options: Any) -> pytikv.TransactionClient:
     """Connect a transactional client. `reads`: an embedded store must exist already."""
     if reads:
         refuse_missing(url)
-    return pytikv.TransactionClient.connect(url, **options)
+    client = pytikv.TransactionClient
+    age_imports()
+    return client.connect(url, **options)
 
 
 def admin_client(url: str) -> pytikv.TransactionClient:

@@ -6,12 +6,14 @@ import contextlib
 import dataclasses
 import signal
 from collections.abc import Callable, Iterator
-from concurrent.futures import Executor
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from pytikv.tools.cli.failures import CONNECTION, USAGE, Failure
+
+if TYPE_CHECKING:
+    from concurrent.futures import Executor
 
 _CONNECT_S = 10
 

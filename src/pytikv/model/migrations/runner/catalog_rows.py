@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.model.binding.binding import shared_rows
 from pytikv.model.migrations.runner.records import END_OF_ADOPTION, TableRecord
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.schema.catalog import groups
@@ -76,6 +75,9 @@ class CatalogEdit:
 
         Unless an adoption is still pending, this also locks out the versions of pytikv that know no schemas.
         """
+        # Commands that only read the state, such as `schema status`, do not need the code that writes rows.
+        from pytikv.model.binding.binding import shared_rows
+
         schema, record, before = new.schemas[place], new.records[place], old.records.get(place)
         has_same_state = before is not None and not before.adoption and before.is_closed == record.is_closed
         if has_same_state and schema == old.schemas[place]:

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import datetime
 import functools
-import logging
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
-from typing import Final
+from collections.abc import Container, Iterable, Mapping, Sequence
 
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.codec.tuples import prefix_range
-from pytikv.model.binding.binding import program_tables, shared_rows
+from pytikv.model.binding.binding import shared_rows
 from pytikv.model.binding.constraints import Constraints
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.migrations.principles import APPLY_STOPPED, Principle
@@ -128,10 +126,6 @@ class _ReadableRows:
 #
 # The process need not run the deployed release, and may have unrelated tables. So these are only warnings.
 
-logger: Final = logging.getLogger("pytikv")
-
-PREFIX_ADVICE: Final = "let CreateTable take its prefix from the same setting as the table"
-
 
 def misfit(table: AnyTable, schemas: Mapping[TableLocation, StoredSchema]) -> str:
     """Return why the declared `table` would not work with its schema in `schemas`, or an empty string."""
@@ -162,19 +156,3 @@ def stopped_by_finish(folder: Folder, state: State, tasks: Iterable[Task], table
         if reason and not misfit(table, state.schemas):
             texts.add(f"after finish, {table.rows.records.cls.__name__} no longer fits {reason}")
     return sorted(texts)
-
-
-def other_prefixes(migrated: Iterable[TableLocation], declared: Collection[TableLocation]) -> Iterator[str]:
-    """Yield a message for each table whose prefix in the migrations, `migrated`, is in none of its declarations."""
-    for name, prefix in {place.name: place.prefix for place in migrated}.items():
-        prefixes = {place.prefix for place in declared if place.name == name}
-        if prefixes and prefix not in prefixes:
-            yield f"table {name!r} has the prefix {min(prefixes)!r} here, but {prefix!r} in the migrations"
-
-
-def warn_of_prefixes(migrated: Iterable[TableLocation]) -> None:
-    """Warn if a table is declared only with another prefix than in the migrations, which then would not reach it."""
-    for text in other_prefixes(migrated, [table.schema.place for table in program_tables()]):
-        # A prefix is a setting. As an argument of the message, it would be redacted like a key.
-        message = f"{text}, so they do not reach it: {PREFIX_ADVICE}"
-        logger.warning(message)

@@ -15,7 +15,6 @@ from pytikv.client.txn.for_tables.access import backend_of, for_deleting
 from pytikv.errors import TikvError, TransactionTooLarge, WrongType
 from pytikv.jobs.errors import JobCancelled
 from pytikv.jobs.pools import check_workers
-from pytikv.model.binding.binding import program_tables
 from pytikv.model.errors import RowError, SchemaError, UniqueViolation
 from pytikv.model.migrations.principles import APPLY_STOPPED, Principle
 from pytikv.model.migrations.runner import effects, stopped_runs
@@ -40,6 +39,7 @@ from pytikv.model.migrations.runner.work import NO_ROWS, Work
 from pytikv.model.migrations.steps.data import Backfill, Run
 from pytikv.model.migrations.steps.rules import AddIndex
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.references.relations import program_tables
 from pytikv.model.schema.catalog import leases
 from pytikv.model.storage.location import TableLocation
 from pytikv.model.storage.walk import OnProgress, Pace, Progress

@@ -10,7 +10,6 @@ from pytikv._support.interrupts import pass_interrupt
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.for_tables.access import Reader, backend_of
 from pytikv.errors import TikvError
-from pytikv.model.binding.binding import program_tables
 from pytikv.model.binding.rows import BoundRows
 from pytikv.model.errors import RowError, SchemaError
 from pytikv.model.migrations.principles import Principle
@@ -19,6 +18,7 @@ from pytikv.model.migrations.runner.planning import pending_tasks
 from pytikv.model.migrations.runner.state import State
 from pytikv.model.migrations.runner.tasks import Folder, Kind, Task
 from pytikv.model.migrations.steps.tables import CreateTable, DropTable
+from pytikv.model.references.relations import program_tables
 from pytikv.model.rows.by_key import Rows
 from pytikv.model.rows.expiry import time_of
 from pytikv.model.storage.location import TableLocation

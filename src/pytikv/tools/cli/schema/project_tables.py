@@ -12,7 +12,8 @@ from typing import Any
 from pytikv import TransactionClient
 from pytikv.model import Table
 from pytikv.model.migrations.files import load, replay
-from pytikv.model.migrations.runner.downtime import PREFIX_ADVICE, misfit, other_prefixes, stopped_by_finish
+from pytikv.model.migrations.runner.declared_prefixes import PREFIX_ADVICE, other_prefixes
+from pytikv.model.migrations.runner.downtime import misfit, stopped_by_finish
 from pytikv.model.migrations.runner.planning import plan
 from pytikv.model.migrations.runner.store import folder_and_state
 from pytikv.model.migrations.runner.tasks import Folder

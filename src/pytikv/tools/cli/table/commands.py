@@ -38,11 +38,10 @@ def get(
     flags: ReadFlags = ReadFlags(),
 ) -> None:
     """Print a row, one field per line. The exit code is 1 if the row does not exist."""
-    table = flags.table(name)
-    _check_chosen(table, field)
-    wanted = key_of(table, key)
-    with flags.connect() as db:
-        row = table.get(db.snapshot(), wanted)
+    with flags.reading(name) as (table, client):
+        _check_chosen(table, field)
+        wanted = key_of(table, key)
+        row = table.get(client().snapshot(), wanted)
     if row is None:
         raise no_row(table, key)
     show_row(_chosen(texts_of(table).to_builtins(row), field), as_json=flags.as_json)
@@ -103,29 +102,34 @@ def query(
     from pytikv.model.storage.dispatch import reading_long
     from pytikv.tools.cli.table.conditions import advising_options, query_of
 
-    table = flags.table(name)
-    _check_chosen(table, field)
-    limit = output.limit_of(limit)
-    texts, queries = texts_of(table), table.queries
-    wanted = query_of(table, conditions or [], order_by or [], reverse=reverse)._replace(named=index, scan=scan)
-    # The warnings give advice for Python programs.
-    with warnings.catch_warnings(action="ignore", category=QueryWarning), advising_options():
-        if explain:
-            _show_explanation(table, None, wanted, as_json=flags.as_json)
-            return
-        with flags.connect() as db:
-            if analyze:
-                _show_explanation(table, db, wanted._replace(limit=limit or None), as_json=flags.as_json)
+    with flags.reading(name) as (table, client):
+        _check_chosen(table, field)
+        limit = output.limit_of(limit)
+        wanted = query_of(table, conditions or [], order_by or [], reverse=reverse)._replace(named=index, scan=scan)
+        # The warnings give advice for Python programs.
+        with warnings.catch_warnings(action="ignore", category=QueryWarning), advising_options():
+            if explain:
+                _show_explanation(table, None, wanted, as_json=flags.as_json)
+            elif analyze:
+                _show_explanation(table, client(), wanted._replace(limit=limit or None), as_json=flags.as_json)
             elif count:
-                output.line(str(reading_long(table.schema, "count", db, queries.count, _for_counting(wanted))))
+                found = reading_long(table.schema, "count", client(), table.queries.count, _for_counting(wanted))
+                output.line(str(found))
             else:
-                # One more row shows whether the output is complete.
-                wanted = wanted._replace(limit=limit + 1 if limit else None)
-                found = iter(cast("Iterable[object]", queries.iterate(db, wanted)))
-                rows = (_chosen(texts.to_builtins(row), field) for row in islice(found, limit or None))
-                _show_rows(table, rows, field, as_json=flags.as_json)
-                if limit and next(found, None) is not None:
-                    output.note(f"stopped after {output.amount(limit, 'row')}; --limit 0 shows all")
+                _show_results(table, client(), wanted, limit, field, as_json=flags.as_json)
+
+
+def _show_results(
+    table: Table[Any], db: object, wanted: Query, limit: int | None, chosen: Sequence[str] | None, *, as_json: bool
+) -> None:
+    texts = texts_of(table)
+    # One more row shows whether the output is complete.
+    wanted = wanted._replace(limit=limit + 1 if limit else None)
+    found = iter(cast("Iterable[object]", table.queries.iterate(db, wanted)))
+    rows = (_chosen(texts.to_builtins(row), chosen) for row in islice(found, limit or None))
+    _show_rows(table, rows, chosen, as_json=as_json)
+    if limit and next(found, None) is not None:
+        output.note(f"stopped after {output.amount(limit, 'row')}; --limit 0 shows all")
 
 
 def _for_counting(wanted: Query) -> Query:

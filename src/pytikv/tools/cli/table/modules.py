@@ -8,11 +8,13 @@ is searched first, as with `python -m`. A file is imported under the name that a
 from __future__ import annotations
 
 import collections
+import contextlib
 import dataclasses
+import functools
 import importlib
 import importlib.util
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Annotated, Any
@@ -25,7 +27,6 @@ from pytikv.tools.cli.failures import USAGE, Failure
 from pytikv.tools.cli.options import DEFAULT_URL, JsonOption, UrlOption
 from pytikv.tools.cli.project import modules_of, setting, split_spec
 from pytikv.tools.cli.session import transaction_client
-from pytikv.tools.cli.short_runs import collect_at_exit
 
 if TYPE_CHECKING:
     from pytikv import TransactionClient
@@ -67,7 +68,15 @@ class ReadFlags(TableFlags):
 
     def table(self, name: str) -> Table[Any]:
         """Return a table like `readable_table`."""
-        return readable_table(self.tables, name, self.url, self.prefix)
+        with self.reading(name) as (table, _):
+            return table
+
+    @contextlib.contextmanager
+    def reading(self, name: str) -> Iterator[tuple[Table[Any], Callable[[], TransactionClient]]]:
+        """Yield the table, and a function that returns a client. The search for the table shares that client."""
+        with contextlib.ExitStack() as stack:
+            client = functools.cache(lambda: stack.enter_context(self.connect()))
+            yield _readable(self.tables, name, client, self.prefix), client
 
 
 def find_tables(spec: str | None) -> dict[str, Table[Any]]:
@@ -166,6 +175,10 @@ def _by_name(tables: Iterable[Table[Any]]) -> dict[str, Table[Any]]:
 
 def readable_table(spec: str | None, name: str, url: str, prefix: str | None) -> Table[Any]:
     """Return a table of a module, or without one the table as the store describes it. Raises Failure, SchemaError."""
+    return ReadFlags(tables=spec, url=url, prefix=prefix).table(name)
+
+
+def _readable(spec: str | None, name: str, client: Callable[[], TransactionClient], prefix: str | None) -> Table[Any]:
     if spec and prefix is not None:
         raise Failure(
             "a prefix cannot be combined with --tables or PYTIKV_TABLES: the table's declaration sets the prefix",
@@ -175,8 +188,8 @@ def readable_table(spec: str | None, name: str, url: str, prefix: str | None) ->
         return find_table(spec, name)
     from pytikv.model import Table
 
-    with transaction_client(url, reads=True) as db:
-        table = _searched(db, name) if prefix is None else Table.reflect(db, name, prefix=unescape(prefix))
+    db = client()
+    table = _searched(db, name) if prefix is None else Table.reflect(db, name, prefix=unescape(prefix))
     if table.missing:
         output.note(table.missing)
     return table
@@ -218,7 +231,6 @@ def _tables(found: Any) -> list[Table[Any]]:
 
 
 def _import(name: str) -> Any:
-    collect_at_exit()
     directory = str(Path.cwd())
     if directory not in sys.path:
         sys.path.insert(0, directory)
