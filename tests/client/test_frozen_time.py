@@ -206,16 +206,27 @@ def test_a_pause_and_a_timeout_outside_a_client_end(freeze):
     asyncio.run(main())
 
 
-def test_the_thread_of_the_timers_ends_with_the_event_loop(new_place):
+@pytest.mark.parametrize(
+    ("kind", "call"),
+    [
+        ("served v2", lambda db, key: db.current_timestamp()),
+        ("served v2", lambda db, key: db.snapshot(1 << 18).get(key)),
+        ("on disk", lambda db, key: db.run(lambda txn: txn.put(key, b"v"))),
+    ],
+    ids=["timestamps", "regions", "flushes"],
+)
+def test_the_thread_of_the_timers_ends_with_the_client(new_place, tmp_path, kind, call):
     async def main():
-        async with pytikv.AsyncTransactionClient.connect(place.url, **place.options, timeout=600) as db:
+        async with pytikv.AsyncTransactionClient.connect(url, timeout=600, use_query_region=True) as db:
             with with_freezegun(PAST):
-                # Concurrent requests for timestamps share a timer, which stays armed after their responses.
-                await asyncio.gather(*(db.current_timestamp() for _ in range(3)))
+                # Concurrent requests share a timer, which stays armed after their responses.
+                await asyncio.gather(*(call(db, b"%d" % number) for number in range(3)))
 
-    place = new_place("served v2")
-    asyncio.run(main())
-    until(lambda: "pytikv-timers" not in [thread.name for thread in threading.enumerate()])
+    url = f"embedded://{tmp_path}/db" if kind == "on disk" else new_place(kind).url
+    # The loop stays open, like one that all tests of a session share.
+    with asyncio.Runner() as runner:
+        runner.run(main())
+        until(lambda: "pytikv-timers" not in [thread.name for thread in threading.enumerate()])
 
 
 @pytest.mark.long(after=1)

@@ -299,6 +299,7 @@ class EmbeddedView:
         """Release the store."""
         self._store.close_feeds(self._flushes, waits=True)
         await self.rt.run_blocking(self._store.release)
+        self._flushes.close()
 
     def abandon(self, *, forked: bool) -> None:
         """Release the store at once. In a forked child, keep it in memory for ever."""

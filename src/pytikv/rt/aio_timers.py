@@ -1,7 +1,7 @@
 """Timers of an event loop that follow `clock.monotonic`, also while a test freezes the loop's own clock.
 
 freezegun makes that clock jump, which fires all timers early, and then stops it. So during a freeze, a thread keeps
-the time instead. The thread ends with its last timer, or with the event loop of that timer.
+the time instead. The thread ends with its last timer.
 """
 
 from __future__ import annotations
@@ -16,8 +16,6 @@ from typing import Final
 
 from pytikv.rt.clock import is_frozen, monotonic
 
-_CHECK_LOOP_S: Final = 0.05
-"""How often the thread checks whether a loop was closed. asyncio has no callback for that."""
 _TICK_S = time.get_clock_info("monotonic").resolution
 """asyncio runs a timer up to two ticks of this clock early. On Windows before Python 3.13, a tick is 16 ms."""
 _NEGLIGIBLE_S: Final = 0.001
@@ -92,9 +90,8 @@ class Alarms:
             while self._timers:
                 first = min(self._timers, key=lambda timer: timer.when)
                 left_s = first.when - monotonic()
-                # A `LazyTimer` stays armed after its last wait, and relies on the end of the loop to discard it.
-                if left_s > 0 and not first.loop.is_closed():
-                    self._changed.wait(min(left_s, _CHECK_LOOP_S))
+                if left_s > 0:
+                    self._changed.wait(left_s)
                     continue
                 self._timers.remove(first)
                 # Nothing waits in a loop that was closed.

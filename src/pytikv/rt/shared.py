@@ -301,6 +301,10 @@ class Combiner(Generic[Item, Result]):
                 self._rt.check_loop()
             raise
 
+    def close(self) -> None:
+        """Stop the timer, which stays armed after the last wait. Call this when `flush` no longer waits."""
+        self._timer.cancel()
+
     def _queue(self, item: Item, deadline: float) -> Any:
         """Let an item wait for a leader, and return its turn."""
         turn: Any

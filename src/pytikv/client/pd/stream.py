@@ -268,6 +268,7 @@ class RegionQueries:
     def close(self) -> None:
         """Close the stream. May be called again."""
         self._stream.close()
+        self._combiner.close()
 
     async def _flush(self, queries: list[RegionQuery]) -> list[Region | None]:
         request = pdpb.QueryRegionRequest(

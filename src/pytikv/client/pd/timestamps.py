@@ -123,6 +123,7 @@ class TsoClient:
     def close(self) -> None:
         """Close the stream. May be called again."""
         self._stream.close()
+        self._combiner.close()
 
     async def _submit(self, deadline: float) -> Timestamp:
         backoffer: Backoffer | None = None
