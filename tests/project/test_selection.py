@@ -56,6 +56,23 @@ def test_crash():
 def test_property(number):
     log("example")
 """
+OUTLASTS_A_CRASH = """
+import os
+from tests.support.waiting import until
+
+def test_waits():
+    until(lambda: os.path.exists("replaced"))
+
+def test_last():
+    pass
+"""
+NOTES_THE_REPLACEMENT = """
+import pathlib
+
+def pytest_xdist_node_collection_finished(node):
+    if node.gateway.id == "gw2":
+        pathlib.Path("replaced").touch()
+"""
 
 
 @given(st.lists(st.integers(1, 5), min_size=2, max_size=4), st.sampled_from([1, 2]))
@@ -121,3 +138,18 @@ def test_the_quick_run_fails_if_a_worker_ends_before_its_tests(tmp_path, fault):
     plugins = ["-ptests.support.selection", "-ptests.support.worker_shares"]
     command = [sys.executable, "-m", "pytest", *plugins, "-n2", "--max-worker-restart=1"]
     assert subprocess.run(command, cwd=tmp_path, capture_output=True, check=False).returncode
+
+
+@pytest.mark.long
+@pytest.mark.process
+def test_the_other_workers_go_on_after_a_crash_in_the_last_test_of_a_share(tmp_path):
+    (tmp_path / "pytest.ini").write_text(f"[pytest]\ntestpaths = sample\npythonpath = '{ROOT}'\n")
+    (tmp_path / "sample").mkdir()
+    (tmp_path / "sample" / "test_a.py").write_text("import os\ndef test_crash(): os._exit(1)\n")
+    (tmp_path / "sample" / "test_b.py").write_text(OUTLASTS_A_CRASH)
+    (tmp_path / "conftest.py").write_text(NOTES_THE_REPLACEMENT)
+    plugins = ["-ptests.support.selection", "-ptests.support.worker_shares"]
+    command = [sys.executable, "-m", "pytest", *plugins, "-n2"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == pytest.ExitCode.TESTS_FAILED
+    assert "1 failed, 2 passed" in done.stdout

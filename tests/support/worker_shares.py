@@ -66,6 +66,11 @@ class _Shares(EachScheduling):
         # The progress and the exit status depend on this number.
         session = self.config.pluginmanager.get_plugin("session")
         session.testscollected = sum(map(len, self.node2collection.values()))
+        for node in self.nodes:
+            if node not in self._started and node not in self.node2collection and not self.node2pending[node]:
+                # This worker replaces one that has crashed in its last test, so it has nothing to run.
+                self._started.append(node)
+                node.shutdown()
         super().schedule()
 
 
