@@ -23,17 +23,17 @@ def test_none_by_default() -> None:
 
 
 def test_a_deadline_limits_calls_in_its_block() -> None:
-    with deadline(1.0):
+    with deadline(1000.0):
         now = time.monotonic()
-        assert now < effective(now, 10.0) <= now + 1.0
+        assert now < effective(now, 5000.0) <= now + 1000.0
         assert effective(now, 0.1) == now + 0.1
     assert current_deadline() is None
 
 
 def test_nested_deadlines_only_shrink() -> None:
-    with deadline(1.0):
+    with deadline(1000.0):
         outer = current_deadline()
-        with deadline(5.0):
+        with deadline(5000.0):
             assert current_deadline() == outer
         with deadline(0.5):
             assert current_deadline() < outer

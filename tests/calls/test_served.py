@@ -60,24 +60,24 @@ def in_flight(client: Any) -> int:
 @both
 def test_context_and_time_reach_the_server(kind, served, watch) -> None:
     async def body(client: Any, call: Any) -> None:
-        with pytikv.context(trace_id=TRACE, tenant_id="acme", user_token="of-alice"), pytikv.deadline(3.0):
+        with pytikv.context(trace_id=TRACE, tenant_id="acme", user_token="of-alice"), pytikv.deadline(100):
             await call(client.put(b"a", b"1"))
             assert await call(client.get(b"a")) == b"1"
-        with pytikv.context(trace_id=TRACE, request_source="shop"), pytikv.deadline(3.0):
+        with pytikv.context(trace_id=TRACE, request_source="shop"), pytikv.deadline(100):
             assert await call(client.get(b"a")) == b"1"
         assert await call(client.get(b"a")) == b"1"
 
-    on_both(kind, served.url, body)
+    on_both(kind, served.url, body, timeout=1000, rpc_timeout=1000)
     # Connecting also sends a RawGet, to find the API version.
     alone, batched, plain = watch.of("RawGet")[-3:]
     assert alone.headers["authorization"] == "Bearer of-alice"
     assert alone.headers["traceparent"] == f"00-{TRACE}-{TRACE[16:]}-01"
     assert alone.headers["tenant-id"] == "acme"
-    assert 0 < alone.left_s <= 3.0
-    assert 0 < alone.context.max_execution_duration_ms <= 3000
+    assert 0 < alone.left_s <= 100
+    assert 0 < alone.context.max_execution_duration_ms <= 100_000
     assert (batched.left_s, batched.context.request_source) == (None, "shop")
     assert batched.context.trace_id == bytes.fromhex(TRACE)
-    assert 0 < batched.context.max_execution_duration_ms <= 3000
+    assert 0 < batched.context.max_execution_duration_ms <= 100_000
     assert plain.context.trace_id == b""
 
 

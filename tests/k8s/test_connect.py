@@ -337,4 +337,5 @@ def test_connecting_takes_no_longer_than_allowed(namespace: str, kubeconfig: Pat
             pytest.raises(ConnectionFailed),
         ):
             pytikv.RawClient.connect(f"k8s://{namespace}/orders?timeout=0.3")
-    assert max(call.args[1].timeout for call in sent.call_args_list) <= 0.3
+    # Each request waits for its whole timeout.
+    assert 0 < sum(call.args[1].timeout for call in sent.call_args_list) <= 0.3

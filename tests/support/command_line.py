@@ -13,7 +13,12 @@ import pytest
 from typer.testing import CliRunner
 
 import pytikv
+from pytikv.tools.cli import progress_lines
+from pytikv.tools.cli.backup import runs
 from pytikv.tools.cli.commands import make_app
+
+# Tests compare all of stderr, where a command that is slow on a busy machine would report its progress.
+progress_lines._EVERY_S = runs._LOG_EVERY_S = 3600.0
 
 app_for = functools.cache(make_app)
 """The application that `main` would make for a first word. Typer converts all its commands again for each run."""

@@ -356,7 +356,7 @@ class Fakes:
         return AioRuntime()
 
     def do(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(10)
+        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(100)
 
     def cluster(self, count: int = 1, *, cluster_id: int = 7) -> FakeCluster:
         cluster = FakeCluster(self, count, cluster_id)
@@ -375,7 +375,7 @@ class Fakes:
         for cluster in self.clusters:
             for member in cluster.members:
                 member.stop()
-        asyncio.run_coroutine_threadsafe(self._settle(), self.loop).result(10)
+        asyncio.run_coroutine_threadsafe(self._settle(), self.loop).result(100)
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join()
         self.loop.close()

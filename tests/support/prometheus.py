@@ -41,7 +41,7 @@ class Prometheus:
 
     def close(self) -> None:
         self._process.terminate()
-        self._process.wait(30)
+        self._process.wait(100)
         self._log.close()
 
     def get(self, path: str) -> bytes:

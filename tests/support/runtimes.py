@@ -110,7 +110,7 @@ class LoopThread:
         self._ready: Future[None] = Future()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._main()), name="test loop")
         self._thread.start()
-        self._ready.result(10)
+        self._ready.result(100)
 
     async def _main(self) -> None:
         self.loop = asyncio.get_running_loop()
@@ -127,11 +127,11 @@ class LoopThread:
         async def run() -> Any:
             return await function()
 
-        return asyncio.run_coroutine_threadsafe(run(), self.loop).result(10)
+        return asyncio.run_coroutine_threadsafe(run(), self.loop).result(100)
 
     def close(self) -> None:
         self.loop.call_soon_threadsafe(self._stop.set)
-        self._thread.join(10)
+        self._thread.join(100)
 
 
 class Tracked:

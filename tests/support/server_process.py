@@ -57,7 +57,7 @@ class ServerProcess:
     def kill(self) -> None:
         """Kill the server, as in a crash."""
         self.process.kill()
-        self.process.wait(20)
+        self.process.wait(100)
 
     def close(self) -> None:
         if self.process.poll() is None:

@@ -42,15 +42,15 @@ class Serving:
 
     def __enter__(self) -> Serving:
         self._thread.start()
-        assert self._ready.wait(20)
+        assert self._ready.wait(100)
         if self._failure is not None:
-            self._thread.join(20)
+            self._thread.join(100)
             raise self._failure
         return self
 
     def __exit__(self, *_: object) -> None:
         self._loop.call_soon_threadsafe(self._stop.set)
-        self._thread.join(20)
+        self._thread.join(100)
 
     @property
     def api_version(self) -> int:

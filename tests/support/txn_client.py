@@ -126,5 +126,5 @@ def answer_of(outcome: Done | Waiting) -> Any:
     on_done(outcome, lambda done: told.set())
     if not told.wait(outcome.deadline_s):
         outcome.expire()
-        assert told.wait(10)
+        assert told.wait(100)
     return outcome.answer.result().response

@@ -20,7 +20,7 @@ def run_on(kind: str, port: int, body: Body, tls: Any = None, config: ChannelCon
     async def scenario(rt: Any) -> Any:
         channel = ClientChannel(rt, address=f"127.0.0.1:{port}", config=config)
         try:
-            await channel.connect("127.0.0.1", port, rt.now() + 2, tls)
+            await channel.connect("127.0.0.1", port, rt.now() + 100, tls)
             return await body(rt, channel)
         finally:
             channel.abort("the test is over")

@@ -21,6 +21,7 @@ from pytikv.wire.grpc import Deframer, message_frame
 from pytikv.wire.http2 import frames
 from pytikv.wire.http2.frames import ErrorCode
 from pytikv.wire.http2.headers import encode_headers
+from tests.support import loop_clock
 
 HEAD = encode_headers([(b":status", b"200"), (b"content-type", b"application/grpc")])
 OK = encode_headers([(b"grpc-status", b"0")])
@@ -126,7 +127,7 @@ def scripted(make_endpoint: Any) -> Callable[..., None]:
             assert script.channel._timer.when == float("inf")
             await script.rt.close()
 
-        asyncio.run(main())
+        loop_clock.run(main())
 
     return run
 

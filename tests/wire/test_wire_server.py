@@ -25,6 +25,7 @@ from pytikv.wire.server import (
     Streaming,
     Unary,
 )
+from tests.support import loop_clock
 from tests.support.waiting import until_async
 
 
@@ -110,7 +111,7 @@ def with_server(
             await listener.close()
             await rt.close()
 
-    asyncio.run(main())
+    loop_clock.run(main())
 
 
 def fails(awaitable: Awaitable[Any]) -> Coroutine[Any, Any, RpcError]:

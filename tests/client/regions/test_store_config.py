@@ -176,7 +176,7 @@ def test_clients_adopt_the_version_of_the_stores(serving, mode: str) -> None:
         with pytikv.RawClient.connect(server.url) as kv:
             assert kv.config.api_version == int(mode[0])
             kv.put(b"k", b"v")
-            assert kv.with_options(timeout=1.0).get(b"k") == b"v"
+            assert kv.with_options(timeout=100).get(b"k") == b"v"
         asyncio.run(main(server.url))
         if mode != "1ttl":
             with pytikv.TransactionClient.connect(server.url) as db:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -64,10 +65,12 @@ def test_raw_data_beside_a_key(answering: Any) -> None:
 @only("place", "served v2")
 def test_a_region_that_was_merged_away_is_not_scattered(place: Any, db: pytikv.TransactionClient) -> None:
     made = db.split([b"m"])
-    # The test hangs if the call waits for the region until its timeout.
-    patient = db.with_options(timeout=3600)
+    backend: Any = db._core._backend
+    backend.scatter_region = requests = mock.AsyncMock(wraps=backend.scatter_region)
     with pytest.raises(pytikv.ServerError, match=r"refused to scatter 1 of 2 regions.*region 987654321: .*not found"):
-        patient.scatter([987654321, *made], wait=True)
+        db.scatter([987654321, *made], wait=True)
+    # The client asks ten times a second, for two seconds. A slow machine makes fewer requests.
+    assert 1 <= [call.args[0] for call in requests.call_args_list].count(987654321) <= 20
 
 
 def test_pd_may_not_know_a_new_region_yet(place: Any, db: pytikv.TransactionClient) -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import timeit
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -74,17 +74,15 @@ def test_without_a_server_all_attempts_take_the_time_of_one_call(
         finally:
             await backend.rt.sleep(TIMEOUT_S)
 
-    def give_up() -> None:
-        allowed_s.clear()
-        with pytest.raises(pytikv.TikvError, match=r"gave up after \d+ attempts? in") as caught:
-            work(gone)
-        assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
-        assert len(allowed_s) == 1
-        assert allowed_s[0] <= TIMEOUT_S
-
     monkeypatch.setattr(backend, "timestamp", use_all_time)
-    # Nothing else waits either. There are five tries, because the machine may be busy.
-    assert any(timeit.timeit(give_up, number=1) < 2 * TIMEOUT_S + 0.45 for _ in range(5))
+    monkeypatch.setattr(backend.rt, "sleep", sleep := mock.AsyncMock(wraps=backend.rt.sleep))
+    with pytest.raises(pytikv.TikvError, match=r"gave up after \d+ attempts? in") as caught:
+        work(gone)
+    assert caught.value.outcome is pytikv.Outcome.NOT_APPLIED
+    assert len(allowed_s) == 1
+    assert allowed_s[0] <= TIMEOUT_S
+    # Nothing else waits either.
+    assert sum(call.args[0] for call in sleep.call_args_list) <= 3 * TIMEOUT_S
 
 
 def test_run_retries_the_begin_of_a_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
