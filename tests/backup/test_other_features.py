@@ -9,7 +9,7 @@ import pytest
 
 import pytikv
 from pytikv.backup import Unfinished, backup, copy, restore, verify
-from pytikv.client.txn.reads.restores import RECORD_PREFIX
+from pytikv.client.unfinished import RECORD_PREFIX
 from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.model.patterns import Lease, LeaseLost
 from tests.support.command_results import run

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from pytikv.client.lifetime import Backend
 
 RESERVED_PREFIX: Final = b"\xff\xffpytikv/unfinished/"
-DELETION_NOTE_PREFIX: Final = RESERVED_PREFIX + b"record/~~deleted/"
+RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
+DELETION_NOTE_PREFIX: Final = RECORD_PREFIX + b"~~deleted/"
 """The notes of range deletes. Scans hide them like records, and they sort last, after all records of restores."""
 
 TXN_MARKER: Final = RESERVED_PREFIX + b"b7bc9a25542f3451"
@@ -27,6 +28,11 @@ class RestoreUnfinished(TikvError):
     """A restore or a copy is unfinished: into the keyspace that a client connects to, or into the table of a job."""
 
     _quotes_values = False
+
+
+def hides_records(start: bytes, end: bytes) -> bool:
+    """Return whether a scan or watch of `[start, end)` skips the records. It does unless it begins at reserved keys."""
+    return start < RESERVED_PREFIX and (not end or end > RECORD_PREFIX)
 
 
 async def refuse_unfinished(backend: Backend, url: str, *, is_raw: bool) -> None:

@@ -3,6 +3,8 @@
 import pytest
 
 import pytikv
+from pytikv.client.txn.reads.restores import encode_record
+from pytikv.client.unfinished import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.client.watch.matcher import Matcher
 from tests.client.watch.conftest import read_up_to, take, told, write
 from tests.support.cases import in_turn
@@ -228,3 +230,11 @@ def test_the_witness_notices_a_lost_row(db, witness, monkeypatch, ordered):
         assert len(read_up_to(changes, write(db, {b"b": b"2"}))) == 1
     (finding,) = witness.findings()
     assert "delivered None where the store has" in finding
+
+
+@pytest.mark.parametrize("start", [None, b"a", RESERVED_PREFIX, RECORD_PREFIX])
+def test_a_watch_hides_the_reserved_records_that_a_scan_hides(db, start):
+    pairs = {b"key": b"1", RECORD_PREFIX + b"~table/t": encode_record("copy", [], 0), RESERVED_PREFIX + b"z": b"2"}
+    with db.watch(start=start) as changes:
+        seen = read_up_to(changes, write(db, pairs))
+    assert {change.key: change.value for change in seen} == dict(db.snapshot().scan(start))

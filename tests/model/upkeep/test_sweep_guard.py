@@ -9,7 +9,8 @@ import pytest
 import pytikv
 from pytikv.backup import Unfinished
 from pytikv.backup.spans import Span
-from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
+from pytikv.client.txn.reads.restores import encode_record
+from pytikv.client.unfinished import RECORD_PREFIX
 from pytikv.model import SchemaError
 from pytikv.model.storage.dispatch import in_client
 from pytikv.model.storage.walk import Pace

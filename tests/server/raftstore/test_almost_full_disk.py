@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 import pytikv
+from pytikv.client.txn.admin import followers
 from pytikv.model import Table
 from pytikv.model.schema.catalog import leases
 from pytikv.model.upkeep.dropping import drop_table
@@ -94,5 +95,19 @@ def test_other_transactions_need_the_option(tmp_path, monkeypatch):
                 await plain.run(write, pessimistic=pessimistic, disk_full="almost_full")
                 with pytest.raises(pytikv.TikvError, match="disk_full=almost_full"), pytikv.deadline(1.5):
                     await plain.run(write, pessimistic=pessimistic, attempts=1)
+
+    run(test, tmp_path)
+
+
+@pytest.mark.long
+def test_a_range_delete_stops_its_followers_on_almost_full_disks(tmp_path, monkeypatch):
+    async def test(cluster):
+        async with pytikv.AsyncTransactionClient.connect(cluster.url) as db:
+            async with db.begin() as txn:
+                await txn.put(b"k", b"v")
+                await txn.put(followers.NOTE_PREFIX + b"1", followers.Note(b"a", b"z", 1).encode())
+            fill_disks(monkeypatch)
+            await db.unsafe_destroy_range(b"a", b"z")
+            assert await db.snapshot().batch_get([b"k", followers.NOTE_PREFIX + b"1"]) == {}
 
     run(test, tmp_path)

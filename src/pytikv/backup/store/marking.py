@@ -27,8 +27,8 @@ from pytikv.client.handover import last_restore
 from pytikv.client.pages import Pair
 from pytikv.client.txn.blocking.client import Transaction
 from pytikv.client.txn.option_types import TransactionOptions
-from pytikv.client.txn.reads.restores import RECORD_PREFIX, encode_record
-from pytikv.client.unfinished import DELETION_NOTE_PREFIX
+from pytikv.client.txn.reads.restores import encode_record
+from pytikv.client.unfinished import DELETION_NOTE_PREFIX, RECORD_PREFIX
 from pytikv.client.watch.changes import RESTORE_SOURCE
 from pytikv.errors import Outcome, TikvError, format_key
 from pytikv.settings.url import parse_target

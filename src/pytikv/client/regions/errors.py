@@ -168,6 +168,9 @@ def _text(kind: str, error: errorpb.Error) -> str:
         found = error.store_not_match
         return f"store {found.actual_store_id} answered for store {found.request_store_id}"
     if kind == "disk_full":
-        advice = "to delete data from an almost full disk, set the option disk_full=almost_full"
+        advice = (
+            "to delete data from an almost full disk, set the option disk_full=almost_full; a completely full store "
+            "accepts no write until you free space there, for example by deleting its space_placeholder_file"
+        )
         return f"disk full on stores {list(error.disk_full.store_id)} ({advice})"
     return kind.replace("_", " ").lower() if kind.islower() else f"region error {kind}"

@@ -45,8 +45,10 @@ class Batch(NamedTuple):
     """All versions up to this timestamp were in earlier batches."""
 
 
-def changes_of(batch: Batch, prefix_bytes: int, *, ordered: bool, skip_source: int | None) -> deque[Change]:
-    """Convert a batch for users. Versions that the store sent twice are dropped."""
+def changes_of(
+    batch: Batch, prefix_bytes: int, *, ordered: bool, skip_source: int | None, hidden: bytes = b""
+) -> deque[Change]:
+    """Convert a batch for users. Drop the versions that the store sent twice, and those of the prefix `hidden`."""
     changes: deque[Change] = deque()
     add, new = changes.appendleft, tuple.__new__
     commit = start = Timestamp(0)
@@ -54,7 +56,7 @@ def changes_of(batch: Batch, prefix_bytes: int, *, ordered: bool, skip_source: i
     next_key = None
     # The loop runs backwards, because only the last change of a commit timestamp moves the position there.
     for commit_ts, start_ts, key, value, old, source, _ in reversed(batch.versions):
-        if source == skip_source:
+        if source == skip_source or (hidden and key.startswith(hidden)):
             continue
         if commit_ts != commit:
             commit = Timestamp(commit_ts)

@@ -13,6 +13,7 @@ from pytikv.client.arguments import (
     check_seconds,
     prefix_end,
 )
+from pytikv.client.unfinished import RECORD_PREFIX, hides_records
 from pytikv.client.watch.decisions import check_api_v1
 from pytikv.codec.api import KeyCodec
 from pytikv.errors import InvalidArgument, WrongType
@@ -78,3 +79,11 @@ class WatchPlan:
         check_count("buffer_bytes", self.buffer_bytes, low=MIN_BUFFER_BYTES)
         if self.skip_source is not None:
             check_count("skip_source", self.skip_source, high=_MAX_SOURCE)
+
+    @property
+    def hidden_prefix(self) -> bytes:
+        """The wire prefix of the reserved records if a scan of the range would hide them, else empty."""
+        start, end = self.start_key[self.prefix_bytes :], self.end_key[self.prefix_bytes :]
+        if self.is_log or not hides_records(start, end):
+            return b""
+        return self.start_key[: self.prefix_bytes] + RECORD_PREFIX

@@ -230,7 +230,9 @@ class AsyncWatch(Generic[C]):
             if not batch.versions:
                 self._batch, self._position = None, max(self._position, batch.position)
                 return False
-            changes = changes_of(batch, plan.prefix_bytes, ordered=plan.ordered, skip_source=plan.skip_source)
+            changes = changes_of(
+                batch, plan.prefix_bytes, ordered=plan.ordered, skip_source=plan.skip_source, hidden=plan.hidden_prefix
+            )
             self._batch, self._ready = batch, self._converted(changes)
         return True
 

@@ -13,8 +13,7 @@ from pytikv.client.txn.admin.followers import BARRIER_PREFIX, NOTE_PREFIX, decod
 from pytikv.client.txn.backend.interface import GcBarrier
 from pytikv.client.txn.client import AsyncTransactionClient
 from pytikv.client.txn.gc import pd_gc
-from pytikv.client.txn.reads.restores import RECORD_PREFIX
-from pytikv.client.unfinished import RESERVED_PREFIX
+from pytikv.client.unfinished import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.errors import StorageError, TikvError, format_key
 from pytikv.jobs.stored import list_jobs
 from pytikv.jobs.stored_kinds import UNNAMED

@@ -64,10 +64,13 @@ def versions_of(records: Iterable[tuple[bytes, bytes]], long_values: Mapping[byt
 def owed_changes(versions: Versions, plan: WatchPlan, start_ts: int) -> list[Fact]:
     """Return the changes that a watch from `start_ts` must deliver, in commit order."""
     owed: list[Fact] = []
+    hidden = plan.hidden_prefix
     last: dict[bytes, bytes | None] = {}
     for (key, commit_ts), (began, value, source) in sorted(versions.items()):
         old, last[key] = last.get(key), value
         is_inside = plan.start_key <= key and (not plan.end_key or key < plan.end_key)
+        if hidden and key.startswith(hidden):
+            continue
         if is_inside and commit_ts > start_ts and source < _FIRST_HIDDEN_SOURCE and source != plan.skip_source:
             owed.append(Fact(commit_ts, began, key[plan.prefix_bytes :], value, old or None, source))
     return sorted(owed, key=lambda fact: fact[:3])

@@ -13,9 +13,8 @@ import pytest
 
 import pytikv
 from pytikv import InvalidArgument, KeyExists, Outcome, ReadConflict
-from pytikv.client.txn.reads.restores import RECORD_PREFIX
 from pytikv.client.txn.serializable import read_log
-from pytikv.client.unfinished import RESERVED_PREFIX
+from pytikv.client.unfinished import RECORD_PREFIX, RESERVED_PREFIX
 from tests.client.txn.serializable.transactions import begin, write
 from tests.support.rivals import as_rival
 

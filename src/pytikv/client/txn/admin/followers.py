@@ -12,11 +12,11 @@ from typing import Final, NamedTuple
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.options import ReadOptions, TxnOptions
-from pytikv.client.txn.reads.restores import RECORD_PREFIX
 from pytikv.client.txn.retries.attempts import Attempts
 from pytikv.client.txn.retries.loop import run_retried
 from pytikv.client.txn.snapshot import AsyncSnapshot
 from pytikv.client.txn.transaction import AsyncTransaction
+from pytikv.client.unfinished import RECORD_PREFIX
 from pytikv.errors import StorageError, format_key
 
 NOTE_PREFIX: Final = RECORD_PREFIX + b"follower/"
@@ -59,6 +59,11 @@ def decode_note(key: bytes, value: bytes) -> Note:
         raise StorageError(f"the reserved key {format_key(key)} is not a valid follower note: delete it") from None
 
 
+def _options() -> TxnOptions:
+    # A range delete is the way to free a disk that is almost full.
+    return TxnOptions(disk_full="almost_full")
+
+
 async def stop_followers(backend: TxnBackend, start: bytes, end: bytes) -> None:
     """Remove the notes of the followers that have keys in `[start, end)`. Without any, nothing is written."""
     keys = []
@@ -69,4 +74,4 @@ async def stop_followers(backend: TxnBackend, start: bytes, end: bytes) -> None:
     if keys:
         # A follower that starts writes its note, so there may be a conflict.
         tries = Attempts(backend, None, is_own=True)
-        await run_retried(AsyncTransaction, backend, AsyncTransaction.batch_delete, (keys,), tries, TxnOptions)
+        await run_retried(AsyncTransaction, backend, AsyncTransaction.batch_delete, (keys,), tries, _options)

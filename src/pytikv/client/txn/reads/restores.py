@@ -12,17 +12,11 @@ import json
 from collections.abc import AsyncIterable, Iterable, Sequence
 from typing import Final, Protocol
 
-from pytikv.client.unfinished import RESERVED_PREFIX
+from pytikv.client.unfinished import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.errors import StorageError, format_key
 
-RECORD_PREFIX: Final = RESERVED_PREFIX + b"record/"
 TABLE_NOTE_PREFIX: Final = RECORD_PREFIX + b"~table/"
 """The keys of `jobs.table_notes`. They sort after the records, and scans hide them likewise."""
-
-
-def hides_records(start: bytes, end: bytes) -> bool:
-    """Return True if a scan of `[start, end)` must skip the records, as it must unless it begins at reserved keys."""
-    return start < RESERVED_PREFIX and (not end or end > RECORD_PREFIX)
 
 
 def encode_record(operation: str, ranges: Iterable[tuple[bytes, bytes]], ts: int) -> bytes:

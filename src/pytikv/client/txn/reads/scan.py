@@ -26,9 +26,9 @@ from pytikv.client.requests.call import Call, RegionStale
 from pytikv.client.scanning import Scan
 from pytikv.client.txn.backend.interface import RequestContext
 from pytikv.client.txn.gc.visibility import current_long_read
-from pytikv.client.txn.reads.restores import RECORD_PREFIX, hides_records
 from pytikv.client.txn.reads.snapshot_reader import SnapshotReader
 from pytikv.client.txn.state.conditions import OWN_STORE
+from pytikv.client.unfinished import RECORD_PREFIX, hides_records
 from pytikv.codec.api import ABOVE_ALL
 from pytikv.codec.columns import Columns
 from pytikv.errors import InvalidArgument

@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from pytikv.client.pages import Pages, Pair, ScanSpec, after_key
-from pytikv.client.txn.reads.restores import hides_records
 from pytikv.client.txn.serializable.read_log import CountedPage, Reads, SeenPage
 from pytikv.client.txn.serializable.read_ranges import Range, ScanKind, ValuePart
 from pytikv.client.txn.state.buffer import FrozenWrites
+from pytikv.client.unfinished import hides_records
 
 _OWN_CHUNK: Final = 1024
 

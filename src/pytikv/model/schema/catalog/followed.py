@@ -12,9 +12,8 @@ import json
 
 from pytikv.client.txn.backend.interface import TxnBackend
 from pytikv.client.txn.for_tables.access import backend_of, snapshot_at
-from pytikv.client.txn.reads.restores import RECORD_PREFIX
 from pytikv.client.txn.transaction import AsyncTransaction
-from pytikv.client.unfinished import RESERVED_PREFIX
+from pytikv.client.unfinished import RECORD_PREFIX, RESERVED_PREFIX
 from pytikv.model.errors import SchemaError
 
 
