@@ -22,6 +22,7 @@ from pytikv.backup.waves import waves
 from pytikv.client.arguments import check_count
 from pytikv.errors import InvalidArgument, WrongType
 from pytikv.jobs.arguments import check_executor
+from pytikv.rt import interruptible
 from pytikv.rt.clock import monotonic
 from pytikv.types import Timestamp
 
@@ -280,7 +281,7 @@ class Job:
                 # After an idle period, allow a burst of at most one second's worth of bytes.
                 self._free_at = max(self._free_at, now - 1) + size / self.rate
             pause = self._free_at - now
-        if self._stop.wait(max(pause, 0)):
+        if interruptible.wait(self._stop.wait, pause):
             raise _Stopped
 
     def follow(self, position: Timestamp, lag: float) -> None:

@@ -24,7 +24,7 @@ from pytikv.k8s.errors import Expired, Forbidden
 from pytikv.k8s.loop_thread import LoopThread
 from pytikv.k8s.resource import Resource
 from pytikv.k8s.resources import ALL_NAMESPACES, AsyncResources, Selector
-from pytikv.rt import aio_timers
+from pytikv.rt import aio_timers, interruptible
 from pytikv.rt.clock import monotonic
 
 logger: Final = logging.getLogger("pytikv")
@@ -261,7 +261,7 @@ class Informer(_Reading[R]):
 
     def wait_synced(self, timeout: float = 30.0) -> None:
         """Wait until the copy is complete. Raises DeadlineExceeded, or immediately Forbidden or ConfigError."""
-        self._settled.wait(timeout)
+        interruptible.wait(self._settled.wait, timeout)
         self._core._check(timeout)
 
     def _complete(self) -> Cache[R]:

@@ -32,6 +32,7 @@ from pytikv.k8s.loop_thread import LoopThread
 from pytikv.k8s.resource import Pod, Resource, Service
 from pytikv.k8s.resources import AsyncResources, Selector
 from pytikv.k8s.transport import AsyncHttp, Request, arguments, refusal, translated
+from pytikv.rt import interruptible
 from pytikv.rt.forks import in_child
 
 logger: Final = logging.getLogger("pytikv")
@@ -104,7 +105,8 @@ class PortForwarder:
             if self._is_closed:
                 raise ConnectionFailed("the port-forward is closed")
             self._thread.call(self._start, self._check(host, port, done))
-        done.result(timeout)
+        interruptible.wait_for_all([done], timeout)
+        done.result(0)
 
     def close(self) -> None:
         """Close all connections and end the thread. Can be called repeatedly."""

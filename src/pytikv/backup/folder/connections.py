@@ -12,12 +12,13 @@ import queue
 import secrets
 import threading
 from collections.abc import Callable, Mapping
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from typing import Any, Final
 
 import fsspec  # type: ignore[import-untyped]  # it has no annotations
 
 from pytikv.backup.folder.s3 import S3FileSystem
+from pytikv.rt import interruptible
 
 TIMEOUT_S: Final = 60.0
 """The timeout of one request, before the allowance for transferring its data."""
@@ -150,7 +151,7 @@ class _Connection:
     def _ask(self, request: _Request, timeout_s: float) -> Any:
         answer: Future[Any] = Future()
         self._requests.put((request, answer))
-        if not wait([answer], timeout_s).done:
+        if not interruptible.wait_for_all([answer], timeout_s):
             raise TimeoutError(f"no answer within {timeout_s:.0f} s")
         return answer.result()
 

@@ -22,11 +22,12 @@ import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Final, Protocol, TypeVar
 
 import pytikv
 from pytikv.errors import ConfigError, TikvError
+from pytikv.rt import interruptible
 from pytikv.settings.url import parse_target
 from pytikv.tools.bench.pacing import Pace, Pacer
 from pytikv.tools.bench.report import Interval, Recorder, Report, Sample
@@ -260,11 +261,11 @@ class Workers(ABC):
 
     def wait(self, seconds: float) -> bool:
         """Wait for the workers to finish, at most this long. Return whether they did."""
-        return not wait(self._running, seconds).not_done
+        return interruptible.wait_for_all(self._running, seconds)
 
     def join(self) -> None:
         """Wait for the workers to finish. Raises the first error of a worker."""
-        wait(self._running)
+        interruptible.wait_for_all(self._running)
         for work in self._running:
             work.result()
 
@@ -326,6 +327,7 @@ class TaskWorkers(Workers):
 def _in_loop(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T]) -> T:
     future = asyncio.run_coroutine_threadsafe(coroutine, loop)
     try:
+        interruptible.wait_for_all([future])
         return future.result()
     except KeyboardInterrupt:
         future.cancel()

@@ -23,6 +23,7 @@ from typing import Any
 import pytikv
 from pytikv import RawClient, Transaction, TransactionClient
 from pytikv.errors import TikvError
+from pytikv.rt import interruptible
 from pytikv.tools.demo.tables import airports
 
 PREFIX = b"pytikv-demo/traffic/"
@@ -104,7 +105,7 @@ class Traffic:
         for thread in threads:
             thread.start()
         try:
-            self._stop.wait(seconds)
+            interruptible.wait(self._stop.wait, seconds)
         finally:
             self._stop.set()
             for thread in threads:
