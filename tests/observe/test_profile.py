@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import html.parser
+import io
 import json
 import threading
 import time
@@ -12,6 +13,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+import rich.console
 
 import pytikv
 from pytikv.observe import profile as module
@@ -233,6 +235,18 @@ def test_the_table(report: Report) -> None:
         "--------  ----  ------  -------  ------  ------  ------",
         "s1:20160     3       0   125 ms  500 ms  208 ms  500 ms",
     ]
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "cp437", "ascii"])
+def test_a_report_is_printed_in_any_encoding(report: Report, encoding: str) -> None:
+    with io.TextIOWrapper(io.BytesIO(), encoding) as stream, contextlib.redirect_stdout(stream):
+        print(report, report.flame(width=40), sep="\n")
+        rich.console.Console().print(report)
+        stream.seek(0)
+        printed = stream.read()
+    assert printed.count("your code") == 3
+    assert "  ########" in printed
+    assert "█" in report.to_html()
 
 
 def test_the_bars(report: Report) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import html
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
@@ -19,6 +20,7 @@ from pytikv.observe.text_table import Column
 MIN_SHARE: Final = 0.002
 _UNITS: Final = (("s", 1.0), ("ms", 1e-3), ("us", 1e-6))
 _EIGHTHS: Final = " ▏▎▍▌▋▊▉█"
+_IN_ASCII: Final = str.maketrans("▏▎▍▌▋▊▉█…", "|||#####~")
 _COLOURS: Final = {
     Part.APPLICATION.value: "#c9ced6",
     Part.CLIENT.value: "#f2b134",
@@ -100,6 +102,15 @@ def bar(share: float, width: int) -> str:
 
 
 # --- in a terminal ----------------------------------------------------------------------------------------------------
+
+
+def for_stdout(text: str) -> str:
+    """Redraw the bars of a text in ASCII if standard output cannot encode them, as in a pipe on Windows."""
+    try:
+        _EIGHTHS.encode(getattr(sys.stdout, "encoding", None) or "utf-8")
+    except (UnicodeEncodeError, LookupError):
+        return text.translate(_IN_ASCII)
+    return text
 
 
 def bars(root: Node, width: int) -> list[str]:

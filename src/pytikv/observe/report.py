@@ -92,11 +92,11 @@ class Report:
         """Return text tables of at most `width` columns: parts, methods, stores, turns and serializable checks."""
         blocks = [self._headline()]
         blocks += ["\n".join(render(columns, rows, width)) for columns, rows in self._tables(width)]
-        return "\n\n".join(blocks)
+        return charts.for_stdout("\n\n".join(blocks))
 
     def flame(self, width: int = 100) -> str:
         """Return a text chart: the block, its methods, their steps and where that time went, longest first."""
-        return "\n".join(charts.bars(self._tree(), width))
+        return charts.for_stdout("\n".join(charts.bars(self._tree(), width)))
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write a self-contained HTML page with the chart and the tables. Raises OSError."""
@@ -139,7 +139,7 @@ class Report:
             for column in columns:
                 table.add_column(column.title, justify="left" if column.is_text else "right")
             for row in rows:
-                table.add_row(*(Text(cell) for cell in row))
+                table.add_row(*(Text(charts.for_stdout(cell)) for cell in row))
             shown.append(table)
         return Group(*shown)
 
